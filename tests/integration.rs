@@ -43,6 +43,7 @@ mod server_settings;
 mod setup;
 mod shards;
 mod slot;
+mod status_page;
 mod takeover;
 mod telemetry;
 mod traces;

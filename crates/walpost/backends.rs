@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub(crate) mod coverage;
 pub mod dlq;
 pub(crate) mod dlq_admin;
+pub(crate) mod dlq_listing;
 pub mod factory;
 pub mod orphaned_dlq;
 pub(crate) mod patterns;

@@ -157,6 +157,12 @@ struct Status {
     /// Print one JSON object
     #[arg(long)]
     json: bool,
+    /// Show the running relay's status page until Ctrl-C
+    ///
+    /// Queries only the relay at http.listen, every two seconds. Shows its state, throughput, lag, topics and dead
+    /// letters. See docs/status-page.md.
+    #[arg(long, conflicts_with = "json")]
+    watch: bool,
 }
 
 #[derive(Debug, Args)]
@@ -333,7 +339,8 @@ fn perform(command: Command) -> Exit {
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),
-        Command::Status(Status { config, json }) => {
+        Command::Status(Status { config, watch: true, .. }) => with_settings(&config, commands::watch),
+        Command::Status(Status { config, json, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             with_settings(&config, |settings| commands::status(settings, form))
         }

@@ -47,6 +47,7 @@ pub use repair::{Fill, RecoveryOption, Repair, repair};
 pub use run::run;
 #[cfg(feature = "kafka")]
 pub(crate) use shadow::{Shadow, shadow};
+pub(crate) use status::watch;
 pub use status::{StatusFormat, status};
 
 #[doc(hidden)]

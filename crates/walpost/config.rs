@@ -187,6 +187,10 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
     if password.or(parameter.as_deref()).is_some_and(is_literal) && !overrides::is_variable(url.place) {
         findings.warn(&url.key, url.place, WARNING);
     }
+    let token = &file.http.token;
+    if token.value.as_ref().is_some_and(|text| is_literal(&text.unexpanded)) && !overrides::is_variable(token.place) {
+        findings.warn(&token.key, token.place, WARNING.replace("password", "token"));
+    }
     let kafka = &file.sink.kafka;
     let in_file = kafka.value.0.iter().filter(|property| !overrides::is_variable(property.place));
     for property in in_file.filter(|property| is_secret(&property.name) && is_literal(&property.unexpanded)) {

@@ -18,6 +18,7 @@ pub(crate) mod lock_wait;
 pub mod log;
 pub(crate) mod measurements;
 pub mod metrics;
+pub(crate) mod page;
 pub mod probe;
 mod process;
 pub mod recorder;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use std::{fmt, fs, io};
 
 pub use config::{Config, toml_string};
-pub use http::{Answer, ask};
+pub use http::{Answer, ask, ask_with};
 pub use pattern::Says;
 pub use process::{Ended, Relay};
 

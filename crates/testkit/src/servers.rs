@@ -14,6 +14,8 @@
 
 mod account;
 mod buildah;
+#[cfg(feature = "clients")]
+mod browser;
 mod certificates;
 mod daemon;
 mod debezium;
@@ -36,6 +38,8 @@ mod wait;
 
 pub use account::{is_root, temporary_folder};
 pub use buildah::{Buildah, Container};
+#[cfg(feature = "clients")]
+pub use browser::Browser;
 pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};

@@ -127,9 +127,14 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
         limits: Limits::of(settings),
     };
     let probe = (!settings.is_polling()).then(|| Probe::new(source.connection().clone(), source.slot().clone()));
-    server::spawn_with(listener, status.clone(), about, probe)
+    let options = server::Options {
+        token: settings.http_token().cloned(),
+        is_polling: settings.is_polling(),
+        dead_letters: Some(crate::backends::dlq_listing::cache(settings)),
+    };
+    server::spawn_with(listener, status.clone(), about, probe, options)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    tracing::info!(code = "http_listening", %address, "serving /metrics, /livez and /readyz");
+    tracing::info!(code = "http_listening", %address, "serving the status page, /metrics, /livez and /readyz");
     Ok(())
 }
 

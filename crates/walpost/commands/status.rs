@@ -8,6 +8,7 @@ mod json;
 mod poll;
 mod relay;
 mod report;
+mod watch;
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
+pub(crate) use watch::watch;
 
 use super::Outcome;
 use crate::backends::polled::Polled;

@@ -7,6 +7,7 @@ mod adapters;
 mod conversion;
 mod files;
 mod guard;
+mod http_token;
 mod outboxes;
 mod retention;
 mod rotation;
@@ -21,6 +22,7 @@ pub use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
 pub(crate) use conversion::password_of;
 pub(crate) use guard::Guard;
+pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
 use outboxes::OutboxSettings;
 pub(crate) use retention::Retention;
@@ -51,6 +53,7 @@ pub struct Settings {
     retry: Retry,
     stop_timeout: Duration,
     http: Http,
+    http_token: Option<HttpToken>,
     log: Log,
 }
 
@@ -127,6 +130,11 @@ impl Settings {
     #[must_use]
     pub fn http(&self) -> Http {
         self.http
+    }
+
+    /// Returns `http.token`. It is not part of [`Http`], because that type is `Copy`.
+    pub(crate) fn http_token(&self) -> Option<&HttpToken> {
+        self.http_token.as_ref()
     }
 
     /// Returns the `[log]` settings.

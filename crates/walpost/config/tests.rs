@@ -264,6 +264,8 @@ fn warns_about_world_readable_passwords() {
     let cases = [
         (source("postgres://u:x@h/d", ""), true, Some("source.url")),
         (source("postgres://u:x@h/d", ""), false, None),
+        (with("", "[http]\ntoken = \"0123456789abcdef\""), true, Some("http.token")),
+        (with("", "[http]\ntoken = \"${NO_TOKEN:-0123456789abcdef}\""), true, None),
         (source("postgres://u:${PW}@h/d", ""), true, None),
         (source("postgres://u:${file:/private}@h/d", ""), true, None),
         (source("postgres://${NO_USER:-u}@h/d", ""), true, None),

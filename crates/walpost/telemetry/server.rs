@@ -1,30 +1,40 @@
-//! Serves `GET /metrics`, `/livez` and `/readyz` on a dedicated thread.
+//! Serves the status page, `/metrics`, `/livez` and `/readyz` on a dedicated thread.
 //!
 //! The server must not run on the event loop that it monitors, because a stuck loop could not report itself. To limit
 //! the load from clients, it serves one request per connection, closes each connection after a few seconds, and accepts
 //! at most [`MAX_CONNECTIONS`] at a time.
 
+mod access;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{
+    ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
+use walpost_core::diagnostics::code;
 use walpost_core::time::Timestamp;
 
+use self::access::{Access, Policy};
 use super::metrics::{self, About, Facts};
+use super::page::dead_letters::ListingCache;
+use super::page::history::{self, History};
+use super::page::{self, Inputs};
 use super::probe::Probe;
-use super::status::SharedStatus;
+use super::status::{SharedStatus, Snapshot};
+use crate::config::settings::HttpToken;
 
 /// The maximum number of concurrent connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
@@ -53,7 +63,16 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 /// # Errors
 /// Fails if the thread or its runtime cannot be created.
 pub fn spawn(listener: TcpListener, status: SharedStatus, about: About, probe: Probe) -> io::Result<()> {
-    spawn_with(listener, status, about, Some(probe))
+    spawn_with(listener, status, about, Some(probe), Options::default())
+}
+
+/// The settings of the token and the status page.
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) token: Option<HttpToken>,
+    pub(crate) is_polling: bool,
+    /// Without it, the page shows only the number of dead letters.
+    pub(crate) dead_letters: Option<ListingCache>,
 }
 
 /// Like [`spawn`], for a relay that may have no slot.
@@ -62,7 +81,9 @@ pub(crate) fn spawn_with(
     status: SharedStatus,
     about: About,
     probe: Option<Probe>,
+    options: Options,
 ) -> io::Result<()> {
+    let handler = Arc::new(Handler::new(listener.local_addr()?, status.clone(), about, options));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
         match tokio::net::TcpListener::from_std(listener) {
@@ -72,7 +93,7 @@ pub(crate) fn spawn_with(
                         probe.run(&status).await;
                     }
                 };
-                tokio::join!(probe, accept(listener, Arc::new(Handler { status: status.clone(), about })));
+                tokio::join!(probe, handler.record_history(), accept(listener, Arc::clone(&handler)));
             }
             Err(error) => tracing::error!(code = "http_listen_failed", %error, "cannot start the HTTP server"),
         }
@@ -104,7 +125,7 @@ async fn accept(listener: tokio::net::TcpListener, handler: Arc<Handler>) {
 
 async fn serve(client: TcpStream, handler: Arc<Handler>) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let response = handler.respond(request.method(), request.uri().path());
+        let response = handler.respond(request.method(), request.uri().path(), request.headers());
         async move { Ok::<_, Infallible>(response) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
@@ -121,46 +142,124 @@ async fn serve(client: TcpStream, handler: Arc<Handler>) {
 struct Handler {
     status: SharedStatus,
     about: About,
+    policy: Policy,
+    is_polling: bool,
+    history: Mutex<History>,
+    dead_letters: Option<ListingCache>,
 }
 
 impl Handler {
-    fn respond(&self, method: &Method, path: &str) -> Response<Full<Bytes>> {
-        if !matches!(path, "/metrics" | "/livez" | "/readyz") {
-            return text(StatusCode::NOT_FOUND, "not found; use /metrics, /livez or /readyz\n".to_owned());
+    fn new(address: SocketAddr, status: SharedStatus, about: About, options: Options) -> Self {
+        let Options { token, is_polling, dead_letters } = options;
+        Self { status, about, policy: Policy::new(address, token), is_polling, history: Mutex::default(), dead_letters }
+    }
+
+    fn respond(&self, method: &Method, path: &str, headers: &HeaderMap) -> Response<Full<Bytes>> {
+        if !matches!(path, "/" | page::DATA_PATH | "/metrics" | "/livez" | "/readyz") {
+            return text(StatusCode::NOT_FOUND, "not found; use /, /metrics, /livez or /readyz\n".to_owned());
         }
         if !matches!(*method, Method::GET | Method::HEAD) {
             let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed; use GET or HEAD\n".to_owned());
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return response;
         }
-        let snapshot = self.status.read();
-        let facts = Facts::of(&self.status, &snapshot, &self.about);
+        let access = self.policy.access(headers);
         match path {
-            "/metrics" => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(&facts)),
-            "/livez" => match &facts.health().dead {
-                None => text(StatusCode::OK, "ok\n".to_owned()),
-                Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-            },
-            _ => self.readiness(&facts),
+            // The page holds no data, and a browser must load it to ask for the token.
+            "/" => document(),
+            "/livez" => self.with_facts(|_, facts| liveness(facts, access)),
+            "/readyz" => self.with_facts(|_, facts| self.readiness(facts, access)),
+            _ if access == Access::Unauthorized => unauthorized(),
+            "/metrics" => {
+                self.with_facts(|_, facts| response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::render(facts)))
+            }
+            _ => self.with_facts(|snapshot, facts| self.page_data(snapshot, facts, access)),
         }
     }
 
-    fn readiness(&self, facts: &Facts<'_>) -> Response<Full<Bytes>> {
+    fn with_facts<T>(&self, read: impl FnOnce(&Snapshot, &Facts<'_>) -> T) -> T {
+        let snapshot = self.status.read();
+        read(&snapshot, &Facts::of(&self.status, &snapshot, &self.about))
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Samples the status forever, so that a newly opened page has data for its charts.
+    async fn record_history(&self) {
+        loop {
+            let now = self.status.clock().now();
+            self.with_facts(|snapshot, facts| self.history().record(now, snapshot, page::gauges(facts)));
+            tokio::time::sleep(history::INTERVAL).await;
+        }
+    }
+
+    fn readiness(&self, facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
         let health = facts.health();
-        let body = json!({
-            "relay": &*self.about.relay,
-            "slot": &*self.about.slot,
+        let visible = |messages: &[String]| messages.iter().map(|message| visible(message, access)).collect::<Vec<_>>();
+        let mut body = json!({
             "live": health.is_live(),
             "ready": health.is_ready(),
             "state": health.state,
-            "reasons": health.unready,
-            "behind_seconds": facts.behind_seconds(),
+            "reasons": visible(&health.unready),
             "circuit_breaker": facts.circuit_breaker(),
-            "warnings": facts.warnings(),
+            "warnings": visible(&facts.warnings()),
         });
+        if access == Access::Unauthorized {
+            body["restricted"] = json!(true);
+        } else {
+            body["relay"] = json!(&*self.about.relay);
+            body["slot"] = json!(&*self.about.slot);
+            body["behind_seconds"] = json!(facts.behind_seconds());
+        }
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(code, "application/json", format!("{body}\n"))
     }
+
+    fn page_data(&self, snapshot: &Snapshot, facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
+        let report = page::report(&Inputs {
+            snapshot,
+            facts,
+            about: &self.about,
+            now: self.status.clock().now(),
+            is_polling: self.is_polling,
+            retrying_rows: self.status.poll().and_then(|poll| poll.retrying_rows),
+            history: &self.history(),
+            dead_letters: self.dead_letters.as_ref(),
+            has_details: access == Access::Full,
+        });
+        response(StatusCode::OK, "application/json", format!("{}\n", json!(report)))
+    }
+}
+
+fn liveness(facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
+    match &facts.health().dead {
+        None => text(StatusCode::OK, "ok\n".to_owned()),
+        Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", visible(reason, access))),
+    }
+}
+
+/// Returns a probe's message, or only its code if the caller lacks the token.
+fn visible(message: &str, access: Access) -> String {
+    match access {
+        Access::Unauthorized => code::split(message).0.map(|code| format!("[{code}]")).unwrap_or_default(),
+        Access::Full | Access::Counts => message.to_owned(),
+    }
+}
+
+fn document() -> Response<Full<Bytes>> {
+    let mut response = response(StatusCode::OK, "text/html; charset=utf-8", page::html());
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, page::content_security_policy());
+    response
+}
+
+fn unauthorized() -> Response<Full<Bytes>> {
+    let message =
+        "[http_token_rejected] the token is missing or wrong; send http.token as Authorization: Bearer TOKEN\n";
+    let mut response = text(StatusCode::UNAUTHORIZED, message.to_owned());
+    response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"walpost\""));
+    response
 }
 
 fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
@@ -172,6 +271,7 @@ fn response(status: StatusCode, media_type: &'static str, body: String) -> Respo
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
 }
 

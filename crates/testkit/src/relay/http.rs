@@ -24,9 +24,18 @@ pub struct Answer {
 ///
 /// Fails if the server does not respond in time, or the response is not HTTP.
 pub fn ask(address: SocketAddr, method: &str, path: &str) -> io::Result<Answer> {
+    ask_with(address, method, path, &[&format!("Host: {address}")])
+}
+
+/// Like [`ask`], with exactly these header lines.
+///
+/// # Errors
+///
+/// The same as for [`ask`].
+pub fn ask_with(address: SocketAddr, method: &str, path: &str, headers: &[&str]) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
+    write!(stream, "{method} {path} HTTP/1.1\r\n{}\r\n\r\n", headers.join("\r\n"))?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
     let (head, body) = text.split_once("\r\n\r\n").ok_or(io::ErrorKind::InvalidData)?;

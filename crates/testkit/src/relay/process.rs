@@ -176,6 +176,15 @@ impl Relay {
         records(lines.iter().map(String::as_str))
     }
 
+    /// Waits for a line on standard output that matches `text`, and returns it.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Relay::wait_for_log`].
+    pub fn wait_for_line(&self, text: &str, limit: Duration) -> Result<String, Error> {
+        self.awaited(self.output.wait_for(text, 0, limit), &format!("{text:?} on standard output"), limit)
+    }
+
     /// Pauses or resumes reading standard output. While reading is paused, the relay blocks once the pipe is full.
     pub fn stall_output(&self, is_stalled: bool) {
         self.output.stall(is_stalled);

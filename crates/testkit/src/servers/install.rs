@@ -40,6 +40,8 @@ pub enum Need {
     Kerberos,
     /// Python with `venv`, for the reference signer of MSK tokens.
     Python,
+    /// Chromium, for the status page.
+    Chromium,
     /// Valgrind, for instruction counts.
     Valgrind,
     /// The PgBouncer connection pooler.
@@ -201,6 +203,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 let python = Command::new("python3").args(["-c", "import ensurepip"]).stderr(Stdio::null()).status();
                 require(python.is_ok_and(|status| status.success()), "python3-venv");
             }
+            Need::Chromium => require(is_program("chromium"), "chromium"),
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::PgBouncer => {
                 require(pgbouncer_program().is_file() || is_program("pgbouncer"), "pgbouncer");

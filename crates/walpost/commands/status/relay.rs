@@ -1,18 +1,19 @@
-//! Queries the relay's `/readyz` endpoint.
+//! Queries the relay's HTTP endpoints.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::Request;
 use hyper::client::conn::http1;
-use hyper::header::HOST;
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::config::Settings;
+use crate::config::settings::HttpToken;
 
 /// How long to wait for the response.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -30,6 +31,8 @@ pub(super) enum Readiness {
     Unreachable { address: SocketAddr, reason: String },
     /// The connection was accepted, but the process did not respond.
     Unresponsive { address: SocketAddr },
+    /// A relay responded, but requires a token that this configuration does not have.
+    Unauthorized { address: SocketAddr },
     /// A different relay or another program responded.
     Other { address: SocketAddr },
     /// This relay responded.
@@ -46,23 +49,29 @@ impl Readiness {
                  stuck; if it is the relay, restart it",
                 TIMEOUT.as_secs()
             )],
+            Self::Unauthorized { address } => vec![token_rejected(*address)],
             Self::NotQueried | Self::Unreachable { .. } | Self::Other { .. } => Vec::new(),
         }
     }
 }
 
+pub(super) fn token_rejected(address: SocketAddr) -> String {
+    format!(
+        "[http_token_rejected] the relay on {address} requires a token: http.token is missing or different; use the \
+         token that the relay was started with"
+    )
+}
+
 pub(super) async fn query(settings: &Settings) -> Readiness {
     let Some(address) = settings.http().listen().and_then(reachable) else { return Readiness::NotQueried };
-    let mut is_connected = false;
-    let response = match tokio::time::timeout(TIMEOUT, get(address, &mut is_connected)).await {
-        Err(_) if is_connected => return Readiness::Unresponsive { address },
-        Err(_) => return Readiness::Unreachable { address, reason: "connection timed out".to_owned() },
-        Ok(response) => response,
+    let response = match fetch(address, "/readyz", settings.http_token()).await {
+        Ok(response) => serde_json::from_slice::<Value>(response.body()).unwrap_or_default(),
+        Err(FetchError::Unresponsive) => return Readiness::Unresponsive { address },
+        Err(FetchError::Unreachable(reason)) => return Readiness::Unreachable { address, reason },
     };
-    let response = match response {
-        Ok(body) => serde_json::from_slice::<Value>(&body).unwrap_or_default(),
-        Err(error) => return Readiness::Unreachable { address, reason: error.to_string() },
-    };
+    if response["restricted"] == true {
+        return Readiness::Unauthorized { address };
+    }
     let is = |key: &str, expected: &str| response[key].as_str() == Some(expected);
     if !is("relay", settings.name()) || !is("slot", settings.source().slot().as_str()) {
         return Readiness::Other { address };
@@ -73,7 +82,7 @@ pub(super) async fn query(settings: &Settings) -> Readiness {
 }
 
 /// Returns the address at which a local client can reach `listen`, or `None` if the operating system picks the port.
-fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
+pub(super) fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -82,18 +91,49 @@ fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
     (listen.port() != 0).then(|| SocketAddr::new(ip, listen.port()))
 }
 
-async fn get(address: SocketAddr, is_connected: &mut bool) -> Result<Bytes, Error> {
+/// Why a request got no response.
+pub(super) enum FetchError {
+    Unreachable(String),
+    /// The connection was accepted, but the process did not respond in time.
+    Unresponsive,
+}
+
+/// Sends a GET request with the token, if there is one.
+pub(super) async fn fetch(
+    address: SocketAddr,
+    path: &str,
+    token: Option<&HttpToken>,
+) -> Result<Response<Bytes>, FetchError> {
+    let mut is_connected = false;
+    match tokio::time::timeout(TIMEOUT, get(address, path, token, &mut is_connected)).await {
+        Err(_) if is_connected => Err(FetchError::Unresponsive),
+        Err(_) => Err(FetchError::Unreachable("connection timed out".to_owned())),
+        Ok(response) => response.map_err(|error| FetchError::Unreachable(error.to_string())),
+    }
+}
+
+async fn get(
+    address: SocketAddr,
+    path: &str,
+    token: Option<&HttpToken>,
+    is_connected: &mut bool,
+) -> Result<Response<Bytes>, Error> {
     let stream = TcpStream::connect(address).await?;
     *is_connected = true;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/readyz").header(HOST, address.to_string()).body(Empty::<Bytes>::new())?;
+    let mut request = Request::get(path).header(HOST, address.to_string());
+    if let Some(token) = token {
+        request = request.header(AUTHORIZATION, token.authorization());
+    }
+    let request = request.body(Empty::<Bytes>::new())?;
     let exchange = async {
-        let response = sender.send_request(request).await?;
-        Ok::<_, Error>(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await?.to_bytes())
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
+        Ok::<_, Error>(Response::from_parts(head, body))
     };
     tokio::pin!(connection);
     tokio::select! {
-        body = exchange => body,
+        response = exchange => response,
         // If the connection ends without an error, `exchange` completes too.
         Err(error) = &mut connection => Err(error.into()),
     }

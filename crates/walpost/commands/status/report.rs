@@ -33,6 +33,7 @@ pub(super) fn endpoint(relay: &Readiness) -> String {
     match relay {
         Readiness::NotQueried => "not queried, because http.listen is off or uses port 0".to_owned(),
         Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason})"),
+        Readiness::Unauthorized { address } => format!("{address} requires a different http.token"),
         Readiness::Unresponsive { address } => format!("{address} accepts connections but does not respond"),
         Readiness::Other { address } => {
             format!("{address} belongs to another relay or program; give this relay its own http.listen")

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(crate) use source::password_of;
 
 use super::adapters::{Issue, Validation};
-use super::{Http, KafkaSettings, Log, Retry, Settings, Sink, adapters, files};
+use super::{Http, HttpToken, KafkaSettings, Log, Retry, Settings, Sink, adapters, files};
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
@@ -50,6 +50,7 @@ pub(in crate::config) fn from_file(
     let poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
+    let http_token = conversion.http_token(&file.http.token);
     let log = conversion.log(&file.log);
     Some(Settings {
         name: name?,
@@ -66,6 +67,7 @@ pub(in crate::config) fn from_file(
         retry: retry?,
         stop_timeout: stop_timeout?,
         http: http?,
+        http_token: http_token?,
         log: log?,
     })
 }
@@ -204,6 +206,11 @@ impl Conversion<'_> {
             },
         };
         Some(Http { listen: listen?, stalled_after: stalled_after? })
+    }
+
+    fn http_token(&mut self, field: &Field<Option<Text>>) -> Option<Option<HttpToken>> {
+        let token = field.value.as_ref().map(|text| HttpToken::new(&text.value));
+        token.transpose().map_err(|reason| self.error(field, reason)).ok()
     }
 
     fn log(&mut self, log: &raw::Log) -> Option<Log> {

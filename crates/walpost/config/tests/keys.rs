@@ -54,6 +54,7 @@ fn every_key_changes_the_settings() {
         Fake::default().with_file("/run/secrets/postgres", "one").with_file("/run/secrets/other", "two"),
         |env, name| env.with_file(&format!("/etc/walpost/{name}"), "PEM"),
     );
+    let env = env.with_file("/run/secrets/http-token", "0123456789abcdef");
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
     for section in raw::manual() {
         for key in &section.keys {

@@ -5,24 +5,75 @@ use std::time::Instant;
 
 use walpost_postgres::{ConnectionSettings, Endpoint, SlotName};
 use walpost_testkit::exposition::Page;
-use walpost_testkit::relay::{Says, ask};
+use walpost_testkit::relay::{Says, ask, ask_with};
+use walpost_testkit::servers::wait_until;
 
 use super::*;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
+use crate::telemetry::status::{DlqSnapshot, Phase};
 
 /// Twice the heartbeat interval of the event loop.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// Starts a server for `status`, with a probe that cannot connect.
+const TOKEN: &str = "0123456789abcdef";
+
+fn about() -> About {
+    let limits = Limits { stuck_after: STUCK_AFTER, stalled_after: STUCK_AFTER, silence_timeout: STUCK_AFTER };
+    About { relay: "orders".into(), slot: "orders_slot".into(), database: "orders_db".into(), limits }
+}
+
+/// Starts a server for `status`, with a probe whose database never responds.
 fn start_server(status: &SharedStatus) -> SocketAddr {
     let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
-    let limits = Limits { stuck_after: STUCK_AFTER, stalled_after: STUCK_AFTER, silence_timeout: STUCK_AFTER };
-    let about = About { relay: "orders".into(), slot: "walpost".into(), database: "app".into(), limits };
-    let nowhere = ConnectionSettings::new(Endpoint::new("127.0.0.1", 1), "u", "d");
-    spawn(listener, status.clone(), about, Probe::new(nowhere, SlotName::new("walpost").unwrap())).unwrap();
+    let database = Box::leak(Box::new(TcpListener::bind("127.0.0.1:0").unwrap()));
+    let silent = ConnectionSettings::new(Endpoint::new("127.0.0.1", database.local_addr().unwrap().port()), "u", "d");
+    spawn(listener, status.clone(), about(), Probe::new(silent, SlotName::new("walpost").unwrap())).unwrap();
     address
+}
+
+/// Starts a server for a relay whose every name and message contains `orders`.
+fn start_failing_server(options: Options) -> SocketAddr {
+    let status = SharedStatus::new(Clock::start());
+    status.lock().phase = Phase::Reconnecting("[login_failed] orders.internal rejects the password".to_owned());
+    status.lock().letters = Some(DlqSnapshot { open: 3, parked_keys: 1 });
+    let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = listener.local_addr().unwrap();
+    spawn_with(listener, status, about(), None, options).unwrap();
+    address
+}
+
+#[test]
+fn token_protects_data_and_reduces_probes_to_codes() {
+    let address = start_failing_server(Options { token: HttpToken::new(TOKEN).ok(), ..Options::default() });
+    let get = |path, token: &str| {
+        ask_with(address, "GET", path, &["Host: localhost", &format!("Authorization: Bearer {token}")]).unwrap()
+    };
+    for (path, without, with) in [("/metrics", 401, 200), ("/status.json", 401, 200), ("/readyz", 503, 503)] {
+        for answer in [ask(address, "GET", path).unwrap(), get(path, "0123456789abcdeX")] {
+            assert!(answer.status == without && !answer.body.contains("orders"), "{path}: {answer:?}");
+            assert_eq!(answer.head.contains("www-authenticate: bearer"), without == 401, "{path}");
+        }
+        let answer = get(path, TOKEN);
+        assert!(answer.status == with && answer.body.contains("orders"), "{path}: {answer:?}");
+    }
+    assert!(get("/readyz", "").body.contains(r#""[reconnecting]""#));
+    assert_eq!(get("/", "").status, 200);
+    // This status has no heartbeat, so the relay soon counts as stuck.
+    wait_until("liveness to fail", 30 * STUCK_AFTER, || get("/livez", "").status == 503).unwrap();
+    assert_eq!(get("/livez", "").body, "[process_stuck]\n");
+}
+
+#[test]
+fn other_host_gets_counts_and_codes_but_the_same_metrics_and_probes() {
+    let address = start_failing_server(Options::default());
+    let get = |path| ask_with(address, "GET", path, &["Host: relay.test"]).unwrap().body;
+    let data = get("/status.json");
+    assert!(!data.contains("orders") && data.contains(r#"["reconnecting","login_failed"]"#), "{data}");
+    assert!(data.contains(r#""open":3"#), "{data}");
+    assert!(get("/readyz").contains("orders.internal") && get("/metrics").contains("orders_db"));
+    assert!(ask(address, "GET", "/status.json").unwrap().body.contains("orders.internal"));
 }
 
 #[test]
@@ -33,7 +84,9 @@ fn serves_only_known_paths_and_methods() {
         ("GET", "/metrics?x=y", 200, "text/plain; version=0.0.4"),
         ("GET", "/livez", 200, "text/plain; charset=utf-8"),
         ("GET", "/readyz", 503, "application/json"),
-        ("GET", "/", 404, "text/plain; charset=utf-8"),
+        ("GET", "/", 200, "content-security-policy: default-src 'none'"),
+        ("GET", "/status.json", 200, "application/json"),
+        ("POST", "/status.json", 405, "allow: get, head"),
         ("GET", "/metrics/", 404, "text/plain; charset=utf-8"),
         ("POST", "/metrics", 405, "allow: get, head"),
     ];
@@ -49,6 +102,7 @@ fn serves_only_known_paths_and_methods() {
         (&ready["relay"], &ready["ready"], &ready["state"]),
         (&"orders".into(), &false.into(), &"starting".into())
     );
+    assert_eq!((&ready["circuit_breaker"], &ready["warnings"]), (&json!("closed"), &json!([])));
 }
 
 #[test]

@@ -1,0 +1,105 @@
+//! The status page: a static document, and the [`Report`] that it and `walpost status --watch` display.
+//!
+//! The relay decides what the state means and what to do about it, so both displays only format the report.
+
+mod advice;
+pub(crate) mod dead_letters;
+pub(super) mod history;
+mod problems;
+pub(crate) mod report;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper::header::HeaderValue;
+use sha2::{Digest as _, Sha256};
+use walpost_core::time::Moment;
+use walpost_postgres::admin::usage::Usage;
+
+use self::dead_letters::ListingCache;
+use self::history::History;
+use self::report::{DeadLetters, Details, Gauges, Report};
+use super::metrics::{About, Facts};
+use super::status::Snapshot;
+
+/// The route that serves the [`Report`].
+pub(crate) const DATA_PATH: &str = "/status.json";
+
+const STYLE: &str = include_str!("page/style.css");
+const SCRIPT: &str = include_str!("page/script.js");
+
+/// Returns the document, with its style and script inline. It contains no data.
+pub(super) fn html() -> String {
+    include_str!("page/index.html").replace("/* style.css */", STYLE).replace("/* script.js */", SCRIPT)
+}
+
+/// Returns a policy that allows only the inline style and script, and requests to the relay. Trusted Types make the
+/// browser reject any attempt to parse a string as HTML.
+pub(super) fn content_security_policy() -> HeaderValue {
+    let [style, script] = [STYLE, SCRIPT].map(|source| STANDARD.encode(Sha256::digest(source)));
+    let policy = format!(
+        "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; connect-src 'self'; img-src \
+         data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+    );
+    HeaderValue::try_from(policy).expect("the policy is ASCII")
+}
+
+/// The inputs of one report.
+pub(super) struct Inputs<'a> {
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) facts: &'a Facts<'a>,
+    pub(super) about: &'a About,
+    pub(super) now: Moment,
+    pub(super) is_polling: bool,
+    pub(super) retrying_rows: Option<u64>,
+    pub(super) history: &'a History,
+    pub(super) dead_letters: Option<&'a ListingCache>,
+    /// Whether the caller may see names and messages.
+    pub(super) has_details: bool,
+}
+
+pub(super) fn gauges(facts: &Facts<'_>) -> Gauges {
+    Gauges {
+        lag_seconds: facts.behind_seconds(),
+        retained_wal_bytes: facts.usage().and_then(Usage::retained),
+        pending_events: facts.pending_events(),
+    }
+}
+
+pub(super) fn report(inputs: &Inputs<'_>) -> Report {
+    let Inputs { snapshot, facts, now, .. } = *inputs;
+    let problems = problems::collect(inputs);
+    let dead_letters = DeadLetters {
+        open: snapshot.letters.as_ref().map(|dlq| dlq.open),
+        parked_keys: snapshot.letters.as_ref().map(|dlq| dlq.parked_keys),
+        retrying: inputs.retrying_rows,
+    };
+    let (level, summary) = problems::summarize(&problems, &dead_letters, inputs.is_polling);
+    Report {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        mode: if inputs.is_polling { "poll" } else { "wal" }.to_owned(),
+        uptime_seconds: now.elapsed().as_secs(),
+        state: facts.health().state.to_owned(),
+        level,
+        summary,
+        problems,
+        circuit_breaker: facts.circuit_breaker().to_owned(),
+        delivered_events: snapshot.totals.delivered,
+        oldest_pending_seconds: facts.oldest_pending_seconds(),
+        gauges: gauges(facts),
+        history: inputs.history.points(now),
+        details: inputs.has_details.then(|| details(inputs, dead_letters.exist())),
+        dead_letters,
+    }
+}
+
+fn details(inputs: &Inputs<'_>, has_dead_letters: bool) -> Details {
+    let (topics, topic_count) = inputs.history.topics();
+    Details {
+        relay: inputs.about.relay.to_string(),
+        database: inputs.about.database.to_string(),
+        slot: (!inputs.is_polling).then(|| inputs.about.slot.to_string()),
+        topics,
+        topic_count,
+        failed_rows: inputs.dead_letters.filter(|_| has_dead_letters).and_then(|cache| cache.get(inputs.now)),
+    }
+}
