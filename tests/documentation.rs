@@ -319,16 +319,14 @@ fn links_resolve() {
                 file => path.parent().unwrap_or(Path::new("")).join(file),
             };
             assert!(root().join(&linked).exists(), "{}: {target}", path.display());
-            let headings = read(&linked)
-                .lines()
-                .filter(|line| line.starts_with('#'))
-                .map(|line| anchor(line.trim_start_matches('#')))
-                .collect::<Vec<_>>();
-            assert!(
-                section.is_empty() || headings.iter().any(|heading| heading == section),
-                "{}: {target}",
-                path.display()
-            );
+            // A link without an anchor may point to an image.
+            if section.is_empty() {
+                continue;
+            }
+            let page = read(&linked);
+            let mut headings = page.lines().filter(|line| line.starts_with('#'));
+            let is_found = headings.any(|line| anchor(line.trim_start_matches('#')) == section);
+            assert!(is_found, "{}: {target}", path.display());
         }
     }
     assert!(count > 3, "only {count} links");
