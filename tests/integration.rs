@@ -38,6 +38,7 @@ mod postgres_faults;
 mod protection;
 mod repair;
 mod rig;
+mod scripts;
 mod security;
 mod server_settings;
 mod setup;

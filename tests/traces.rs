@@ -3,12 +3,12 @@
 use std::io::{BufRead as _, BufReader, Lines};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 
 use serde_json::{Value, json};
 use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::Says as _;
-use walpost_testkit::servers::{Certificates, Need, install, services_folder, shared_kafka};
+use walpost_testkit::servers::{Certificates, Tool, shared_kafka};
 
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::value;
@@ -98,12 +98,7 @@ struct Receiver(Child, Lines<BufReader<ChildStdout>>);
 
 impl Receiver {
     fn start(arguments: &[&Path]) -> Self {
-        install(&[Need::Python]).unwrap();
-        let venv = services_folder().join("otlp-receiver");
-        assert!(Command::new("python3").args(["-m", "venv"]).arg(&venv).status().unwrap().success());
-        let mut pip = Command::new(venv.join("bin/pip"));
-        assert!(pip.args(["install", "--quiet", "opentelemetry-proto==1.38.0"]).status().unwrap().success());
-        let mut python = Command::new(venv.join("bin/python"));
+        let mut python = Tool::OTLP_PYTHON.command().unwrap();
         python.args(["-c", include_str!("traces/receiver.py")]).args(arguments).stdout(Stdio::piped());
         let mut child = python.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();

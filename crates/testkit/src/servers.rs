@@ -13,9 +13,9 @@
 //! Nothing is supervised: a server that has exited stays down until the test restarts it.
 
 mod account;
-mod buildah;
 #[cfg(feature = "clients")]
 mod browser;
+mod buildah;
 mod certificates;
 mod daemon;
 mod debezium;
@@ -37,9 +37,9 @@ mod versions;
 mod wait;
 
 pub use account::{is_root, temporary_folder};
-pub use buildah::{Buildah, Container};
 #[cfg(feature = "clients")]
 pub use browser::Browser;
+pub use buildah::{Buildah, Container};
 pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};

@@ -32,7 +32,7 @@ use crate::backends::schema_check;
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::telemetry::events;
-use crate::telemetry::guard::{Assessment, Backlog};
+use crate::telemetry::guard::Assessment;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -165,14 +165,14 @@ fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Re
         Err(reason) => findings.push(format!("[database_unavailable] cannot query the database: {reason}")),
     }
     findings.extend(relay.reasons());
-    let retained = database.as_ref().ok().and_then(|database| database.usage.retained());
-    findings.extend(guard_warning(settings, relay, Backlog::Wal, retained));
+    let assessment = database.as_ref().ok().and_then(|database| Assessment::of_slot(settings.guard(), &database.usage));
+    findings.extend(guard_warning(assessment, relay));
     findings
 }
 
 /// Returns the guard's warning. The relay's own is preferred, because it has an estimate of the time left.
-fn guard_warning(settings: &Settings, relay: &Readiness, backlog: Backlog, amount: Option<u64>) -> Option<String> {
-    let own = Assessment::new(settings.guard(), backlog, amount?)?.warning()?;
+fn guard_warning(assessment: Option<Assessment>, relay: &Readiness) -> Option<String> {
+    let own = assessment?.warning()?;
     let Readiness::Responded { response, .. } = relay else { return Some(own) };
     let mut warnings = response["warnings"].as_array().into_iter().flatten().filter_map(|warning| warning.as_str());
     Some(warnings.find(|warning| code::split(warning).0 == code::split(&own).0).unwrap_or(&own).to_owned())

@@ -12,7 +12,7 @@ use walpost_postgres::admin::usage::drop_slot_if_retaining;
 use walpost_postgres::client::sql;
 
 use crate::config::Settings;
-use crate::telemetry::guard::{Assessment, Backlog, Growth};
+use crate::telemetry::guard::{Assessment, Growth};
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
 use crate::telemetry::status::SharedStatus;
 
@@ -51,14 +51,10 @@ fn measure(settings: &Settings, status: &SharedStatus) -> Option<(Assessment, Mo
     let now = status.clock().now();
     if settings.is_polling() {
         let (rows, at) = status.measurements().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
-        return Some((Assessment::new(settings.guard(), Backlog::Rows, rows)?, at));
+        return Some((Assessment::of_rows(settings.guard(), rows)?, at));
     }
     let (usage, at) = status.lock().server.usage.clone().filter(|(_, at)| now.since(*at) < STALE_AFTER)?;
-    let mut assessment = Assessment::new(settings.guard(), Backlog::Wal, usage.retained()?)?;
-    if let Some(safe) = usage.slot?.safe_bytes {
-        assessment.max = assessment.max.min(assessment.amount.saturating_add_signed(safe));
-    }
-    Some((assessment, at))
+    Some((Assessment::of_slot(settings.guard(), &usage)?, at))
 }
 
 /// Logs the start and the end of a warning, and repeats it. `logged` has the time of the last line, and whether it had

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use walpost_core::time::Moment;
+use walpost_postgres::admin::usage::Usage;
 
 use crate::config::settings::Guard;
 
@@ -32,9 +33,21 @@ pub(crate) struct Assessment {
 }
 
 impl Assessment {
-    /// Assesses one measurement. Returns `None` if the guard is off.
-    pub(crate) fn new(guard: Guard, backlog: Backlog, amount: u64) -> Option<Self> {
-        Some(Self { backlog, amount, max: guard.max?, is_exceeded: guard.warns_at(amount), time_left: None })
+    /// Assesses the retained WAL. Returns `None` if the guard is off or there is no slot.
+    pub(crate) fn of_slot(guard: Guard, usage: &Usage) -> Option<Self> {
+        let amount = usage.retained()?;
+        let lost_at = usage.slot.as_ref()?.safe_bytes.map_or(u64::MAX, |safe| amount.saturating_add_signed(safe));
+        Some(Self::new(guard, Backlog::Wal, amount, guard.max?.min(lost_at)))
+    }
+
+    /// Assesses the pending rows. Returns `None` if the guard is off.
+    pub(crate) fn of_rows(guard: Guard, rows: u64) -> Option<Self> {
+        Some(Self::new(guard, Backlog::Rows, rows, guard.max?))
+    }
+
+    fn new(guard: Guard, backlog: Backlog, amount: u64, max: u64) -> Self {
+        let is_exceeded = u128::from(amount) * 100 >= u128::from(max) * u128::from(guard.warn_percent);
+        Self { backlog, amount, max, is_exceeded, time_left: None }
     }
 
     /// Returns the warning, which starts with its code.
@@ -86,7 +99,29 @@ impl Growth {
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::protocol::lsn::Lsn;
+    use walpost_postgres::admin::usage::SlotUsage;
+
     use super::*;
+
+    #[test]
+    fn warns_before_a_lower_limit_of_the_server() {
+        let guard = Guard { max: Some(1000), warn_percent: 50, drops_slot: false, rows_are_kept: false };
+        let assess = |safe_bytes| {
+            let restart = Some(Lsn::new(1));
+            let slot = SlotUsage {
+                active_pid: None,
+                restart,
+                confirmed: None,
+                wal_status: None,
+                safe_bytes,
+                catalog_age: None,
+            };
+            let usage = Usage { flushed: Lsn::new(101), limit: None, oldest_writer_s: None, slot: Some(slot) };
+            Assessment::of_slot(guard, &usage).map(|found| (found.max, found.is_exceeded)).unwrap()
+        };
+        assert_eq!([None, Some(100), Some(-500)].map(assess), [(1000, false), (200, true), (0, true)]);
+    }
 
     #[test]
     fn time_left_follows_the_growth_since_the_lowest_recent_amount() {

@@ -9,7 +9,7 @@ use super::process::run;
 use super::scratch::{create_dir, write_file};
 use super::{Error, Need, Result, Scratch, services_folder};
 
-/// A program that checks the files in `deploy/` or the configuration schema.
+/// A program that checks the project's files or the relay's output.
 #[derive(Clone, Copy, Debug)]
 pub struct Tool {
     source: Source,
@@ -40,6 +40,13 @@ impl Tool {
     pub const KUBERNETES_VALIDATE: Self = Self::new(Source::PyPi("1.37.0"), "kubernetes-validate");
     /// Validates TOML against a JSON Schema. Even Better TOML is built on it.
     pub const TAPLO: Self = Self::new(Source::PyPi("0.9.3"), "taplo");
+    /// Lints JavaScript, and checks its types.
+    pub const DENO: Self = Self::new(Source::PyPi("2.9.8"), "deno");
+    /// Lints Python.
+    pub const RUFF: Self = Self::new(Source::PyPi("0.17.8"), "ruff");
+    /// Python with OpenTelemetry's protobuf definitions.
+    pub const OTLP_PYTHON: Self =
+        Self { program: "python", ..Self::new(Source::PyPi("1.38.0"), "opentelemetry-proto") };
 
     const fn new(source: Source, package: &'static str) -> Self {
         Self { source, package, program: package }

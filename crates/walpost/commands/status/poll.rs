@@ -13,7 +13,7 @@ use crate::backends::setup::SetupError;
 use crate::commands::dlq::{age, printable};
 use crate::commands::hint::command;
 use crate::exit::{CommandError, Exit};
-use crate::telemetry::guard::Backlog;
+use crate::telemetry::guard::Assessment;
 
 /// The output of `--json`. The field names are a stable interface, and the first five are those of WAL mode.
 #[derive(Serialize)]
@@ -58,7 +58,7 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
         ));
     }
     let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying);
-    findings.extend(guard_warning(polled.settings, &relay, Backlog::Rows, pending));
+    findings.extend(guard_warning(pending.and_then(|rows| Assessment::of_rows(polled.settings.guard(), rows)), &relay));
     match format {
         StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings),
         StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings),

@@ -10,10 +10,3 @@ pub(crate) struct Guard {
     pub(crate) drops_slot: bool,
     pub(crate) rows_are_kept: bool,
 }
-
-impl Guard {
-    /// Returns whether this much retained WAL, or this many pending rows, call for a warning.
-    pub(crate) fn warns_at(&self, amount: u64) -> bool {
-        self.max.is_some_and(|max| u128::from(amount) * 100 >= u128::from(max) * u128::from(self.warn_percent))
-    }
-}

@@ -1,0 +1,28 @@
+//! Lints the code that clippy cannot see, and checks the types of the status page's script.
+
+use std::fs;
+
+use walpost_testkit::servers::{Scratch, Tool};
+
+const SCRIPT: &str = include_str!("../crates/walpost/telemetry/page/script.js");
+const DENO_OPTIONS: &str =
+    r#"{"compilerOptions": {"checkJs": true, "strict": true, "lib": ["dom", "dom.iterable", "es2022"]}}"#;
+
+#[test]
+fn scripts_pass_their_linters_and_type_checks() {
+    let scratch = Scratch::new("scripts").unwrap();
+    let files =
+        [("script.js", SCRIPT), ("deno.json", DENO_OPTIONS), ("receiver.py", include_str!("traces/receiver.py"))];
+    files.iter().for_each(|(name, text)| fs::write(scratch.path().join(name), text).unwrap());
+    for (tool, arguments) in [
+        (Tool::DENO, &["check", "--no-remote", "script.js"][..]),
+        (Tool::DENO, &["lint", "script.js"]),
+        (Tool::RUFF, &["check", "--select", "E4,E7,E9,F,B,ANN", "receiver.py"]),
+    ] {
+        let mut command = tool.command().unwrap();
+        command.args(arguments).current_dir(scratch.path()).env("DENO_DIR", scratch.path().join("cache"));
+        let output = command.env("DENO_NO_UPDATE_CHECK", "1").env("NO_COLOR", "1").output().unwrap();
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
+        assert!(output.status.success(), "{arguments:?}:\n{stdout}{stderr}");
+    }
+}
