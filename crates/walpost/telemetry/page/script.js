@@ -279,7 +279,7 @@ function showUnreachable(lastResponse) {
 /** Browsers that block storage throw on any access. The token then lasts only until a reload. */
 function tabStorage() {
   try {
-    return sessionStorage;
+    return globalThis.sessionStorage;
   } catch {
     return null;
   }
