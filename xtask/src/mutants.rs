@@ -216,13 +216,12 @@ fn tests_in(listed: &str) -> Vec<String> {
 /// Reduces the root manifest to the tables that the core crate inherits, with core as the only workspace member.
 fn reduce(manifest: &str) -> String {
     let mut kept = false;
-    let mut reduced = String::new();
+    let mut reduced = String::from("[workspace]\nresolver = \"3\"\nmembers = [\"crates/core\"]\n");
     for line in manifest.lines() {
         if line.starts_with('[') {
-            kept = line.starts_with("[workspace") || line.starts_with("[profile");
+            kept = line.starts_with("[workspace.") || line.starts_with("[profile");
         }
-        let line = if line.starts_with("members") { "members = [\"crates/core\"]" } else { line };
-        if kept && !line.starts_with("exclude") {
+        if kept {
             reduced.push_str(line);
             reduced.push('\n');
         }
@@ -266,7 +265,7 @@ mod tests {
         {
             assert!(reduced.contains(kept), "{kept}");
         }
-        for removed in ["[package]", "[[bin]]", "[features]", "\n[dependencies]", "exclude"] {
+        for removed in ["[package]", "[[bin]]", "[features]", "\n[dependencies]", "exclude", "\"xtask\""] {
             assert!(!reduced.contains(removed), "{removed}");
         }
     }
