@@ -98,9 +98,12 @@ macro_rules! section {
 
 pub(super) mod poll;
 mod protection;
+mod telemetry;
 
 use poll::{Layout, Mode, Poll};
 pub(super) use protection::{Guard, Limits};
+pub use telemetry::LogFormat;
+pub(super) use telemetry::{Http, Log};
 
 section! {
     /// These keys must come before the first section header, because TOML assigns every later key to a section.
@@ -476,50 +479,6 @@ section! {
         /// How long the relay waits at shutdown for in-flight records to be delivered and checkpointed. With 0 it does
         /// not wait. Keep it below the grace period of your process manager (10 s in Docker).
         timeout_ms: Millis = Millis(8000), "2000" | "8000";
-    }
-}
-
-section! {
-    /// The HTTP endpoints of a running relay: the status page at `/`, `/metrics` for Prometheus, `/livez` (restart the
-    /// relay if it fails) and `/readyz` (investigate if it fails). Without a `token`, anyone who can connect can read
-    /// topic names and error messages.
-    "[http]" Http {
-        /// The listen address: `IP:PORT`, `localhost:PORT`, `:PORT` for all IPv4 interfaces, or `off`. Change it to
-        /// reach the endpoints from outside a container, or to run two relays on one host. With port 0, the operating
-        /// system picks a port and walpost logs it.
-        listen: Text = Text::from("127.0.0.1:9464"), "\"0.0.0.0:9465\"" | "\"off\"";
-        /// A bearer token that `/metrics` and the status page require. Without it, the probes report only codes. Use at
-        /// least 16 visible ASCII characters, such as the output of `openssl rand -hex 16`, and keep them out of this
-        /// file with `${file:/path}` or `${VARIABLE}`. A new token needs a restart.
-        token: Option<Text> = None, "\"${file:/run/secrets/http-token}\"" | "\"another-token-of-16-characters\"";
-        /// How long pending work may make no progress before `/readyz` fails; at least 1000. Pending work means
-        /// unacknowledged records, a checkpoint that is due, or WAL that the server has not sent. It is also how long
-        /// the sink may be unreachable while no records are pending. Raise it if short stalls cause false alarms.
-        stalled_after_ms: Millis = Millis(10_000), "30000" | "10000";
-    }
-}
-
-choice! {
-    /// The format of log lines.
-    pub enum LogFormat ("`\"text\"` or `\"json\"`") {
-        /// Human-readable text.
-        Text = "text",
-        /// One JSON object per line, for log collectors.
-        Json = "json",
-    }
-}
-
-section! {
-    /// Logging to standard error. The log never contains payloads or secrets.
-    "[log]" Log {
-        /// The log format: `text` for people, or `json` (one object per line) for log collectors.
-        format: LogFormat = LogFormat::Text, "\"json\"" | "\"text\"";
-        /// The log level (`error`, `warn`, `info`, `debug` or `trace`), or filter directives such as
-        /// `info,walpost_kafka=debug`. Use `debug` for troubleshooting. The environment variable `WALPOST_LOG`
-        /// overrides it. Other libraries never log below `info`, because those messages may contain query parameters.
-        level: Text = Text::from("info"), "\"debug\"" | "\"info\"";
-        /// Whether log lines about an event show its key as `aggregate_id`. Turn it off if keys are personal data.
-        event_keys: bool = true, "false" | "true";
     }
 }
 
