@@ -11,13 +11,15 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{Cause, SessionError};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::synchronous::Conflict;
-use walpost_postgres::client::error::{Class, Error as PostgresError};
+use walpost_postgres::client::error::{Class, Error as PostgresError, Phase};
 
 use super::progress::Unfinished;
 use crate::backends::setup::SetupError;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
+
+const UNDEFINED_OBJECT: &str = "42704";
 
 /// Why a connection attempt ended.
 #[derive(Debug)]
@@ -232,6 +234,12 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Unpublished(finding) => Decision::end_with(Exit::SourceRefused, finding.without_severity()),
         AttemptEnd::SchemaMismatch(findings) => schema_mismatch(&findings),
         AttemptEnd::OrphanedDlq(finding) => Decision::end_with(Exit::CheckpointRefused, finding.without_severity()),
+        // The slot was dropped after the startup checks. The next attempt's checks report that with its own exit code.
+        AttemptEnd::Postgres(error @ PostgresError::Server { phase: Phase::Starting, .. })
+            if error.sqlstate() == Some(UNDEFINED_OBJECT) =>
+        {
+            Decision::Retry(chain(&error))
+        }
         AttemptEnd::Postgres(error) => decide_by_class(error.class(), &chain(&error), Exit::SourceRefused),
         AttemptEnd::Checkpoint(error) => checkpoint_failed(&error),
         AttemptEnd::CheckpointUnavailable(error) => Decision::Retry(error.with_remedy()),

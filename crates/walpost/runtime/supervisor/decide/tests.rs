@@ -218,3 +218,12 @@ fn stop_with_unfinished_work_exits_with_code_9() {
         }
     }
 }
+
+#[test]
+fn slot_that_disappears_before_the_stream_starts_is_checked_again() {
+    let PostgresError::Server { error, .. } = refused("42704") else { unreachable!() };
+    let relay = || Relay { slot: "orders", keeps_a_checkpoint: true, sink_refusal: Exit::SinkRefused };
+    let starting = PostgresError::Server { phase: Phase::Starting, error };
+    assert!(matches!(decide(AttemptEnd::Postgres(starting), relay()), Decision::Retry(_)));
+    assert!(matches!(decide(lost(refused("42704")), relay()), Decision::End(Err(_))));
+}
