@@ -107,7 +107,8 @@ fn tracing_options_set_the_trace_column() {
         (r#", "transforms.outbox.tracing.operation.name": "read""#, Some("tracingspancontext")),
         ("", None),
     ] {
-        let loaded = crate::config::parse(&import_json(options).toml, false, &environment()).unwrap();
+        let imported = import_json(&format!(r#", "topic.prefix": "shop"{options}"#));
+        let loaded = crate::config::parse(&imported.toml, false, &environment()).unwrap();
         let router = &loaded.settings.outboxes().first().unwrap().router;
         assert_eq!(router.extensions().trace_column.as_deref(), column);
     }
