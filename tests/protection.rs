@@ -123,6 +123,7 @@ fn guard_warns_with_the_time_left_and_keeps_the_slot() {
 }
 
 #[test]
+#[ignore = "slow: the guard waits 30 seconds before it drops the slot; runs with --full"]
 fn guard_drops_the_slot_on_request_and_a_fill_loses_nothing() {
     let kafka = breakable_kafka();
     let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();
@@ -136,7 +137,10 @@ fn guard_drops_the_slot_on_request_and_a_fill_loses_nothing() {
     relay.wait_for_log("[guard_retained_wal]", LIMIT).unwrap();
     assert!(rig.walsender().is_some());
     (0..4).for_each(|_| waste_wal(&rig));
-    relay.wait_for_log("[guard_dropping_slot]", LIMIT).unwrap();
+    eventually("the drop", || {
+        rig.sql("SELECT pg_logical_emit_message(true, 'other', '')");
+        relay.log().says("[guard_dropping_slot]")
+    });
     eventually("the slot to be gone", || rig.value("SELECT count(*) FROM pg_replication_slots") == "0");
     rig.insert("key", 20, 10);
     relay.wait(LIMIT).unwrap().assert_said(21, &["walpost repair"]);

@@ -53,3 +53,21 @@ fn lines_identify_the_row_and_the_context_becomes_a_header() {
     assert_eq!(record.headers.iter().filter(|(name, _)| name == "traceparent").count(), 1);
     assert!(record.header("traceparent") == Some(PARENT) && !relay.log().contains("secret"));
 }
+
+#[test]
+fn retrying_row_has_an_age_and_its_parked_rows_count_for_the_guard() {
+    let mut rig = Polling::ready("poll_blocked");
+    rig.set("guard", "max_pending_rows", "20");
+    rig.write(1, 30, 1);
+    rig.sql(
+        "UPDATE outbox SET attempt_count = 1, next_attempt_at = '2999-01-01', occurred_at = now() - interval '1 hour' \
+         WHERE id = 1",
+    );
+    let relay = rig.start_polling();
+    wait_for_value(&relay, "walpost_dead_letters_open", &[], 29.0);
+    wait_for_value(&relay, "walpost_pending_events", &[], 1.0);
+    wait_for_status(&rig, &relay, "the warning", |report| {
+        report["findings"].to_string().says("[guard_pending_rows]") && report["endpoint"]["warnings"][0].is_string()
+    });
+    assert!(value(&relay, "walpost_oldest_pending_age_seconds", &[]) >= 3600.0);
+}

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use indicatif::HumanBytes;
 use tokio::time::sleep;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
@@ -12,7 +13,7 @@ use walpost_postgres::admin::usage::drop_slot_if_retaining;
 use walpost_postgres::client::sql;
 
 use crate::config::Settings;
-use crate::telemetry::guard::{Assessment, Growth};
+use crate::telemetry::guard::{Assessment, Growth, Overflow};
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
 use crate::telemetry::status::SharedStatus;
 
@@ -27,10 +28,12 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     let Some(max) = settings.guard().max else { return };
     let (mut growth, mut measured_at, mut logged) = (Growth::default(), None, None);
+    let mut overflow = Overflow::default();
     loop {
         sleep(CHECK_INTERVAL).await;
         let Some((mut assessment, at)) = measure(&settings, &status) else {
             status.measurements().guard = None;
+            overflow = Overflow::default();
             continue;
         };
         if measured_at.replace(at) == Some(at) {
@@ -38,10 +41,13 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         }
         assessment.time_left = growth.time_left((at, assessment.amount), assessment.max);
         log(&assessment, at, &mut logged);
-        let must_drop = settings.guard().drops_slot && assessment.amount >= max && growth.is_growing();
         status.measurements().guard = Some(assessment);
-        if must_drop {
-            drop_slot(&settings, max).await;
+        let usage = status.lock().server.usage.clone().filter(|_| settings.guard().drops_slot);
+        if let Some((usage, at)) = usage
+            && let Some(sizes) = usage.retained().zip(usage.unconfirmed())
+            && overflow.must_drop(at, sizes, max)
+        {
+            drop_slot(&settings, max, usage.oldest_writer_s).await;
         }
     }
 }
@@ -51,7 +57,9 @@ fn measure(settings: &Settings, status: &SharedStatus) -> Option<(Assessment, Mo
     let now = status.clock().now();
     if settings.is_polling() {
         let (rows, at) = status.measurements().pending_rows.filter(|(_, at)| now.since(*at) < COUNT_STALE_AFTER)?;
-        return Some((Assessment::of_rows(settings.guard(), rows)?, at));
+        // Rows that are parked behind a failed row fill the table too.
+        let blocked = status.lock().letters.as_ref().map_or(0, |dlq| dlq.open);
+        return Some((Assessment::of_rows(settings.guard(), rows + blocked)?, at));
     }
     let (usage, at) = status.lock().server.usage.clone().filter(|(_, at)| now.since(*at) < STALE_AFTER)?;
     Some((Assessment::of_slot(settings.guard(), &usage)?, at))
@@ -77,14 +85,16 @@ fn log(assessment: &Assessment, now: Moment, logged: &mut Option<(Moment, bool)>
 }
 
 /// Drops the slot. The relay then finds it missing when it reconnects, and exits.
-async fn drop_slot(settings: &Settings, max: u64) {
+async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<f64>) {
     let (source, slot) = (settings.source(), settings.source().slot().as_str());
     // This comes first, because the relay may exit before the statement has returned.
     tracing::error!(
         code = "guard_dropping_slot",
         slot,
-        "dropping the slot, because it retains guard.max_retained_wal; to publish the gap from the outbox tables once \
-         the cause is fixed, run: walpost repair --fill"
+        oldest_writer_seconds,
+        "dropping the slot, because it retains more than {} of WAL (guard.max_retained_wal); once the cause is fixed, \
+         publish the gap from the outbox tables, with a --margin above the longest transaction: walpost repair --fill",
+        HumanBytes(max)
     );
     let dropped = async {
         let session = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;

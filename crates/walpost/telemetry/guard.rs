@@ -12,6 +12,9 @@ use crate::config::settings::Guard;
 /// The period from which the growth rate is taken.
 const WINDOW: Duration = Duration::from_secs(300);
 
+/// How long a slot above the maximum must fall further behind before it is dropped.
+const GRACE_PERIOD: Duration = Duration::from_secs(30);
+
 /// What the guard measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Backlog {
@@ -28,6 +31,7 @@ pub(crate) struct Assessment {
     pub(crate) max: u64,
     /// Whether the amount has reached the warning level.
     pub(crate) is_exceeded: bool,
+    pub(crate) drops_slot: bool,
     /// Set while the amount is growing.
     pub(crate) time_left: Option<Duration>,
 }
@@ -47,12 +51,12 @@ impl Assessment {
 
     fn new(guard: Guard, backlog: Backlog, amount: u64, max: u64) -> Self {
         let is_exceeded = u128::from(amount) * 100 >= u128::from(max) * u128::from(guard.warn_percent);
-        Self { backlog, amount, max, is_exceeded, time_left: None }
+        Self { backlog, amount, max, is_exceeded, drops_slot: guard.drops_slot, time_left: None }
     }
 
     /// Returns the warning, which starts with its code.
     pub(crate) fn warning(&self) -> Option<String> {
-        let &Self { backlog, amount, max, is_exceeded, time_left } = self;
+        let &Self { backlog, amount, max, is_exceeded, drops_slot, time_left } = self;
         let state = match backlog {
             Backlog::Wal => format!(
                 "[guard_retained_wal] the slot retains {} of WAL, and the maximum is {}",
@@ -60,7 +64,7 @@ impl Assessment {
                 HumanBytes(max)
             ),
             Backlog::Rows => format!(
-                "[guard_pending_rows] the outbox has {} pending rows, and the maximum is {}",
+                "[guard_pending_rows] the outbox has {} unsent rows, and the maximum is {}",
                 HumanCount(amount),
                 HumanCount(max)
             ),
@@ -69,7 +73,8 @@ impl Assessment {
             Some(left) => format!("; at the current rate, the time left is about {}", HumanDuration(left)),
             None => String::new(),
         };
-        is_exceeded.then(|| format!("{state}{outlook}; see \"The guard warns\" in docs/runbook.md"))
+        let action = if drops_slot { "; guard.drop_slot is on" } else { "" };
+        is_exceeded.then(|| format!("{state}{outlook}{action}; see \"The guard warns\" in docs/runbook.md"))
     }
 }
 
@@ -78,12 +83,6 @@ impl Assessment {
 pub(crate) struct Growth(VecDeque<(Moment, u64)>);
 
 impl Growth {
-    /// Returns whether the last measurement is above the one before it.
-    pub(crate) fn is_growing(&self) -> bool {
-        let mut amounts = self.0.iter().rev().map(|(_, amount)| amount);
-        amounts.next().zip(amounts.next()).is_some_and(|(last, before)| last > before)
-    }
-
     /// Adds a measurement, and returns the time until the amount reaches `max` if it has grown.
     pub(crate) fn time_left(&mut self, (at, amount): (Moment, u64), max: u64) -> Option<Duration> {
         while self.0.len() > 1 && self.0.front().is_some_and(|(first, _)| at.since(*first) > WINDOW) {
@@ -94,6 +93,26 @@ impl Growth {
         let grown = u128::from(amount - lowest);
         let millis = (u128::from(max.saturating_sub(amount)) * at.since(since).as_millis()).checked_div(grown)?;
         Some(Duration::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)))
+    }
+}
+
+/// Decides whether dropping the slot is the only way to stop the retained WAL from growing.
+///
+/// It is not while a relay gains on its backlog. Nor is it if the slot has confirmed most of the WAL: then `restart_lsn`
+/// either follows soon, or an open transaction holds it, which would also block the new slot of a fill.
+#[derive(Debug, Default)]
+pub(crate) struct Overflow {
+    /// When the slot last gained or was below the maximum, and its unconfirmed WAL then.
+    since: Option<(Moment, u64)>,
+}
+
+impl Overflow {
+    /// Adds a measurement of the retained and the unconfirmed WAL, and returns whether to drop the slot.
+    pub(crate) fn must_drop(&mut self, at: Moment, (retained, unconfirmed): (u64, u64), max: u64) -> bool {
+        let is_over = retained >= max && unconfirmed >= max / 2;
+        let unchanged = self.since.filter(|(_, before)| unconfirmed >= *before);
+        self.since = is_over.then(|| unchanged.unwrap_or((at, unconfirmed)));
+        self.since.is_some_and(|(since, before)| at.since(since) >= GRACE_PERIOD && unconfirmed > before)
     }
 }
 
@@ -121,6 +140,24 @@ mod tests {
             Assessment::of_slot(guard, &usage).map(|found| (found.max, found.is_exceeded)).unwrap()
         };
         assert_eq!([None, Some(100), Some(-500)].map(assess), [(1000, false), (200, true), (0, true)]);
+    }
+
+    #[test]
+    fn drops_only_a_slot_that_keeps_falling_behind() {
+        for (case, measurements, expected) in [
+            ("stuck", [(100, 90), (101, 91), (102, 92)], [false, false, true]),
+            ("below the maximum at first", [(99, 90), (101, 91), (102, 92)], [false; 3]),
+            ("catching up", [(100, 90), (101, 80), (102, 81)], [false; 3]),
+            ("held by a transaction", [(100, 1), (110, 2), (120, 3)], [false; 3]),
+            ("no writes", [(100, 90); 3], [false; 3]),
+        ] {
+            let (mut overflow, mut at) = (Overflow::default(), Moment::default());
+            let drops = measurements.map(|sizes| {
+                at = at.after(GRACE_PERIOD / 2);
+                overflow.must_drop(at, sizes, 100)
+            });
+            assert_eq!(drops, expected, "{case}");
+        }
     }
 
     #[test]

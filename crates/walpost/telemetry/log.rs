@@ -46,11 +46,7 @@ pub(crate) fn has_event_keys() -> bool {
 /// Turns debug logging on, or restores the configured filter. If that already includes it, switches to `info` instead.
 pub(crate) fn toggle_debug() {
     if let Some(filter) = TOGGLE.get().and_then(|toggle| toggle()) {
-        tracing::warn!(
-            code = "log_level_changed",
-            filter,
-            "SIGUSR1: changed the log level; send it again to undo this"
-        );
+        tracing::warn!(code = "log_level_changed", filter, "SIGUSR1: changed the log level");
     }
 }
 

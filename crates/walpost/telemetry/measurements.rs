@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::time::{Moment, Timestamp};
-use walpost_core::wal::session::View;
 
 use super::guard::Assessment;
 
@@ -104,31 +103,49 @@ impl Latency {
 pub(super) struct Density {
     events: u64,
     bytes: u64,
+    /// The events since the received position last moved. It stands still during a transaction.
+    in_transaction: u64,
 }
 
 impl Density {
-    /// Adds the progress between two views of one session.
-    pub(super) fn observe(&mut self, before: &View, after: &View) {
-        self.events += after.counters.events.saturating_sub(before.counters.events);
-        self.bytes += after.received.bytes_since(before.received);
+    /// Adds the events that were received, and the bytes by which the received position moved meanwhile.
+    pub(super) fn observe(&mut self, events: u64, bytes: u64) {
+        self.in_transaction += events;
+        if bytes > 0 {
+            self.events += std::mem::take(&mut self.in_transaction);
+            self.bytes += bytes;
+        }
         if self.events > 2 * DENSITY_EVENTS {
             (self.events, self.bytes) = (self.events / 2, self.bytes / 2);
         }
     }
 
-    /// Returns the likely number of events in this much WAL.
+    /// Forgets a partly received transaction, which the next session receives again.
+    pub(super) fn restart(&mut self) {
+        self.in_transaction = 0;
+    }
+
+    /// Returns the likely number of events that have not been received, if this much WAL follows the received position.
     pub(super) fn events_in(self, bytes: u64) -> u64 {
-        // The position may not move during a large transaction, but no insert takes less WAL than this.
-        const SMALLEST_INSERT: u128 = 64;
-        let events = u128::from(self.events);
-        let estimate = (u128::from(bytes) * events).checked_div(u128::from(self.bytes).max(events * SMALLEST_INSERT));
-        estimate.and_then(|estimate| u64::try_from(estimate).ok()).unwrap_or(0)
+        let estimate = (u128::from(bytes) * u128::from(self.events)).checked_div(self.bytes.into());
+        estimate.and_then(|estimate| u64::try_from(estimate).ok()).unwrap_or(0).saturating_sub(self.in_transaction)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn estimate_falls_while_a_transaction_is_received() {
+        let mut density = Density::default();
+        density.observe(60, 0);
+        assert_eq!(density.events_in(3000), 0);
+        density.observe(40, 1000);
+        assert_eq!(density.events_in(2000), 200);
+        density.observe(70, 0);
+        assert_eq!(density.events_in(2000), 130);
+    }
 
     #[test]
     fn latency_buckets_include_their_upper_bound() {

@@ -97,7 +97,7 @@ impl<'a> Facts<'a> {
         let age =
             |time: Option<Timestamp>| time.and_then(|time| self.wall.since(time)).unwrap_or_default().as_secs_f64();
         let seen = match self.poll {
-            Some(poll) => poll.oldest_ready?,
+            Some(poll) => poll.oldest_pending?,
             None => self.snapshot.last.as_ref().and_then(|view| view.oldest_unsettled),
         };
         Some(self.behind_seconds()?.max(age(seen)))

@@ -215,7 +215,13 @@ impl Recorder {
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
         let stream = next_snapshot(self.stream.as_ref(), view, has_acknowledged, self.checkpoint_due_since, now);
         self.totals.counters = sum(self.past, stream.view.counters);
-        self.stream.iter().for_each(|before| self.publishing.density.observe(&before.view, &stream.view));
+        match (&self.stream, &stream.view) {
+            (Some(StreamSnapshot { view: before, .. }), after) => {
+                let events = after.counters.events.saturating_sub(before.counters.events);
+                self.publishing.density.observe(events, after.received.bytes_since(before.received));
+            }
+            (None, _) => self.publishing.density.restart(),
+        }
         self.publishing.rate_limited = self.past_rate_limited + session.rate_limited();
         self.copy_publishing(session.breaker(), stream.view.owed.records > 0 && !has_acknowledged);
         if self.traffic_copied_at.is_none_or(|copied_at| now.since(copied_at) >= TRAFFIC_INTERVAL) {

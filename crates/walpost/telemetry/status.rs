@@ -47,9 +47,9 @@ pub(crate) struct PollSnapshot {
     pub(super) leases: usize,
     pub(super) fenced_writes: u64,
     pub(super) retrying_rows: Option<u64>,
-    /// The time of the oldest row that was ready at the last sweep, if there was one. `None` before the first sweep.
+    /// The time of the oldest pending row at the last sweep, if there was one. `None` before the first sweep.
     #[allow(clippy::option_option, reason = "an unknown age is not an empty table")]
-    pub(super) oldest_ready: Option<Option<Timestamp>>,
+    pub(super) oldest_pending: Option<Option<Timestamp>>,
 }
 
 /// The start of a [`Phase::Reconnecting`] reason that stands for a running backfill. That enum is public and

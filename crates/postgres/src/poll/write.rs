@@ -32,6 +32,8 @@ pub struct Sweep {
     pub blocked_keys: u64,
     /// The age of the oldest row that is ready, if there is one and the table has a time column.
     pub oldest_ready: Option<Duration>,
+    /// The same for the rows that wait for another attempt.
+    pub oldest_retrying: Option<Duration>,
 }
 
 impl PolledTable {
@@ -147,7 +149,8 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
-        let sql @ Sql { table, key, may_block, is_parked, columns, statuses, .. } = &self.sql;
+        let sql @ Sql { table, key, may_block, is_parked, is_timed, columns, statuses, .. } = &self.sql;
+        let time = format!("{}::timestamptz", self.time.as_deref().unwrap_or("NULL"));
         let (Columns { id, status, next_attempt_at, .. }, dead) = (columns, &statuses.dead);
         let head = |condition: &str| {
             format!(
@@ -169,19 +172,22 @@ impl PolledTable {
                      LIMIT {RELEASED_ROWS}))
                  RETURNING 1)
              SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {status} = {dead}),
-                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {}
+                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
+                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
              FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
             sql.oldest_ready_age(self.time.as_deref())
         );
         let row = session.text_row(&statement).await?;
         let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
+        let age = |index| row.number(index).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         Ok(Sweep {
             released: row.number(0)?,
             dead,
             parked,
             retrying: all - dead - parked,
             blocked_keys: row.number(4)?,
-            oldest_ready: row.number(5).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+            oldest_ready: age(5),
+            oldest_retrying: age(6),
         })
     }
 }

@@ -57,7 +57,7 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
             command("run")
         ));
     }
-    let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying);
+    let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying + summary.parked + summary.dead);
     findings.extend(guard_warning(pending.and_then(|rows| Assessment::of_rows(polled.settings.guard(), rows)), &relay));
     match format {
         StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings),

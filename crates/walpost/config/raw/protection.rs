@@ -33,12 +33,13 @@ section! {
     "[guard]" Guard {
         /// In WAL mode, the most WAL that the slot may retain. Choose less than the free space of the server's disk.
         max_retained_wal: Option<Size> = None, "\"50GiB\"" | "\"10GiB\"";
-        /// In poll mode, the most pending rows that the table may hold.
+        /// In poll mode, the most unsent rows that the table may hold, including dead and parked ones.
         max_pending_rows: Option<u64> = None, "5000000" | "100000";
         /// The percentage of the maximum at which the warning starts, from 1 to 100.
         warn_percent: u64 = 50, "80" | "50";
-        /// Whether the relay drops its slot when the retained WAL reaches the maximum and is still growing. The relay
-        /// then exits, and publishes nothing until you run `walpost repair --fill`. It needs `rows_are_kept`.
+        /// Whether the relay drops its slot when the retained WAL is above the maximum and delivery has fallen further
+        /// behind for 30 seconds. The relay then exits, and publishes nothing until you run `walpost repair --fill`. It
+        /// needs `rows_are_kept`.
         drop_slot: bool = false, "true" | "false";
         /// Your assertion that nothing deletes an outbox row before it is published. Without it, a dropped slot could
         /// lose events. `[retention]` removes only published rows.

@@ -75,7 +75,7 @@ metrics! {
     /// WAL. Omitted while another relay holds the slot.
     Gauge "walpost_behind_seconds" [] = |facts, to| to.put_known(facts.behind_seconds());
     /// Age in seconds of the oldest pending event, or 0 if there is none. While the relay cannot see that event, it is
-    /// the upper bound that `walpost_behind_seconds` gives. Poll mode takes the oldest row that is ready.
+    /// the upper bound that `walpost_behind_seconds` gives.
     Gauge "walpost_oldest_pending_age_seconds" [] = |facts, to| to.put_known(facts.oldest_pending_seconds());
     /// Events that are neither published nor dead-lettered. Poll mode counts the table's rows that are due or being
     /// retried. WAL mode adds an estimate for the WAL that it has not received, from the events per byte of recent WAL.

@@ -91,11 +91,11 @@ fn page(snapshot: &Snapshot, seconds: u64) -> Page {
 #[test]
 fn full_snapshot_renders_every_metric() {
     let (snapshot, about) = (full_snapshot(), about());
-    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2), oldest_ready: Some(None) };
+    let poll = PollSnapshot { leases: 5, fenced_writes: 1, retrying_rows: Some(2), oldest_pending: Some(None) };
     let mut facts = Facts { poll: Some(poll), ..Facts::new(&snapshot, &about, at(100), Timestamp::default()) };
     let time_left = Some(Duration::ZERO);
     facts.measurements.guard =
-        Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, time_left });
+        Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, drops_slot: false, time_left });
     facts.measurements.spans = Some(Default::default());
     let page = Page::parse(&render(&facts)).unwrap();
     let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();

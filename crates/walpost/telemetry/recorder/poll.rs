@@ -25,6 +25,8 @@ pub(crate) struct PollReport {
     sweep: Option<Sweep>,
     /// The time of the oldest row that was ready at the last sweep.
     oldest_ready: Option<Timestamp>,
+    /// The same, but including the rows that wait for a retry.
+    oldest_pending: Option<Timestamp>,
 }
 
 impl PollReport {
@@ -33,6 +35,7 @@ impl PollReport {
         let kept = self.sweep.get_or_insert(sweep);
         *kept = if sweep.released == 0 { sweep } else { *kept };
         self.oldest_ready = sweep.oldest_ready.map(|age| wall_clock().before(age));
+        self.oldest_pending = sweep.oldest_ready.max(sweep.oldest_retrying).map(|age| wall_clock().before(age));
     }
 }
 
@@ -72,7 +75,7 @@ impl Recorder {
             leases: status.leases,
             fenced_writes: report.fenced_writes,
             retrying_rows,
-            oldest_ready: report.sweep.map(|_| report.oldest_ready),
+            oldest_pending: report.sweep.map(|_| report.oldest_pending),
         });
         let mut snapshot = self.status.lock();
         if snapshot.link.is_some() {
