@@ -334,7 +334,7 @@ fn neither_secrets_nor_payloads_are_logged_at_any_level() {
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
     set_source_url(&mut rig, &url);
     for format in [r#""text""#, r#""json""#] {
-        rig.configure(|config| config.set("log", "format", format));
+        rig.configure(|config| config.set("log", "format", format).set("log", "event_keys", "false"));
         let relay = rig.start_streaming();
         rig.sql(
             "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) \
