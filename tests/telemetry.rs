@@ -1,7 +1,6 @@
 //! The output of `/metrics`, `/livez`, `/readyz` and `walpost status` while servers and networks fail.
 
 use serde_json::Value;
-use walpost::telemetry::metrics::METRICS;
 use walpost::telemetry::reference;
 use walpost_testkit::exposition::Page;
 use walpost_testkit::proxy::{Cut, Proxy};
@@ -300,6 +299,7 @@ fn monitoring_page_lists_exactly_the_existing_metrics() {
     );
     let is_part_of_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let named = page.split(|c| !is_part_of_name(c)).filter(|word| word.starts_with("walpost_"));
-    let unknown: Vec<_> = named.filter(|word| METRICS.iter().all(|metric| metric.name != *word)).collect();
+    let is_listed = |word: &str| generated.contains(&format!("\n| `{}` |", word.trim_end_matches("_bucket")));
+    let unknown: Vec<_> = named.filter(|word| !is_listed(word)).collect();
     assert_eq!(unknown, Vec::<&str>::new(), "docs/monitoring.md names metrics that do not exist");
 }

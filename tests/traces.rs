@@ -78,9 +78,9 @@ fn silent_receiver_delays_no_event_and_reconcile_ignores_span_ids() {
     assert!(parents.len() == 500 && parents.iter().all(|parent| parent.contains(TRACE) && parent != PARENT));
     eventually("dropped spans", || value(&relay, "walpost_spans_total", &[("outcome", "dropped")]) >= 960.0);
     relay.stop(LIMIT).unwrap().assert_success();
-    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(0, &[r#""matching":500"#]);
+    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(0, &[r#""matching": 500"#]);
     rig.sql("UPDATE events SET trace = replace(trace, '0af7', '1af7') WHERE id = 1");
-    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(5, &[r#""altered":1"#]);
+    rig.call(&["reconcile", "--since", "1h", "--json"]).assert_said(5, &[r#""altered": 1"#]);
 }
 
 #[test]
