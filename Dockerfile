@@ -11,12 +11,12 @@ RUN cargo build --release --locked --package walpost --features vendored,msk-iam
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
-    && groupadd --gid 65532 walpost \
-    && useradd --uid 65532 --gid 65532 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
+    && groupadd --system --gid 999 walpost \
+    && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
 COPY --from=build /src/target/release/walpost /usr/local/bin/walpost
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
-USER 65532:65532
+USER 999:999
 ENV WALPOST_CONFIG=/etc/walpost/walpost.toml
 ENTRYPOINT ["walpost"]
 CMD ["run"]

@@ -99,7 +99,7 @@ fn documented_values_give_a_hardened_relay_whose_standby_counts_as_ready() {
         assert_eq!(container[probe]["httpGet"], json!({ "path": "/livez", "port": "http" }));
     }
     assert_eq!(container["ports"], json!([{ "name": "http", "containerPort": 9464 }]));
-    assert_eq!(pod["spec"]["securityContext"]["runAsUser"], 65532);
+    assert_eq!(pod["spec"]["securityContext"]["runAsUser"], 999);
     assert_eq!(container["securityContext"]["readOnlyRootFilesystem"], true);
 
     let token = json!({ "name": "orders-walpost", "key": "token" });

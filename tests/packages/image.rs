@@ -35,9 +35,9 @@ fn image_relays_events_as_a_numeric_user() {
 
     let image: Value = serde_json::from_str(&buildah.call(&["inspect", "--type=image", "walpost"]).unwrap()).unwrap();
     let settings = &image["OCIv1"]["config"];
-    assert_eq!(settings["User"], "65532:65532");
+    assert_eq!(settings["User"], "999:999");
     let container = buildah.container("walpost").unwrap();
-    assert_eq!(container.shell("echo $(id -u):$(id -g)").unwrap(), "65532:65532");
+    assert_eq!(container.shell("echo $(id -u):$(id -g)").unwrap(), "999:999");
     container.shell("touch /var/lib/walpost/checkpoint; test -s /etc/ssl/certs/ca-certificates.crt").unwrap();
     assert_stripped(&container.root().unwrap().join("usr/local/bin/walpost"));
 

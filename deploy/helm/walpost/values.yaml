@@ -53,10 +53,10 @@ minReadySeconds: 15
 
 podSecurityContext:
   runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
+  runAsUser: 999
+  runAsGroup: 999
   # Lets the relay read the Secret's files, which are not world-readable.
-  fsGroup: 65532
+  fsGroup: 999
   seccompProfile: { type: RuntimeDefault }
 securityContext:
   allowPrivilegeEscalation: false
