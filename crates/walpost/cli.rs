@@ -159,8 +159,8 @@ struct Status {
     json: bool,
     /// Show the running relay's status page until Ctrl-C
     ///
-    /// Queries only the relay at http.listen, every two seconds. Shows its state, throughput, lag, topics and dead
-    /// letters. See docs/status-page.md.
+    /// Queries the relay at http.listen every two seconds, and does not connect to the database. Shows the relay's
+    /// state, open dead letters, throughput, lag and topics. See docs/status-page.md.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
 }

@@ -102,8 +102,13 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
     };
     let reason = match dropped.await {
         Ok(true) => return,
-        Ok(false) => "it retains less now, or is not a pgoutput slot of this database".to_owned(),
+        Ok(false) => "the slot is below the maximum again, or is not a pgoutput slot of this database".to_owned(),
         Err(error) => chain(&error),
     };
-    tracing::error!(code = "guard_drop_failed", slot, reason, "did not drop the slot; retrying if it still grows");
+    tracing::error!(
+        code = "guard_drop_failed",
+        slot,
+        reason,
+        "cannot drop the slot; retrying while delivery falls behind"
+    );
 }

@@ -59,7 +59,8 @@ pub(crate) fn refused((topic, identity): (&str, Identity), Failure { class, reas
     }
 }
 
-/// Logs the `count`th row dead-lettered on this connection, after this many failed deliveries.
+/// Logs a row that was moved to the DLQ. `count` is the number of such rows on this connection, and `failures` is the
+/// number of this row's failed deliveries.
 pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
     if count > DEAD_LETTER_LOG_LIMIT && !count.is_multiple_of(DEAD_LETTER_LOG_LIMIT) {
         return;

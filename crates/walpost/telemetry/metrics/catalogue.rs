@@ -77,8 +77,8 @@ metrics! {
     /// Age in seconds of the oldest pending event, or 0 if there is none. While the relay cannot see that event, it is
     /// the upper bound that `walpost_behind_seconds` gives.
     Gauge "walpost_oldest_pending_age_seconds" [] = |facts, to| to.put_known(facts.oldest_pending_seconds());
-    /// Events that are neither published nor dead-lettered. Poll mode counts the table's rows that are due or being
-    /// retried. WAL mode adds an estimate for the WAL that it has not received, from the events per byte of recent WAL.
+    /// Events that wait to be published, excluding dead letters. Poll mode counts the rows that are due or being retried.
+    /// WAL mode counts the received events, and estimates the rest from the number of events per byte of recent WAL.
     Gauge "walpost_pending_events" [] = |facts, to| to.put_known(facts.pending_events());
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
