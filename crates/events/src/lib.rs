@@ -1,0 +1,1 @@
+//! Validates, redacts and encodes events.
