@@ -35,8 +35,14 @@ fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
     sources
 }
 
-const PRODUCT: &[&str] =
-    &["crates/core/src", "crates/postgres/src", "crates/kafka/src", "crates/walpost", "crates/inbox"];
+const PRODUCT: &[&str] = &[
+    "crates/core/src",
+    "crates/events/src",
+    "crates/postgres/src",
+    "crates/kafka/src",
+    "crates/walpost",
+    "crates/inbox",
+];
 
 /// The lowercase words that stand between `before` and `after`.
 fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Iterator<Item = &'a str> {

@@ -104,8 +104,9 @@ fn schema_accepts_the_documented_examples_and_every_key() {
     }
     assert!(files.len() > 10, "only {} examples", files.len());
     for section in raw::manual() {
+        let parent = if section.header.contains("[outbox.") { "[[outbox]]\n" } else { "" };
         for key in &section.keys {
-            files.extend(key.samples.map(|value| format!("{}\n{} = {value}", section.header, key.name)));
+            files.extend(key.samples.map(|value| format!("{parent}{}\n{} = {value}", section.header, key.name)));
         }
     }
     Editor::new().assert_accepts(&files);

@@ -4,6 +4,7 @@
 
 #[cfg(feature = "kafka")]
 mod compare;
+mod contract;
 mod dlq;
 mod import;
 mod leading_config;
@@ -84,6 +85,9 @@ enum Command {
     /// Prints a short table, followed by one line for each problem. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
+    /// Check the JSON Schemas of event contracts
+    #[command(subcommand)]
+    Contract(contract::Contract),
     /// Inspect, replay or drop dead letters (undeliverable rows)
     #[command(subcommand)]
     Dlq(dlq::Dlq),
@@ -345,6 +349,7 @@ fn perform(command: Command) -> Exit {
             with_settings(&config, |settings| commands::status(settings, form))
         }
         Command::Dlq(dlq) => with_options(dlq.into_action(), commands::dlq),
+        Command::Contract(contract) => finish(async { contract.perform() }),
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),

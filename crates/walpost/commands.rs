@@ -17,6 +17,7 @@ macro_rules! complain {
 mod check;
 mod checkpoint;
 mod config_new;
+mod contract;
 mod dlq;
 pub(crate) mod hint;
 mod import;
@@ -34,6 +35,7 @@ mod status;
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
 pub(crate) use config_new::{NewConfig, config_new};
+pub(crate) use contract::check_contracts;
 pub use dlq::{Dlq, DlqFormat, Marking, dlq};
 pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};

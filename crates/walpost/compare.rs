@@ -5,26 +5,34 @@
 mod report;
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::time::Duration;
 
 use bytes::Bytes;
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::record::Record;
 use walpost_core::trace::{TRACEPARENT, TraceParent};
 use walpost_core::wal::preview::Preview;
+use walpost_events::volatile;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::describe::describe;
 
+use crate::backends::setup::SetupError;
 use crate::config::settings::{Settings, Sink};
 use crate::exit::{CommandError, Exit};
 
 /// Differs between two runs of the same relay.
 const RUN_ID_HEADER: &str = "__debezium.context.runId";
+
+/// How long to wait for a schema registry. It exceeds the timeout of one request.
+const SCHEMA_WAIT: Duration = Duration::from_secs(12);
 
 /// The position of the trace ID in a `traceparent`.
 const TRACE_ID: std::ops::Range<usize> = 3..35;
@@ -129,13 +137,13 @@ pub(crate) fn label(id: &[u8]) -> String {
 pub(crate) fn comparable<'a>(headers: &[Header<'a>]) -> Vec<Header<'a>> {
     let stable = |(name, value): Header<'a>| match value {
         Some(value) if name == TRACEPARENT && TraceParent::parse(value).is_some() => value.get(TRACE_ID),
-        value => value.filter(|_| name != RUN_ID_HEADER),
+        value => value.filter(|value| name != RUN_ID_HEADER && !volatile::is_volatile_header(name, value)),
     };
     headers.iter().map(|&header| (header.0, stable(header))).collect()
 }
 
 fn hashes(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> [u64; 3] {
-    [hash(key), hash(value), hash(comparable(headers))]
+    [hash(key), hash(value.map(|value| volatile::stable_value(value, headers))), hash(comparable(headers))]
 }
 
 pub(crate) fn identity(value: impl Hash + Copy) -> u128 {
@@ -153,12 +161,25 @@ pub(crate) async fn route(
     preview: &mut Preview,
     sql: &sql::Session,
     message: &Bytes,
-) -> Result<Option<Result<Record, RowError>>, PostgresError> {
-    let routed = preview.apply(message);
+) -> Result<Option<Result<Record, RowError>>, SetupError> {
+    let (mut routed, since) = (preview.apply(message), Instant::now());
+    while let Ok(Some(Err(error))) = &routed
+        && let Some(reason) = error.pending_reason()
+    {
+        // An event whose subject is missing cannot have been published, which the comparison should report.
+        if code::split(reason).0 != Some("registry_unavailable") {
+            return Ok(Some(Err(RowError::new(reason))));
+        }
+        if since.elapsed() >= SCHEMA_WAIT {
+            return Err(CommandError::with_message(Exit::Unreachable, reason).into());
+        }
+        sleep(Duration::from_millis(5)).await;
+        routed = preview.apply(message);
+    }
     if let Some(relation) = preview.undescribed() {
         preview.described(relation, &describe(sql, relation).await?);
     }
-    routed.map_err(|error| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() })
+    routed.map_err(|error| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() }.into())
 }
 
 /// Returns a reader for the sink's topics.

@@ -7,10 +7,12 @@
 //!
 //! This module opens no connections. `walpost check` runs the checks that need a server.
 
+pub(crate) mod contract_files;
 pub mod environment;
 mod field;
 mod finding;
 mod interpolate;
+pub(crate) mod key_file;
 pub(crate) mod log_filter;
 mod overrides;
 pub mod raw;
@@ -187,9 +189,13 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
     if password.or(parameter.as_deref()).is_some_and(is_literal) && !overrides::is_variable(url.place) {
         findings.warn(&url.key, url.place, WARNING);
     }
-    let token = &file.http.token;
-    if token.value.as_ref().is_some_and(|text| is_literal(&text.unexpanded)) && !overrides::is_variable(token.place) {
-        findings.warn(&token.key, token.place, WARNING.replace("password", "token"));
+    let registries = file.steps.iter().filter_map(|steps| steps.registry.as_ref());
+    let secrets = registries.flat_map(|registry| [(&registry.password, "password"), (&registry.token, "token")]);
+    for (field, noun) in secrets.chain([(&file.http.token, "token")]) {
+        if field.value.as_ref().is_some_and(|text| is_literal(&text.unexpanded)) && !overrides::is_variable(field.place)
+        {
+            findings.warn(&field.key, field.place, WARNING.replace("password", noun));
+        }
     }
     let kafka = &file.sink.kafka;
     let in_file = kafka.value.0.iter().filter(|property| !overrides::is_variable(property.place));

@@ -14,11 +14,14 @@ mod compat;
 pub mod config;
 pub mod debezium;
 pub mod exit;
+mod http_client;
 mod input;
 pub mod output;
 mod progress;
+mod registry;
 pub mod runtime;
 pub mod telemetry;
+mod wall_clock;
 
 #[doc(hidden)]
 pub use compat::*;

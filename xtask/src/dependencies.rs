@@ -56,12 +56,14 @@ mod tests {
             names.dedup();
             names
         };
-        assert_eq!(workspace("walpost"), ["walpost-core", "walpost-kafka", "walpost-postgres"]);
+        assert_eq!(workspace("walpost"), ["walpost-core", "walpost-events", "walpost-kafka", "walpost-postgres"]);
+        assert_eq!(workspace("walpost-events"), ["walpost-core"]);
         assert_eq!(workspace("walpost-kafka"), ["walpost-core"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core"]);
         assert!(workspace("walpost-core").is_empty());
         assert!(workspace("walpost-inbox").is_empty());
         assert!(!dependencies_of("walpost-inbox").iter().any(|name| name.contains("kafka")));
+        assert!(!dependencies_of("walpost-events").iter().any(|name| name == "tokio" || name == "reqwest"));
         let core = dependencies_of("walpost-core");
         for io in ["async-std", "chrono", "log", "mio", "rustls", "smol", "socket2", "time", "tokio", "tracing"] {
             assert!(!core.iter().any(|name| name == io), "walpost-core depends on {io}");

@@ -13,7 +13,7 @@
 
 pub mod admin;
 mod matching;
-mod reference;
+pub(crate) mod reference;
 mod wal_row;
 
 use bytes::Bytes;

@@ -25,6 +25,7 @@ mod options;
 pub mod outbox;
 mod placement;
 mod topic;
+pub mod transform;
 
 use std::sync::Arc;
 
@@ -41,9 +42,10 @@ pub use self::options::{
 };
 pub use self::placement::{Placement, Target};
 use self::topic::{Rename, Routes, uses_schema};
+use self::transform::SharedTransform;
 use crate::connect::Value;
 use crate::diagnostics::row_error::RowError;
-use crate::dlq::RowLayout;
+use crate::dlq::{RowLayout, reference};
 use crate::protocol::pgoutput::{Cell, Message, Relation};
 use crate::record::{Header, Headers, Record};
 use crate::router::event::Event;
@@ -66,6 +68,7 @@ pub struct Router {
     connector: Connector,
     extensions: Extensions,
     routes: Arc<Routes>,
+    transform: Option<SharedTransform>,
 }
 
 impl Router {
@@ -86,7 +89,8 @@ impl Router {
         errors.extend(envelope_errors(&options, &connector));
         match Routes::new(&options, None) {
             Ok(routes) if errors.is_empty() => {
-                Ok(Self { options, connector, extensions: Extensions::default(), routes: Arc::new(routes) })
+                let (extensions, routes) = (Extensions::default(), Arc::new(routes));
+                Ok(Self { options, connector, extensions, routes, transform: None })
             }
             Ok(_) => Err(errors),
             Err(error) => {
@@ -147,6 +151,7 @@ impl Router {
         columns.extend(self.extensions.trace_column.as_deref());
         columns.push(&options.table_field_event_key);
         columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
+        columns.extend(self.transform_columns(true));
         let mut seen = std::collections::BTreeSet::new();
         columns.retain(|column| seen.insert(*column));
         columns
@@ -155,7 +160,7 @@ impl Router {
     /// Returns the columns that the router reads if they exist.
     pub fn optional_columns(&self) -> impl Iterator<Item = &str> {
         let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
-        placed.chain(self.options.table_field_event_schema_version.as_deref())
+        placed.chain(self.options.table_field_event_schema_version.as_deref()).chain(self.transform_columns(false))
     }
 
     /// Returns the topic if the options send every row to the same one.
@@ -185,12 +190,16 @@ impl Router {
     #[must_use]
     pub fn dead_letter_fields(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
         let index_of = |name: &str| relation.columns.iter().position(|column| column.name == name);
+        let (id, mut stored) = (index_of(&self.options.table_field_event_id), relation.clone());
+        if self.extensions.requires_reference {
+            reference::ensure_key(&mut stored, id);
+        }
         let mut encoded = BytesMut::new();
-        Message::Relation(relation.clone()).encode(&mut encoded);
+        Message::Relation(stored).encode(&mut encoded);
         RowLayout {
             table,
             relation: encoded.freeze(),
-            id: index_of(&self.options.table_field_event_id),
+            id,
             route: index_of(&self.options.route_by_field),
             key: index_of(&self.options.table_field_event_key),
         }
@@ -200,8 +209,17 @@ impl Router {
     /// relation.
     ///
     /// # Errors
-    /// The row cannot be published because a column is missing or a value is unusable.
+    /// The row cannot be published because a column is missing or a value is unusable. With a transform, the error can
+    /// also be [pending](RowError::pending).
+    #[inline]
     pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
+        match &self.transform {
+            None => Self::record(binding, event),
+            Some(transform) => self.route_transformed(&*transform.0, binding, event),
+        }
+    }
+
+    fn record(binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
         if event.cells.len() != binding.width {
             let (cells, width, table) = (event.cells.len(), binding.width, &binding.table);
             return Err(RowError::new(format!(

@@ -23,6 +23,7 @@ use crate::backends::polled::Polled;
 use crate::backends::{backfill, factory, orphaned_dlq, patterns, prune, schema_check};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
+use crate::registry::FetchError;
 use crate::telemetry::{events, lock_wait};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,6 +37,7 @@ pub async fn check(settings: Settings) -> Outcome {
     let source = lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), source).await;
     let mut findings = source.unwrap_or_else(|error| vec![connection_finding(&error)]);
     findings.extend(sink_findings(&settings).await);
+    findings.extend(registry_findings(&settings).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
         let text = finding.to_string();
@@ -199,6 +201,21 @@ fn connection_finding(error: &PostgresError) -> Finding {
         error => error.remedy().unwrap_or("try again"),
     };
     Finding::error("source.url", chain(error), remedy)
+}
+
+/// Checks each schema registry. A subject that depends on the row is unknown, so any subject is then requested.
+async fn registry_findings(settings: &Settings) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (outbox, pipeline) in settings.pipelines() {
+        let Some(encoding) = &pipeline.encoding else { continue };
+        let subject = encoding.only_subject(outbox.router.only_topic());
+        match encoding.schemas().probe(subject.as_deref().unwrap_or("walpost-check")).await {
+            Ok(()) => {}
+            Err(FetchError::Missing(_) | FetchError::Forbidden(_)) if subject.is_none() => {}
+            Err(error) => findings.push(Finding::error("outbox.registry", error.to_string(), "")),
+        }
+    }
+    findings
 }
 
 /// Checks the Kafka sink. Only topics whose names do not depend on a row can be checked in advance.

@@ -4,6 +4,7 @@
 //! effect only while a relay is running.
 
 mod json;
+mod masking;
 mod poll;
 mod queue;
 mod show;
@@ -104,7 +105,7 @@ pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
         Dlq::List { filter, is_json } => list(&admin, &filter, is_json).await,
         Dlq::Show { id, form, fetches } => {
             let rows = fetches.then(|| dlq::reader(&settings));
-            show(&mut admin, id, form, rows).await
+            show(&mut admin, &settings, (id, form), rows).await
         }
         Dlq::Mark(marking) => mark(&mut admin, marking, settings.dead_letter().policy().is_parking()).await,
     }
@@ -192,7 +193,12 @@ fn summarize(listed: u32, total: i64) {
     }
 }
 
-async fn show(admin: &mut AnyDlqAdmin, id: i64, form: DlqFormat, rows: Option<RowReader>) -> Outcome {
+async fn show(
+    admin: &mut AnyDlqAdmin,
+    settings: &Settings,
+    (id, form): (i64, DlqFormat),
+    rows: Option<RowReader>,
+) -> Outcome {
     if let Some(entry) = admin.unreadable().iter().find(|entry| entry.id == id) {
         return Err(CommandError::with_message(Exit::Usage, describe_unreadable(entry)));
     }
@@ -207,6 +213,9 @@ async fn show(admin: &mut AnyDlqAdmin, id: i64, form: DlqFormat, rows: Option<Ro
     let suggests_correction = is_unroutable && entry.row.reference.is_none();
     if let Some(mut rows) = rows {
         entry = fetch_row(&mut rows, id, entry).await?;
+    }
+    if let Some(masking) = masking::Masking::announce(settings, &entry.table) {
+        entry = masking.dead_letter(entry);
     }
     match form {
         DlqFormat::Text => {

@@ -96,12 +96,16 @@ macro_rules! section {
     };
 }
 
+pub(super) mod events;
 pub(super) mod poll;
 mod protection;
+mod retention;
 mod telemetry;
 
+use events::{Redaction, Steps};
 use poll::{Layout, Mode, Poll};
 pub(super) use protection::{Guard, Limits};
+use retention::Retention;
 pub use telemetry::LogFormat;
 pub(super) use telemetry::{Http, Log};
 
@@ -239,6 +243,9 @@ section! {
         /// The timestamp column that holds a row's insert time, for pruning and reconciliation. Defaults to the
         /// router's `table.field.event.timestamp`, then to a column with a usual name such as `created_at`.
         time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
+        /// The column that holds an event's type, for contracts, registry subjects and CloudEvents. Defaults to `type`,
+        /// or to `event_type` with the layout `walpost`.
+        type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
         /// Publishes the rows that the table already holds, once, before streaming starts. See `docs/adopting.md`.
         ///
         /// - `order_by` (required): the column, or a list of columns, whose order is that of the events. They must be
@@ -444,25 +451,6 @@ section! {
 }
 
 section! {
-    /// Removal of published rows from the outbox tables. See `docs/retention.md`. `walpost prune` also uses `archive`,
-    /// `batch_rows` and `pause_ms`.
-    "[retention]" Retention {
-        /// Makes the running relay remove published rows once they have this age, such as `"7d"`. With `"published"`,
-        /// it removes them as soon as it can. Removed rows are unavailable to `repair --fill` and `reconcile`.
-        older_than: Option<Text> = None, "\"7d\"" | "\"published\"";
-        /// An existing directory. Rows are written there as compressed JSON Lines before they are removed.
-        archive: Option<Text> = None, "\"/var/lib/walpost/archive\"" | "\"/srv/archive\"";
-        /// The time between two rounds of pruning; at least 1000. Defaults to a tenth of `older_than`, within ten
-        /// seconds and one hour. Without an index on the time column, each round reads the whole table.
-        interval_ms: Option<Millis> = None, "60000" | "10000";
-        /// The number of rows that one transaction deletes; at most 100,000.
-        batch_rows: u64 = 5_000, "1000" | "5000";
-        /// The pause between two batches. Raise it to put less load on the database and its standbys.
-        pause_ms: Millis = Millis(50), "500" | "50";
-    }
-}
-
-section! {
     /// The backoff between retries of a failed operation. The delay doubles after each attempt, with jitter, and the
     /// relay retries forever.
     "[retry]" Retry {
@@ -487,6 +475,9 @@ pub(super) struct File {
     pub(super) relay: Relay,
     pub(super) source: Source,
     pub(super) outboxes: Vec<Outbox>,
+    /// The nested sections of each outbox, in the same order.
+    pub(super) steps: Vec<Steps>,
+    pub(super) redaction: Redaction,
     pub(super) poll: Poll,
     pub(super) checkpoint: Checkpoint,
     pub(super) sink: Sink,
@@ -501,9 +492,10 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) const SECTIONS: [&'static str; 13] = [
+    pub(super) const SECTIONS: [&'static str; 14] = [
         "source",
         "outbox",
+        "redaction",
         "poll",
         "checkpoint",
         "sink",
@@ -530,10 +522,14 @@ impl File {
                 $section::read(table, $name, place, reader)
             }};
         }
+        let (relay, source) = (Relay::read(Some(root), "", None, reader), read_section!(Source, "source"));
+        let (outboxes, steps) = outboxes(root, reader).into_iter().unzip();
         Self {
-            relay: Relay::read(Some(root), "", None, reader),
-            source: read_section!(Source, "source"),
-            outboxes: outboxes(root, reader),
+            relay,
+            source,
+            outboxes,
+            steps,
+            redaction: read_section!(Redaction, "redaction"),
             poll: read_section!(Poll, "poll"),
             checkpoint: read_section!(Checkpoint, "checkpoint"),
             sink: read_section!(Sink, "sink"),
@@ -549,13 +545,13 @@ impl File {
     }
 }
 
-fn outboxes(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Vec<Outbox> {
+fn outboxes(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Vec<(Outbox, Steps)> {
     let sections = reader.sections(root, "outbox");
     let mut outboxes = Vec::new();
     for (index, (table, place)) in sections.into_iter().enumerate() {
         let prefix = format!("outbox[{index}]");
-        reader.reject_unknown(table, &prefix, &Outbox::names());
-        outboxes.push(Outbox::read(Some(table), &prefix, place, reader));
+        reader.reject_unknown(table, &prefix, &[Outbox::names(), Steps::NAMES.to_vec()].concat());
+        outboxes.push((Outbox::read(Some(table), &prefix, place, reader), Steps::read(table, &prefix, reader)));
     }
     outboxes
 }
@@ -572,6 +568,11 @@ pub fn manual() -> Vec<Section> {
         Relay::describe(),
         Source::describe(),
         Outbox::describe(),
+        events::Contract::describe(),
+        events::Registry::describe(),
+        events::CloudEvents::describe(),
+        events::Redact::describe(),
+        Redaction::describe(),
         Poll::describe(),
         Checkpoint::describe(),
         Sink::describe(),

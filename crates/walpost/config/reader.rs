@@ -41,9 +41,10 @@ impl<'a> TomlReader<'a> {
         self.findings.error(key, place, reason);
     }
 
-    /// Returns the section `[name]` if it exists. Records an error if `name` is not a TOML table.
+    /// Returns the section `[name]` if it exists. Records an error if it is not a TOML table. `root` is the table that
+    /// has the last part of a dotted name.
     pub(super) fn section<'t, 'i>(&mut self, root: &'t DeTable<'i>, name: &str) -> Option<&'t DeTable<'i>> {
-        let value = root.iter().find(|(key, _)| key.get_ref() == name).map(|(_, value)| value)?;
+        let value = root.iter().find(|(key, _)| key.get_ref() == last_part(name)).map(|(_, value)| value)?;
         match value.get_ref() {
             DeValue::Table(table) => Some(table),
             other => {
@@ -60,7 +61,7 @@ impl<'a> TomlReader<'a> {
         root: &'t DeTable<'i>,
         name: &str,
     ) -> Vec<(&'t DeTable<'i>, Option<Place>)> {
-        let Some((_, value)) = root.iter().find(|(key, _)| key.get_ref() == name) else { return Vec::new() };
+        let Some((_, value)) = root.iter().find(|(key, _)| key.get_ref() == last_part(name)) else { return Vec::new() };
         let DeValue::Array(elements) = value.get_ref() else {
             let reason =
                 format!("[config_wrong_type] expected a repeatable section; write [[{name}]] with double brackets");
@@ -102,8 +103,9 @@ impl<'a> TomlReader<'a> {
             self.findings.mark_misspelled(join(section, suggestion));
             return format!("[config_unknown_key] unknown key; did you mean `{suggestion}`?");
         }
-        let elsewhere = self.known.iter().find(|(section, key)| !section.is_empty() && *key == name);
-        if let Some((section, key)) = elsewhere {
+        let elsewhere = self.known.iter().filter(|(section, key)| !section.is_empty() && *key == name);
+        // A section that is not nested is the more likely one.
+        if let Some((section, key)) = elsewhere.min_by_key(|(section, _)| section.contains('.')) {
             return format!("[config_unknown_key] unknown key in this section; move `{key}` under {section}");
         }
         format!("[config_unknown_key] unknown key; the valid keys are {}", names.join(", "))
@@ -138,12 +140,20 @@ impl<'a> TomlReader<'a> {
     }
 }
 
+fn last_part(name: &str) -> &str {
+    name.rsplit_once('.').map_or(name, |(_, last)| last)
+}
+
 /// Returns a hint for a key that users often put in the wrong place.
 fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
     match (section, name) {
         ("", _) => match name {
             "router" => Some("use [outbox.router] below its [[outbox]]"),
             "connect" => Some("use [outbox.connect] below its [[outbox]]"),
+            "contract" => Some("use [outbox.contract] below its [[outbox]]"),
+            "registry" | "schema_registry" => Some("use [outbox.registry] below its [[outbox]]"),
+            "cloudevents" => Some("use [outbox.cloudevents] below its [[outbox]]"),
+            "redact" => Some("use [[outbox.redact]] below its [[outbox]]"),
             "kafka" => Some("use [sink.kafka]"),
             _ => None,
         },

@@ -40,7 +40,10 @@ fn schema() -> Json {
         if section.header.starts_with("[[") {
             schema = json!({ "type": "array", "description": markdown(section.doc), "items": schema });
         }
-        properties.insert(name.to_owned(), schema);
+        match name.strip_prefix("outbox.").zip(properties.get_mut("outbox")) {
+            Some((nested, outbox)) => outbox["items"]["properties"][nested] = schema,
+            None => drop(properties.insert(name.to_owned(), schema)),
+        }
     }
     let mut schema = table(properties);
     schema["$schema"] = "http://json-schema.org/draft-07/schema#".into();
@@ -152,7 +155,8 @@ mod tests {
             for (name, schema) in keys(&section) {
                 let Some(words) = schema["anyOf"][0]["enum"].as_array() else { continue };
                 let words: Vec<&str> = words.iter().filter_map(Json::as_str).collect();
-                let file = format!("{}\n{name} = \"?\"", section.header);
+                let parent = if section.header.contains("[outbox.") { "[[outbox]]\n" } else { "" };
+                let file = format!("{parent}{}\n{name} = \"?\"", section.header);
                 let errors = crate::config::parse(&file, false, &Fake::default()).unwrap_err();
                 let listed = errors.iter().find_map(|error| error.reason.split_once("is not one of "));
                 let listed = listed.and_then(|(_, rest)| rest.split(';').next());
@@ -167,11 +171,11 @@ mod tests {
     fn keys_have_their_description_and_default() {
         let schema = schema();
         for section in raw::manual() {
-            let table = match section.header.trim_matches(['[', ']']) {
-                "" => &schema,
-                "outbox" => &schema["properties"]["outbox"]["items"],
-                name => &schema["properties"][name],
-            };
+            let names = section.header.trim_matches(['[', ']']).split_terminator('.');
+            let table = names.fold(&schema, |table, name| {
+                let inner = &table["properties"][name];
+                inner.get("items").unwrap_or(inner)
+            });
             for key in &section.keys {
                 let described = &table["properties"][key.name];
                 assert!(described["description"].as_str().is_some_and(|text| !text.is_empty()), "{}", key.name);

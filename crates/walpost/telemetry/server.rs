@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -25,7 +25,6 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use walpost_core::diagnostics::code;
-use walpost_core::time::Timestamp;
 
 use self::access::{Access, Policy};
 use super::metrics::{self, About, Facts};
@@ -35,6 +34,7 @@ use super::page::{self, Inputs};
 use super::probe::Probe;
 use super::status::{SharedStatus, Snapshot};
 use crate::config::settings::HttpToken;
+pub use crate::wall_clock::wall_clock;
 
 /// The maximum number of concurrent connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 32;
@@ -273,14 +273,6 @@ fn response(status: StatusCode, media_type: &'static str, body: String) -> Respo
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
-}
-
-/// Returns the current wall-clock time as a PostgreSQL timestamp.
-#[must_use]
-pub fn wall_clock() -> Timestamp {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let micros = i64::try_from(since_1970.as_micros()).unwrap_or(i64::MAX);
-    Timestamp::from_unix_micros(micros).unwrap_or_default()
 }
 
 #[cfg(test)]

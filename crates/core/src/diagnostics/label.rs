@@ -38,6 +38,12 @@ impl EventLabel {
         }
     }
 
+    /// Returns whether a label shows the value of a column or header with this name, apart from the ID and the key.
+    #[must_use]
+    pub fn shows(name: &str) -> bool {
+        EVENT_TYPE.iter().chain(CORRELATION_ID).any(|shown| shown.eq_ignore_ascii_case(name))
+    }
+
     /// Creates a label from a record's key and headers.
     #[must_use]
     pub fn of_record(record: &Record) -> Self {

@@ -97,6 +97,18 @@ impl Row {
 /// `REPLICA IDENTITY FULL`.
 pub(super) const FULL: u8 = b'f';
 
+/// `REPLICA IDENTITY NOTHING`. The server flags no key column for it.
+const NOTHING: u8 = b'n';
+
+/// Makes the column `id`, or else the first, the key of a relation that has none, so that no row is stored whole.
+pub(crate) fn ensure_key(relation: &mut Relation<'_>, id: Option<usize>) {
+    if relation.replica_identity == FULL || !relation.columns.iter().any(is_key) {
+        relation.replica_identity = NOTHING;
+        let columns = relation.columns.iter_mut().enumerate();
+        columns.for_each(|(index, column)| column.flags = u8::from(index == id.unwrap_or(0)));
+    }
+}
+
 /// Returns the row with only its key columns, or `None` if it has no key that can find it again.
 fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
     if relation.replica_identity == FULL || relation.columns.len() != row.cells.len() {
@@ -106,7 +118,8 @@ fn key_of<'a>(relation: &Relation<'_>, row: &Tuple<'a>) -> Option<Tuple<'a>> {
     let cells = relation.columns.iter().zip(&row.cells).map(kept).collect::<smallvec::SmallVec<_>>();
     let has_key = cells.iter().any(|cell| *cell != Cell::Unchanged);
     let is_searchable = |cell: &Cell<'_>| matches!(cell, Cell::Text(_) | Cell::Unchanged);
-    (has_key && cells.iter().all(is_searchable)).then_some(Tuple { cells })
+    // A key from `ensure_key` must be used even if it is NULL.
+    (has_key && (relation.replica_identity == NOTHING || cells.iter().all(is_searchable))).then_some(Tuple { cells })
 }
 
 /// Returns whether pgoutput flags the column as part of the replica identity.

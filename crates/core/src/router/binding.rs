@@ -12,6 +12,7 @@ use super::converted::ConvertedColumn;
 use super::options::{Missing, Options};
 use super::placement::Target;
 use super::topic::{Routes, TopicCache, uses_schema};
+use super::transform::{AttributeColumns, Columns};
 use crate::connect::column::{ColumnType, TextForm};
 use crate::connect::convert::Converter;
 use crate::connect::postgres_text::Kind;
@@ -40,6 +41,8 @@ pub struct Binding {
     pub(super) version: Option<Slot<Column>>,
     pub(super) key: Slot<ConvertedColumn>,
     pub(super) route: Slot<Route>,
+    /// The columns of the router's transform, if it has one.
+    pub(super) attributes: Option<Arc<Slot<AttributeColumns>>>,
     pub(super) topics: TopicCache,
     pub(crate) checks: ValueChecks,
 }
@@ -70,7 +73,7 @@ pub(super) enum Placed {
 
 impl Binding {
     pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
-        let Router { options, connector, extensions, routes } = router;
+        let Router { options, connector, extensions, routes, transform } = router;
         let finder = Finder::new(relation, description, connector);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
         placed.extend(finder.additional(options));
@@ -95,6 +98,7 @@ impl Binding {
             version: version.map(|name| finder.typed(name, Role::VERSION)),
             key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),
             route: finder.route(options, routes),
+            attributes: transform.as_ref().map(|shared| Arc::new(finder.attributes(options, shared.0.columns()))),
             context: connector.context.clone(),
             topics: TopicCache::default(),
             checks: ValueChecks::new(options, connector, relation, description),
@@ -109,7 +113,11 @@ impl Binding {
         let placed = self.placed.iter().filter_map(Placed::error);
         let first = [self.body.as_ref().err(), error_of(self.timestamp.as_ref())];
         let last = [error_of(self.version.as_ref()), self.key.as_ref().err(), self.route.as_ref().err()];
-        first.into_iter().flatten().chain(placed).chain(last.into_iter().flatten())
+        // The transform reads the ID and the payload too, and would repeat their errors.
+        let is_new =
+            |error: &&RowError| self.body.is_ok() && self.placed.first().and_then(Placed::error) != Some(error);
+        let attributes = error_of(self.attributes.as_deref()).filter(is_new);
+        first.into_iter().flatten().chain(placed).chain(last.into_iter().flatten()).chain(attributes)
     }
 
     /// Returns the names of the columns whose value the row's record does not preserve.
@@ -149,6 +157,8 @@ impl Role {
     const KEY: Self = Self { option: "table.field.event.key", purpose: "the key" };
     const HEADER: Self = Self { option: PLACEMENT, purpose: "a header" };
     const ENVELOPE: Self = Self { option: PLACEMENT, purpose: "an envelope field" };
+    const EVENT_TYPE: Self = Self { option: "outbox.type_column", purpose: "the event's type" };
+    const CONTRACT: Self = Self { option: "outbox.contract.version_column", purpose: "the schema version" };
     const TIMESTAMP: TypedRole = TypedRole {
         role: Self { option: "table.field.event.timestamp", purpose: "the timestamp" },
         accepts: |kind, _| kind.is_integer() || matches!(kind, Kind::Timestamp | Kind::Timestamptz),
@@ -243,6 +253,20 @@ impl<'r, 'a> Finder<'r, 'a> {
             Some(topic) => Ok(Route::Fixed(Arc::clone(topic))),
             None => Ok(Route::Column(self.typed(name, Role::ROUTE)?, routes)),
         }
+    }
+
+    fn attributes(&self, options: &Options, columns: Columns<'_>) -> Slot<AttributeColumns> {
+        let find = |name: &str, role| self.find(name, role).map(|(column, _)| column);
+        let if_present = |column: Option<(&str, bool)>, role| {
+            let column = column.filter(|(name, is_required)| *is_required || self.has(name));
+            column.map(|(name, _)| find(name, role)).transpose()
+        };
+        Ok(AttributeColumns {
+            payload: find(&options.table_field_event_payload, Role::PAYLOAD)?,
+            id: find(&options.table_field_event_id, Role::ID)?,
+            event_type: if_present(columns.event_type, Role::EVENT_TYPE)?,
+            version: if_present(columns.version, Role::CONTRACT)?,
+        })
     }
 
     fn has(&self, name: &str) -> bool {

@@ -266,7 +266,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Java trims characters up to U+0020.
-fn is_blank(text: &[u8]) -> bool {
+pub(super) fn is_blank(text: &[u8]) -> bool {
     text.iter().all(|byte| *byte <= b' ')
 }
 

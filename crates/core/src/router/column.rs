@@ -84,7 +84,7 @@ impl Column {
     }
 
     /// Parses the cell's text unless it is NULL.
-    fn parse<'a, T>(
+    pub(super) fn parse<'a, T>(
         &self,
         event: &Event<'a>,
         parse: impl FnOnce(&'a [u8]) -> Result<T, ValueError>,

@@ -27,4 +27,7 @@ pub struct Extensions {
     pub schema_header: Option<String>,
     /// The regex and the replacement of a Kafka Connect `RegexRouter`, which renames the routed topic.
     pub regex_router: Option<(String, String)>,
+    /// Whether a dead letter must never fall back to the whole row. If the table has no key, the event ID is the
+    /// [reference](crate::dlq::Keep::Reference).
+    pub requires_reference: bool,
 }

@@ -184,26 +184,26 @@ impl Catalog {
     /// # Errors
     /// Fails if the row still cannot be routed.
     pub fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        let fall_back = |reason: String| dead_letter.record.clone().ok_or_else(|| RowError::new(reason));
-        let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
-        let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
-            return fall_back("[dlq_entry_damaged] cannot parse the row stored in the dead letter".to_owned());
-        };
         let TableName { schema, table } = &dead_letter.table;
         let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(schema, table));
         let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table).or_else(by_pattern)
         else {
-            return fall_back(format!(
-                "[outbox_not_configured] {} is no longer a configured outbox",
-                dead_letter.table
-            ));
+            let reason = format!("[outbox_not_configured] {} is no longer a configured outbox", dead_letter.table);
+            return dead_letter.record.clone().ok_or_else(|| RowError::new(reason));
+        };
+        // The stored record may be older than the transform's rules, and so contain what they redact.
+        let stored = dead_letter.record.as_ref().filter(|_| !outbox.router.has_transform());
+        let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
+        let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
+            let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";
+            return stored.cloned().ok_or_else(|| RowError::new(reason));
         };
         if outbox.input() == Input::Messages {
             let content = insert.new.cells.last().and_then(|cell| cell.bytes()).unwrap_or_default();
             let commit = (dead_letter.identity, dead_letter.commit_time);
             return MessageRouter::new(outbox).route(outbox, (content, &dead_letter.row.insert), commit).0;
         }
-        if let Some(record) = &dead_letter.record
+        if let Some(record) = stored
             && !is_described(&relation, description)
         {
             return Ok(record.clone());

@@ -41,6 +41,7 @@
 //! 7. Every COMMIT matches the preceding BEGIN.
 //! 8. No frame is accepted while an outbox awaits its description. So every row is read with its table's latest
 //!    `Relation` message and the description for that message.
+//!    Nor is one accepted while a row waits for its registered schema.
 //! 9. A dead-lettered row settles only after its dead letter is durable. In exactly-once mode, the dead letter and the
 //!    checkpoint after it become durable together. While a key has an open dead letter, no later row of that key is
 //!    published, unless the policy allows overtaking.
@@ -58,6 +59,8 @@ mod api;
 mod commit;
 mod decoder;
 mod divergence;
+mod outcomes;
+mod schema_wait;
 mod shutdown;
 #[cfg(test)]
 mod simulation;
@@ -67,8 +70,9 @@ mod tests;
 
 pub use api::{Action, Cause, End, Settings};
 use decoder::Decoder;
-pub use decoder::{Counters, LossyValues, Notice, SessionError};
+pub use decoder::LossyValues;
 pub use divergence::Diverged;
+pub use outcomes::{Counters, Notice, SessionError};
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
@@ -105,6 +109,8 @@ pub struct Session {
     polled_at: Moment,
     /// Whether the server was asked for a reply and has sent nothing since.
     is_reply_pending: bool,
+    /// When to route the replays again whose schema was pending.
+    replays_resume_at: Option<Moment>,
 }
 
 /// The lifecycle of a session.
@@ -147,6 +153,7 @@ impl Session {
             heard_at: now,
             polled_at: now,
             is_reply_pending: false,
+            replays_resume_at: None,
             settings,
         };
         // The start position may already be at `stop_at`, and an idle server would send no frame to trigger the check.
@@ -159,7 +166,8 @@ impl Session {
     /// Returns whether the driver may call [`receive`](Self::receive). If not, the driver must keep the next frame.
     #[must_use]
     pub fn wants_frames(&self) -> bool {
-        self.is_reading() && self.dispatcher.has_room() && !self.decoder.is_awaiting_description()
+        let is_paused = self.decoder.is_awaiting_description() || self.decoder.schema_wait.is_some();
+        self.is_reading() && self.dispatcher.has_room() && !is_paused
     }
 
     /// Reads no further ahead than the [window](crate::port::Sink::window) that the sink asks for. The limits of the
@@ -262,7 +270,9 @@ impl Session {
         // If a `Relation` message arrived after the replays' request, it needs a newer description and gets its own.
         if self.dispatcher.dlq.awaits_description_of(relation) {
             let decoder = &mut self.decoder;
-            return self.dispatcher.route_replays(relation, |dead_letter| decoder.reroute(dead_letter, description));
+            let is_done = self.dispatcher.route_replays(relation, |entry| decoder.reroute(entry, description));
+            self.replays_resume_at = (!is_done).then(|| self.polled_at.after(schema_wait::MAX_INTERVAL));
+            return;
         }
         self.decoder.described(relation, description);
         self.apply_deferred();
@@ -383,6 +393,9 @@ impl Session {
             return None;
         }
         self.watch_silence(now);
+        if self.decoder.schema_wait.is_some() {
+            self.retry_schema_wait(now);
+        }
         let age = self.sink_transaction.as_mut().and_then(|transaction| transaction.take_age_warning(now));
         let age = age.map(|(age, timeout)| Notice::GroupOld(age, timeout));
         if let Some(notice) = age.or_else(|| self.decoder.take_notice()) {
@@ -446,6 +459,8 @@ impl Session {
             .deadline(now)
             .into_iter()
             .chain(transaction_timers)
+            .chain(self.decoder.schema_wait.as_ref().filter(|_| self.is_reading()).and_then(|wait| wait.retry_at()))
+            .chain(self.replays_resume_at.filter(|at| *at > now))
             .chain([feedback, phase])
             .fold(awake, Moment::min)
     }
@@ -459,9 +474,10 @@ impl Session {
         match &self.phase {
             Phase::Running => true,
             // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
-            // the divergence check, so that the position can be confirmed.
+            // the divergence check, so that the position can be confirmed. It does not wait for a schema registry.
             Phase::Ending { cause: Cause::Stopped, .. } => {
-                !self.is_source_lost && (self.decoder.is_in_transaction() || self.decoder.is_checking_divergence())
+                let is_unfinished = self.decoder.is_in_transaction() || self.decoder.is_checking_divergence();
+                !self.is_source_lost && is_unfinished && self.decoder.schema_hold().is_none()
             }
             Phase::Ending { .. } | Phase::Ended => false,
         }
@@ -475,7 +491,9 @@ impl Session {
 
     fn take_replay_describe_request(&mut self) -> bool {
         let may_request = matches!(self.phase, Phase::Running) && !self.decoder.is_awaiting_description();
-        may_request && self.dispatcher.dlq.take_describe_request()
+        may_request
+            && self.replays_resume_at.is_none_or(|at| self.polled_at >= at)
+            && self.dispatcher.dlq.take_describe_request()
     }
 
     fn check_invariants(&self) {

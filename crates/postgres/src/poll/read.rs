@@ -1,9 +1,12 @@
 //! Reads or claims the rows that are due, and routes them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::poll::{Read, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -33,6 +36,10 @@ const FIELDS: usize = 7;
 /// The number of due rows that one statement makes ready in a bucket.
 const PROMOTED_ROWS: usize = 5000;
 
+/// How long a read waits for a row's registered schema, and how often it checks.
+const SCHEMA_WAIT: Duration = Duration::from_secs(1);
+const SCHEMA_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Reads the rows of a table whose columns do not change.
 #[derive(Debug)]
 pub struct Reader {
@@ -44,12 +51,16 @@ pub struct Reader {
     shape: String,
     /// For each value that a record did not preserve, the name of its column.
     lossy: Vec<Arc<str>>,
+    /// The row at which reads are held because its schema is unavailable, with its read time and the reason.
+    held: Option<(TextRow, Timestamp, String)>,
 }
 
 /// The rows of one bucket that have arrived so far.
 struct Partial {
     rows: Rows,
     timed: usize,
+    /// The rows whose schema was pending, with their index in `rows`.
+    unrouted: Vec<(usize, TextRow)>,
 }
 
 impl Reader {
@@ -80,6 +91,7 @@ impl Reader {
             columns: read.iter().map(|column| column.name.clone()).collect(),
             shape: description.columns.iter().map(|column| shape_of(column, description)).collect(),
             lossy: Vec::new(),
+            held: None,
             table,
         }
     }
@@ -90,15 +102,29 @@ impl Reader {
     /// # Errors
     /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
+        if let Some((row, read_at, _)) = self.held.take()
+            && self.route_when_ready(row, read_at).await.is_none()
+        {
+            return Ok(Some(Vec::new()));
+        }
         // The table stays locked against ALTER TABLE until the second statement has run.
         let statements = format!("{}; {}", self.statement(read), self.shape_query());
         let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
         let visit = |row: TextRow| match row.len() {
             1 => is_unchanged = row.text(0) == Some(&self.shape),
-            _ if outcome.is_ok() => outcome = self.add(&row, &mut partials, read, now),
+            _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
             _ => {}
         };
         session.visit(&statements, visit).await.and(outcome)?;
+        for Partial { rows, unrouted, .. } in partials.iter_mut().filter(|_| is_unchanged) {
+            for (index, row) in unrouted.drain(..) {
+                let label = Box::new(self.label(&row));
+                let Some(record) = self.route_when_ready(row, now).await else { return Ok(Some(Vec::new())) };
+                if let Some(found) = rows.rows.get_mut(index) {
+                    (found.label, found.record) = (record.is_err().then_some(label), Some(record));
+                }
+            }
+        }
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
         for Partial { rows, .. } in partials.iter_mut().filter(|partial| partial.timed > read.limit.records) {
@@ -109,32 +135,59 @@ impl Reader {
         Ok(is_unchanged.then(|| partials.into_iter().map(|partial| partial.rows).collect()))
     }
 
+    /// Returns why the last read returned no rows, if a row's schema is unavailable. Until the schema arrives, reads
+    /// do not reach the database, so they claim no further rows.
+    #[must_use]
+    pub fn hold_reason(&self) -> Option<&str> {
+        self.held.as_ref().map(|(.., reason)| reason.as_str())
+    }
+
+    /// Routes a row, and waits briefly for its schema. Returns `None` if reads are now held at that row.
+    async fn route_when_ready(&mut self, row: TextRow, read_at: Timestamp) -> Option<Result<Record, RowError>> {
+        let since = Instant::now();
+        loop {
+            let record = self.route(&row, (row.number(ID).unwrap_or(0), 0), read_at);
+            match record.as_ref().err().and_then(RowError::pending_reason) {
+                None => return Some(record),
+                Some(_) if since.elapsed() < SCHEMA_WAIT => sleep(SCHEMA_INTERVAL).await,
+                Some(reason) => {
+                    self.held = Some((row, read_at, reason.to_owned()));
+                    return None;
+                }
+            }
+        }
+    }
+
     /// Returns the column of each value that a record has not preserved since the last call.
     pub fn take_lossy_values(&mut self) -> Vec<Arc<str>> {
         std::mem::take(&mut self.lossy)
     }
 
     /// Adds a result row. They arrive bucket by bucket, in ID order.
-    fn add(&mut self, row: &TextRow, partials: &mut Vec<Partial>, read: &Read, now: Timestamp) -> Result<(), Error> {
+    fn add(&mut self, row: TextRow, partials: &mut Vec<Partial>, read: &Read, now: Timestamp) -> Result<(), Error> {
         let bucket = row.number(BUCKET)?;
         if partials.last().is_none_or(|partial| partial.rows.bucket != bucket) {
-            partials.push(Partial { rows: Rows::new(bucket), timed: 0 });
+            partials.push(Partial { rows: Rows::new(bucket), timed: 0, unrouted: Vec::new() });
         }
-        let Some(Partial { rows, timed }) = partials.last_mut() else { return Ok(()) };
+        let Some(Partial { rows, timed, unrouted }) = partials.last_mut() else { return Ok(()) };
         *timed += usize::from(row.is_true(IS_TIMED));
         if rows.has_more {
             return Ok(());
         }
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
-        let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(row, (id, bytes), now));
+        let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(&row, (id, bytes), now));
+        let is_pending = matches!(&record, Some(Err(error)) if error.pending_reason().is_some());
         let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
-        found.label = matches!(found.record, Some(Err(_))).then(|| Box::new(self.label(row)));
+        found.label = matches!(found.record, Some(Err(_))).then(|| Box::new(self.label(&row)));
         rows.rows.push(found);
         rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
         rows.bytes += bytes + Record::OVERHEAD;
         rows.has_more = rows.rows.len() >= read.limit.records || rows.bytes >= read.limit.bytes;
+        if is_pending {
+            unrouted.push((rows.rows.len() - 1, row));
+        }
         Ok(())
     }
 
@@ -146,12 +199,7 @@ impl Reader {
         EventLabel::new(value(&options.table_field_event_id), value(&options.table_field_event_key), &named)
     }
 
-    fn route(
-        &mut self,
-        row: &TextRow,
-        (id, bytes): (i64, usize),
-        now: Timestamp,
-    ) -> Result<Record, walpost_core::diagnostics::row_error::RowError> {
+    fn route(&mut self, row: &TextRow, (id, bytes): (i64, usize), now: Timestamp) -> Result<Record, RowError> {
         // The parts of the record are slices of one buffer.
         let mut buffer = BytesMut::with_capacity(bytes);
         let mut append = |text: &str| {

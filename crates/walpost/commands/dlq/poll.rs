@@ -9,12 +9,14 @@ use walpost_core::dlq::admin::{Filter, Mark};
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::{Blocking, PolledTable};
 
+use super::masking::Masking;
 use super::table::{EntryTable, Line};
 use super::{Dlq, DlqFormat, Marking, json, printable, show, summarize};
 use crate::backends::polled::{Polled, require_wal};
 use crate::backends::setup::SetupError;
 use crate::commands::counted;
 use crate::commands::hint::command;
+use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::output;
 
@@ -57,7 +59,7 @@ pub(super) async fn dlq(polled: Polled<'_>, action: Dlq) -> Result<(), SetupErro
     }
     match action {
         Dlq::List { filter, is_json } => admin.list(&filter, is_json).await,
-        Dlq::Show { id, form, .. } => admin.show(id, form).await,
+        Dlq::Show { id, form, .. } => admin.show(polled.settings, id, form).await,
         Dlq::Mark(Marking { mark: Mark::Nothing, .. }) => Ok(require_wal(polled.settings, "dlq unmark")?),
         Dlq::Mark(marking) => admin.change(&marking).await,
     }
@@ -76,9 +78,14 @@ impl Admin {
         Ok(())
     }
 
-    async fn show(&self, id: i64, form: DlqFormat) -> Result<(), SetupError> {
+    async fn show(&self, settings: &Settings, id: i64, form: DlqFormat) -> Result<(), SetupError> {
         let found = self.find(&[id]).await?;
-        let columns = self.table.row(&self.sql, id).await?;
+        let mut columns = self.table.row(&self.sql, id).await?;
+        if let Some(masking) = Masking::announce(settings, &self.table.outbox().table) {
+            for (name, text) in columns.iter_mut().filter_map(|(name, text)| Some((name, text.as_mut()?))) {
+                *text = String::from_utf8_lossy(&masking.column(name, text.as_bytes())).into_owned();
+            }
+        }
         match form {
             DlqFormat::Json => {
                 found.iter().for_each(|row| say!("{}", json::line(&Entry { row: Some(&columns), ..self.entry(row) })));

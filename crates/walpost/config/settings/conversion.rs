@@ -5,9 +5,11 @@
 
 mod checkpoint;
 mod dead_letter;
+mod events;
 mod outbox;
 mod poll;
 mod protection;
+mod registry;
 mod retention;
 mod source;
 
@@ -38,11 +40,12 @@ pub(in crate::config) fn from_file(
     let slot = conversion.slot(&file.source.slot);
     let name = conversion.name(&file.relay.name, &file.source.slot.value.value);
     let source = conversion.source(&file.source, slot, name.as_deref());
-    let outboxes = conversion.outboxes(file);
+    let keys = conversion.keys(file);
+    let outboxes = conversion.outboxes(file, &keys);
     let limits = conversion.limits(&file.limits);
     let guard = conversion.guard(file);
     let sink = conversion.sink(file);
-    let retention = conversion.retention(file);
+    let retention = conversion.retention(file, keys.archive);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
     conversion.reject_postgres_dlq_with_transactions(file);

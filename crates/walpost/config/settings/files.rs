@@ -76,7 +76,7 @@ pub(super) fn read_secret(path: &Field<String>, env: &dyn Environment, findings:
     }
 }
 
-fn unreadable(path: &Path, cause: &io::Error) -> String {
+pub(super) fn unreadable(path: &Path, cause: &io::Error) -> String {
     format!(
         "[config_file_unreadable] cannot read {}: {cause}; check that it exists and that this user can read it",
         crate::input::shown(path)

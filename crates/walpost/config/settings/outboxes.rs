@@ -1,11 +1,19 @@
 //! The validated `[[outbox]]` sections.
 
-use walpost_core::router::Input;
+use std::sync::Arc;
+
 use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_core::router::{Input, Router};
 use walpost_core::table::TableName;
+use walpost_events::Pipeline;
+use walpost_events::redact::Redactor;
 use walpost_postgres::snapshot::Selection;
 
 use super::Settings;
+use crate::registry::Registry;
+
+/// The pipeline of each configured outbox, by its name. A pipeline without steps is not attached to its router.
+type Pipelines = Vec<(TableName, Arc<Pipeline<Registry>>)>;
 
 /// An `[outbox.backfill]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +31,7 @@ pub(super) struct OutboxSettings {
     time_columns: Vec<(TableName, String)>,
     /// The tables with `layout = "walpost"`.
     walpost_layouts: Vec<TableName>,
+    pipelines: Pipelines,
 }
 
 impl OutboxSettings {
@@ -31,9 +40,10 @@ impl OutboxSettings {
         backfills: Vec<Backfill>,
         time_columns: Vec<(TableName, String)>,
         walpost_layouts: Vec<TableName>,
+        pipelines: Pipelines,
     ) -> Self {
         let tables = all.iter().filter(|outbox| outbox.input() == Input::Table).cloned().collect();
-        Self { all: all.into(), tables, backfills, time_columns, walpost_layouts }
+        Self { all: all.into(), tables, backfills, time_columns, walpost_layouts, pipelines }
     }
 }
 
@@ -45,6 +55,7 @@ impl PartialEq for OutboxSettings {
         };
         self.all.iter().map(parts).eq(other.all.iter().map(parts))
             && (&self.backfills, &self.time_columns) == (&other.backfills, &other.time_columns)
+            && self.pipelines == other.pipelines
     }
 }
 
@@ -91,6 +102,20 @@ impl Settings {
         self.outboxes.time_columns.iter().find(|(name, _)| name == table).map(|(_, column)| column.as_str())
     }
 
+    /// Returns each configured outbox with its pipeline.
+    pub(crate) fn pipelines(&self) -> impl Iterator<Item = (&Outbox, &Pipeline<Registry>)> {
+        self.outboxes.pipelines.iter().filter_map(|(name, pipeline)| {
+            Some((self.all_outboxes().iter().find(|outbox| outbox.table == *name)?, &**pipeline))
+        })
+    }
+
+    /// Returns the router and the redaction rules of a table, if it has any rules.
+    pub(crate) fn redaction(&self, table: &TableName) -> Option<(&Router, &Redactor)> {
+        let by_pattern = || self.pipelines().find(|(outbox, _)| outbox.matches(&table.schema, &table.table));
+        let (outbox, pipeline) = self.pipelines().find(|(outbox, _)| outbox.table == *table).or_else(by_pattern)?;
+        Some((&outbox.router, pipeline.redactor.as_ref()?))
+    }
+
     /// Returns the pattern that supplies this table's router, unless the table has its own outbox.
     pub(crate) fn pattern_of(&self, table: &TableName) -> Option<&Outbox> {
         let pattern = self.all_outboxes().iter().find(|outbox| outbox.matches(&table.schema, &table.table));
@@ -99,7 +124,7 @@ impl Settings {
 
     /// Returns these settings with an outbox for each of these tables that matches a pattern.
     pub(crate) fn with_matching(&self, tables: &[TableName]) -> Self {
-        let OutboxSettings { all, backfills, mut time_columns, walpost_layouts, .. } = self.outboxes.clone();
+        let OutboxSettings { all, backfills, mut time_columns, walpost_layouts, pipelines, .. } = self.outboxes.clone();
         let mut all = all.to_vec();
         for (table, pattern) in tables.iter().filter_map(|table| Some((table, self.pattern_of(table)?))) {
             let mut extensions = pattern.router.extensions().clone();
@@ -109,6 +134,6 @@ impl Settings {
             all.extend(router.map(|router| Outbox { table: table.clone(), router }));
             time_columns.extend(self.time_column(&pattern.table).map(|column| (table.clone(), column.to_owned())));
         }
-        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts), ..self.clone() }
+        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, pipelines), ..self.clone() }
     }
 }

@@ -3,12 +3,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use walpost_events::Key;
+
+use super::Settings;
+
 /// When and how published rows are removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Retention {
     /// The age at which rows expire, or `None` if the relay does not prune. With zero, every row has expired.
     pub(crate) older_than: Option<Duration>,
     pub(crate) archive: Option<PathBuf>,
+    pub(crate) archive_key: Option<Key>,
     pub(crate) interval: Duration,
     pub(crate) batch_rows: u64,
     pub(crate) pause: Duration,
@@ -24,5 +29,13 @@ impl Retention {
         let age = crate::config::spelling::duration_millis(text).map(Duration::from_millis);
         age.filter(|age| *age <= LONGEST)
             .ok_or("expected an age of up to 25 years, such as 7d or 12h, or \"published\"")
+    }
+}
+
+impl Settings {
+    /// Returns the key that encrypts archives.
+    #[allow(dead_code)]
+    pub(crate) fn archive_key(&self) -> Option<&Key> {
+        self.retention.archive_key.as_ref()
     }
 }

@@ -9,6 +9,9 @@ use walpost_core::util::options::KnownOption;
 use super::*;
 use crate::config::raw::{self, Key, Section};
 
+const REGISTRY: (&str, &str) = ("[outbox.registry]", "url = \"https://registry\"");
+const PATH: (&str, &str) = ("[[outbox.redact]]", "path = \"$.a\"");
+
 /// Returns the other keys that a key requires, as pairs of section header and line.
 fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static str)] {
     match (section, key) {
@@ -20,6 +23,17 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         }
         ("[guard]", "max_pending_rows") => &[("[source]", "mode = \"poll\"")],
         ("[guard]", "drop_slot") => &[("[guard]", "rows_are_kept = true"), ("[guard]", "max_retained_wal = \"1GiB\"")],
+        ("[outbox.contract]", "directory") | ("[outbox.registry]", "url") => &[],
+        ("[outbox.contract]", _) => &[("[outbox.contract]", "directory = \"examples/contracts\"")],
+        ("[outbox.registry]", "username") => &[REGISTRY, ("[outbox.registry]", "password = \"p\"")],
+        ("[outbox.registry]", "password") => &[REGISTRY, ("[outbox.registry]", "username = \"u\"")],
+        ("[outbox.registry]", "certificate_file") => &[REGISTRY, ("[outbox.registry]", "key_file = \"/k\"")],
+        ("[outbox.registry]", "key_file") => &[REGISTRY, ("[outbox.registry]", "certificate_file = \"/c\"")],
+        ("[outbox.registry]", _) => &[REGISTRY],
+        ("[[outbox.redact]]", "action") => &[PATH],
+        ("[[outbox.redact]]", _) => &[("[[outbox.redact]]", "action = \"drop\"")],
+        ("[redaction]", "encryption_key_file") => &[PATH, ("[[outbox.redact]]", "action = \"encrypt\"")],
+        ("[redaction]", _) => &[PATH, ("[[outbox.redact]]", "action = \"hash\"")],
         ("[sink]", "kafka") => &[("[sink]", "type = \"kafka\"")],
         ("[sink]", "topic_creation") => prerequisites("[dead_letter]", "store"),
         _ => &[],
@@ -45,6 +59,8 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
     if !["table", "table_pattern", "message_prefix"].contains(&key.name) {
         add("[[outbox]]", "table = \"public.outbox\"".to_owned());
     }
+    let mut lines = Vec::from_iter(lines);
+    lines.sort_by_key(|(header, _)| header.contains("[outbox."));
     lines.into_iter().map(|(header, lines)| format!("{header}\n{}\n", lines.join("\n"))).collect()
 }
 
@@ -55,6 +71,9 @@ fn every_key_changes_the_settings() {
         |env, name| env.with_file(&format!("/etc/walpost/{name}"), "PEM"),
     );
     let env = env.with_file("/run/secrets/http-token", "0123456789abcdef");
+    let env = env.with_file("/run/secrets/registry", "secret").with_file("/run/secrets/hash.key", &"00".repeat(32));
+    let env = env.with_file("/run/secrets/keys/2026-12.key", &"01".repeat(32));
+    let env = env.with_file("/run/secrets/keys/2027-01.key", &"02".repeat(32));
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
     for section in raw::manual() {
         for key in &section.keys {
@@ -117,8 +136,8 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let expected =
-                if key.name == "drop_slot" { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
+            let has_context = key.name == "drop_slot" || section.header.contains("[outbox.");
+            let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;
         }

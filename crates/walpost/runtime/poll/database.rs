@@ -17,6 +17,9 @@ use crate::exit::{CommandError, Exit};
 use crate::telemetry::log;
 use crate::telemetry::server::wall_clock;
 
+/// Starts the error of a read that waits for a schema registry, and not for the database.
+pub(super) const HELD: &str = "[rows_held] ";
+
 /// The result of a request. An error is its message.
 pub(super) enum Response {
     Leased(Result<Grant, String>),
@@ -100,8 +103,11 @@ impl Worker {
                     let mut reader = self.reader.take().unwrap_or_else(|| Reader::new(table.clone()));
                     let rows =
                         self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
-                    let lossy = self.reader.insert(reader).take_lossy_values();
-                    Response::Read(rows.map(|rows| (rows, lossy)))
+                    let reader = self.reader.insert(reader);
+                    match reader.hold_reason() {
+                        Some(reason) => Response::Read(Err(format!("{HELD}rows are held: {reason}"))),
+                        None => Response::Read(rows.map(|rows| (rows, reader.take_lossy_values()))),
+                    }
                 }
                 Request::Write(outcomes) => {
                     let fenced =

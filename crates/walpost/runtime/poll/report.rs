@@ -12,7 +12,7 @@ use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
 
-use super::database::Response;
+use super::database::{HELD, Response};
 use crate::backends::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
@@ -132,10 +132,15 @@ impl Reporter {
         let last = std::mem::take(&mut self.statements[statement as usize]).failure;
         let Err(reason) = result else {
             if was_failing && self.statements.iter().all(|state| state.failure.is_none()) {
-                tracing::info!(code = "polling_resumed", "the database accepts all statements again");
+                tracing::info!(code = "polling_resumed", "polling has resumed");
             }
             return;
         };
+        // The registry client logs its own failures.
+        if reason.starts_with(HELD) {
+            self.statements[statement as usize].failure = Some((reason.clone(), now));
+            return;
+        }
         let others = self.statements.iter().filter_map(|state| state.failure.as_ref());
         let logged = others.chain(&last).find(|(known, at)| known == reason && now.since(*at) < LOG_INTERVAL);
         let logged_at = logged.map(|(_, at)| *at).unwrap_or_else(|| {

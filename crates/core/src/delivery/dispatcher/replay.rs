@@ -23,17 +23,20 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Routes the replays that waited for the description of `relation`. One that cannot be routed stays open.
+    /// Returns `false` if a schema is pending. That replay and the later ones then wait for another description.
     pub(crate) fn route_replays(
         &mut self,
         relation: u32,
         mut route: impl FnMut(&DeadLetter) -> Result<Record, RowError>,
-    ) {
-        for Marked { id, letter: dead_letter, .. } in self.dlq.take_described(relation) {
+    ) -> bool {
+        let mut described = self.dlq.take_described(relation).into_iter();
+        while let Some(marked) = described.next() {
+            let Marked { id, letter: ref dead_letter, .. } = marked;
             // An earlier dead letter with the same key may just have failed, which cancels this replay.
             if !self.dlq.is_replaying(id) {
                 continue;
             }
-            match route(&dead_letter) {
+            match route(dead_letter) {
                 Ok(record) => {
                     self.ledger.issue(Item {
                         identity: dead_letter.identity,
@@ -41,8 +44,14 @@ impl<P: Copy + Ord> Dispatcher<P> {
                         origin: Origin::Letter(id),
                     });
                 }
+                Err(error) if error.pending_reason().is_some() => {
+                    let waiting: Vec<_> = described.filter(|later| self.dlq.is_replaying(later.id)).collect();
+                    self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
+                    return false;
+                }
                 Err(error) => self.fail_replay(id, error.reason),
             }
         }
+        true
     }
 }

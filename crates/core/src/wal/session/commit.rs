@@ -101,10 +101,10 @@ impl Session {
     /// Aborts a Kafka transaction that has been blocked for too long in the middle of a source transaction. This
     /// unblocks consumers. The next session reads that source transaction again.
     pub(super) fn watch_hold(&mut self, now: Moment) {
-        let Self { sink_transaction: Some(transaction), dispatcher, feedback, .. } = self else { return };
+        let Self { sink_transaction: Some(transaction), dispatcher, feedback, decoder, .. } = self else { return };
         let is_open = !transaction.is_empty() && !feedback.is_saving();
-        let Some(failure) = dispatcher.blocker().filter(|_| is_open && !dispatcher.ledger.is_between_transactions())
-        else {
+        let blocker = dispatcher.blocker().or(decoder.schema_hold());
+        let Some(failure) = blocker.filter(|_| is_open && !dispatcher.ledger.is_between_transactions()) else {
             return transaction.release_hold();
         };
         transaction.hold(now);

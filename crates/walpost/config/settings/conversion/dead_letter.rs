@@ -53,15 +53,11 @@ impl Conversion<'_> {
         Some(DeadLetter { store: store?, topic: topic?, policy, keep_ended: keep_ended? }).filter(|_| parked_bytes > 0)
     }
 
-    /// Resolves the DLQ store. It defaults to Kafka if the checkpoint is stored there, and to PostgreSQL otherwise.
+    /// Resolves the DLQ store.
     fn dlq_store(&mut self, file: &raw::File, sink: Option<&Sink>) -> Option<DlqStoreKind> {
-        let raw::File { checkpoint, dead_letter, .. } = file;
-        let default = match checkpoint.store.value {
-            StoreKind::Kafka => DlqStoreChoice::Kafka,
-            StoreKind::Postgres | StoreKind::File | StoreKind::Slot => DlqStoreChoice::Postgres,
-        };
+        let dead_letter = &file.dead_letter;
         let is_set = dead_letter.store.value.is_some();
-        match (dead_letter.store.value.unwrap_or(default), sink) {
+        match (store_choice(file), sink) {
             (DlqStoreChoice::Postgres, _) => Some(DlqStoreKind::Postgres),
             (DlqStoreChoice::Kafka, Some(Sink::Kafka(kafka))) => Some(kafka).cloned().map(DlqStoreKind::Kafka),
             (DlqStoreChoice::Kafka, Some(sink @ (Sink::Stdout | Sink::Null))) if is_set => {
@@ -85,9 +81,7 @@ impl Conversion<'_> {
         if checkpoint.store.value != StoreKind::Kafka {
             return;
         }
-        let uses_dlq = dead_letter.on_bad_row.value != raw::OnBadRow::Stop
-            || dead_letter.on_closed_route.value == raw::OnClosedRoute::DeadLetter;
-        if uses_dlq && dead_letter.store.value == Some(DlqStoreChoice::Postgres) {
+        if uses_dlq(dead_letter) && dead_letter.store.value == Some(DlqStoreChoice::Postgres) {
             let reason = "[config_conflict] checkpoint.store = \"kafka\" cannot be combined with a PostgreSQL DLQ, \
                           because the DLQ and the Kafka transaction cannot commit atomically; remove this key to \
                           store dead letters in dead_letter.topic, or set on_bad_row = \"stop\" and \
@@ -106,4 +100,21 @@ impl Conversion<'_> {
         }
         days.map(|days| DAY * days)
     }
+}
+
+/// Returns whether dead letters are written to Kafka.
+pub(super) fn has_kafka_dlq(file: &raw::File) -> bool {
+    uses_dlq(&file.dead_letter) && store_choice(file) == DlqStoreChoice::Kafka
+}
+
+/// The store defaults to Kafka if the checkpoint is stored there, and to PostgreSQL otherwise.
+fn store_choice(file: &raw::File) -> DlqStoreChoice {
+    file.dead_letter.store.value.unwrap_or(match file.checkpoint.store.value {
+        StoreKind::Kafka => DlqStoreChoice::Kafka,
+        StoreKind::Postgres | StoreKind::File | StoreKind::Slot => DlqStoreChoice::Postgres,
+    })
+}
+
+fn uses_dlq(section: &raw::DeadLetter) -> bool {
+    section.on_bad_row.value != raw::OnBadRow::Stop || section.on_closed_route.value == raw::OnClosedRoute::DeadLetter
 }

@@ -1,13 +1,18 @@
 //! Validates the `[[outbox]]` sections.
 
+use std::sync::Arc;
+
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Extensions, Input, Options, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;
 
 use super::super::{Backfill, OutboxSettings, adapters};
+use super::dead_letter::has_kafka_dlq;
+use super::events::{Context, Keys};
 use super::{Conversion, pairs};
 use crate::config::field::Field;
+use crate::config::raw::events::Steps;
 use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
 use crate::config::table_name;
@@ -28,7 +33,7 @@ const WALPOST_DEFAULTS: [(&str, &str); 6] = [
 ];
 
 impl Conversion<'_> {
-    pub(super) fn outboxes(&mut self, file: &raw::File) -> Option<OutboxSettings> {
+    pub(super) fn outboxes(&mut self, file: &raw::File, keys: &Keys) -> Option<OutboxSettings> {
         if file.outboxes.is_empty() {
             if !self.findings.has_error_for("outbox") {
                 let reason = "[config_missing_key] no outbox table is configured; \
@@ -39,9 +44,9 @@ impl Conversion<'_> {
         }
         let (mut seen, mut outboxes, mut backfills, mut time_columns) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let mut walpost_layouts = Vec::new();
+        let (mut walpost_layouts, mut pipelines) = (Vec::new(), Vec::new());
         let default_layout = if file.source.mode.value == Mode::Poll { Layout::Walpost } else { Layout::Debezium };
-        for section in &file.outboxes {
+        for (section, steps) in file.outboxes.iter().zip(&file.steps) {
             let layout = section.layout.value.unwrap_or(default_layout);
             let source = self.input(section, &mut seen);
             let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
@@ -50,7 +55,16 @@ impl Conversion<'_> {
                               keep = \"row\" under [dead_letter]";
                 self.error(&section.message_prefix, reason);
             }
-            let (router, selection) = (self.router(section, input, layout), self.backfill(&section.backfill, input));
+            let requires_reference = self.requires_reference(file, steps, input);
+            let mut router = self.router(section, (input, layout), requires_reference);
+            let selection = self.backfill(&section.backfill, input);
+            let type_column = self.column(&section.type_column);
+            let context = router.as_ref().map(|router| Context { file, keys, router, layout, type_column });
+            let pipeline = context.map(|context| Arc::new(self.pipeline(steps, context)));
+            if let Some(pipeline) = pipeline.clone().filter(|pipeline| !pipeline.is_empty()) {
+                router = router.map(|router| router.with_transform(pipeline));
+            }
+            pipelines.extend(source.as_ref().map(|(table, _)| table.clone()).zip(pipeline));
             let (table, time_column) = (source.map(|(table, _)| table), self.column(&section.time_column));
             backfills.extend(table.clone().zip(selection).map(|(table, selection)| Backfill { table, selection }));
             walpost_layouts.extend(table.clone().filter(|_| layout == Layout::Walpost));
@@ -62,10 +76,33 @@ impl Conversion<'_> {
             backfills,
             time_columns,
             walpost_layouts,
+            pipelines,
         ))
     }
 
-    fn router(&mut self, section: &raw::Outbox, input: Input, layout: Layout) -> Option<Router> {
+    /// Returns whether an outbox is redacted and has its dead letters in Kafka, where no whole row may go.
+    fn requires_reference(&mut self, file: &raw::File, steps: &Steps, input: Input) -> bool {
+        let Some(rule) = steps.redact.first().filter(|_| has_kafka_dlq(file)) else { return false };
+        if file.dead_letter.keep.value != Keep::Reference {
+            let remedy = match input {
+                Input::Messages => "store = \"postgres\" or on_bad_row = \"stop\"",
+                _ => "keep = \"reference\"",
+            };
+            let reason = format!(
+                "[config_conflict] a dead letter in Kafka holds the whole row, including what this rule redacts; set \
+                 {remedy} under [dead_letter]"
+            );
+            self.findings.error(&rule.action.key, rule.place, reason);
+        }
+        true
+    }
+
+    fn router(
+        &mut self,
+        section: &raw::Outbox,
+        (input, layout): (Input, Layout),
+        requires_reference: bool,
+    ) -> Option<Router> {
         let properties = &section.connect.value.0;
         let validation = adapters::connector(pairs(properties), &self.env.run_id());
         let connector = self.record(validation, &section.connect, properties);
@@ -75,7 +112,7 @@ impl Conversion<'_> {
         let validation = adapters::router(options, connector.clone().unwrap_or_default());
         let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
         let mut extensions = Extensions::default();
-        extensions.input = input;
+        (extensions.input, extensions.requires_reference) = (input, requires_reference);
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.trace_column = self.column(&section.trace_column);
@@ -187,7 +224,7 @@ impl Conversion<'_> {
     }
 
     /// Returns the name of a column or header, if the key is set.
-    fn column(&mut self, key: &Key) -> Option<String> {
+    pub(super) fn column(&mut self, key: &Key) -> Option<String> {
         let name = &key.value.as_ref()?.value;
         if name.is_empty() || name.contains('\0') {
             self.error(key, "the name is empty or has a zero byte; correct it, or remove the key");

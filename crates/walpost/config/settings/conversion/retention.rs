@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use walpost_events::Key;
+
 use super::super::Retention;
 use super::{Conversion, MAX_MILLIS};
 use crate::config::field::Field;
@@ -12,7 +14,7 @@ const MAX_BATCH_ROWS: u64 = 100_000;
 const DEFAULT_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_hours(1));
 
 impl Conversion<'_> {
-    pub(super) fn retention(&mut self, file: &raw::File) -> Option<Retention> {
+    pub(super) fn retention(&mut self, file: &raw::File, archive_key: Option<Key>) -> Option<Retention> {
         let section = &file.retention;
         let age = section.older_than.value.as_ref().map(|text| Retention::parse_age(&text.value)).transpose();
         let older_than = age.map_err(|reason| self.error(&section.older_than, reason)).ok();
@@ -38,6 +40,13 @@ impl Conversion<'_> {
         }
         let pause = self.millis(&section.pause_ms, 0, MAX_MILLIS);
         let archive = section.archive.value.as_ref().map(|path| PathBuf::from(&path.value));
-        Some(Retention { older_than: older_than?, archive, interval: interval?, batch_rows, pause: pause? })
+        Some(Retention {
+            older_than: older_than?,
+            archive,
+            archive_key,
+            interval: interval?,
+            batch_rows,
+            pause: pause?,
+        })
     }
 }

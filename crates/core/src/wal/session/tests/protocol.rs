@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::*;
 use crate::position::Identity;
 use crate::protocol::pgoutput::{Delete, LogicalMessage, OldTuple, Origin, Truncate, Type, Update};
-use crate::wal::session::decoder::ProtocolError;
+use crate::wal::session::outcomes::ProtocolError;
 
 #[test]
 fn reports_renamed_outbox_and_skips_its_rows() {

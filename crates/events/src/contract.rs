@@ -1,0 +1,191 @@
+//! The JSON Schemas of a contract directory, and the validation of payloads against them.
+
+mod check;
+mod compatibility;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jsonschema::Validator;
+use serde_json::Value;
+use walpost_core::diagnostics::row_error::RowError;
+
+use crate::json;
+use crate::json_schema::{self, Documents};
+
+/// The subdirectory that holds sample payloads.
+pub const SAMPLES: &str = "samples/";
+
+/// The content of each `.json` file of a directory, by its relative path.
+pub type Files = BTreeMap<String, Vec<u8>>;
+
+/// Something that is wrong with a file of a contract directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The file's path within the directory.
+    pub file: String,
+    /// The message, which starts with a code.
+    pub message: String,
+}
+
+impl Problem {
+    fn new(file: &str, message: String) -> Self {
+        Self { file: file.to_owned(), message }
+    }
+}
+
+/// The compiled schemas of a directory.
+#[derive(Debug)]
+pub struct Contracts {
+    documents: Documents,
+    /// The schemas by event type and version.
+    schemas: BTreeMap<String, BTreeMap<u32, Schema>>,
+    /// The property names that occur in any schema.
+    names: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+struct Schema {
+    file: String,
+    validator: Validator,
+}
+
+impl Contracts {
+    /// Compiles the schemas among `files`.
+    ///
+    /// # Errors
+    /// Returns the problem of each file that is not valid JSON, or not a valid schema.
+    pub fn compile(files: &Files) -> Result<Self, Vec<Problem>> {
+        let mut problems = Vec::new();
+        let mut documents = BTreeMap::new();
+        for (file, content) in files.iter().filter(|(file, _)| !file.starts_with(SAMPLES)) {
+            match serde_json::from_slice::<Value>(content) {
+                Ok(document) => drop(documents.insert(file.clone(), document)),
+                Err(error) => problems.push(Problem::new(file, format!("[contract_invalid] invalid JSON: {error}"))),
+            }
+        }
+        let mut contracts = Self { documents: Arc::new(documents), schemas: BTreeMap::new(), names: BTreeSet::new() };
+        for (file, document) in contracts.documents.iter() {
+            collect_names(document, &mut contracts.names);
+            let Some((event_type, version)) = name_of_schema(file) else { continue };
+            match json_schema::compile(document, &contracts.documents) {
+                Ok(validator) => {
+                    let versions = contracts.schemas.entry(event_type.to_owned()).or_default();
+                    versions.insert(version, Schema { file: file.clone(), validator });
+                }
+                Err(error) => problems.push(Problem::new(file, format!("[contract_invalid] invalid schema: {error}"))),
+            }
+        }
+        if problems.is_empty() && contracts.schemas.is_empty() {
+            let message = "[contract_invalid] the directory has no schema; name each one after its event type and \
+                           version, as in OrderCreated.v1.json";
+            problems.push(Problem::new("", message.to_owned()));
+        }
+        if problems.is_empty() { Ok(contracts) } else { Err(problems) }
+    }
+
+    /// Returns the number of schemas.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.schemas.values().map(BTreeMap::len).sum()
+    }
+
+    fn schema(&self, event_type: &str, version: u32) -> Option<&Schema> {
+        self.schemas.get(event_type)?.get(&version)
+    }
+
+    /// Validates a payload. With `is_private`, the message has only those member names that a schema has too.
+    fn validate(&self, schema: &Schema, payload: &[u8], is_private: bool) -> Result<(), RowError> {
+        let payload = json::parsed(payload)?;
+        let Err(error) = schema.validator.validate(&payload) else { return Ok(()) };
+        let step_to = |name: &str| match self.names.contains(name) {
+            true => format!(".{name}"),
+            false if is_private => ".*".to_owned(),
+            false => json::step_to(name),
+        };
+        let violation = json_schema::describe(&error, &payload, step_to);
+        Err(RowError::new(format!("[contract_violated] the payload violates {}: {violation}", schema.file)))
+    }
+}
+
+impl PartialEq for Contracts {
+    fn eq(&self, other: &Self) -> bool {
+        self.documents == other.documents
+    }
+}
+
+/// The validation step of one outbox.
+#[derive(Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Validation {
+    contracts: Contracts,
+    /// The column that holds an event's schema version.
+    pub version_column: String,
+    /// Whether the table must have that column.
+    pub requires_version: bool,
+    /// Whether an event that has no schema is published instead of rejected.
+    pub allows_missing_schema: bool,
+}
+
+impl Validation {
+    /// Creates a step that reads the optional column `schema_version`, and rejects events that have no schema.
+    #[must_use]
+    pub fn new(contracts: Contracts) -> Self {
+        let version_column = "schema_version".to_owned();
+        Self { contracts, version_column, requires_version: false, allows_missing_schema: false }
+    }
+
+    pub(crate) fn apply(
+        &self,
+        (event_type, version): (Option<&[u8]>, Option<&[u8]>),
+        payload: &[u8],
+        is_private: bool,
+    ) -> Result<(), RowError> {
+        let number = match version {
+            Some(text) => std::str::from_utf8(text).ok().and_then(|text| version_number(text.trim_start_matches('v'))),
+            None => Some(1),
+        };
+        let name = event_type.and_then(|name| std::str::from_utf8(name).ok());
+        if let Some(schema) = name.zip(number).and_then(|(name, number)| self.contracts.schema(name, number)) {
+            return self.contracts.validate(schema, payload, is_private);
+        }
+        let problem = match (event_type, number) {
+            _ if self.allows_missing_schema => return Ok(()),
+            (None, _) => "its type is NULL; correct the row".to_owned(),
+            (_, None) => format!("its column {:?} is not a version number; correct the row", self.version_column),
+            (Some(name), Some(number)) => format!(
+                "the contract directory has no file {}; add it and restart the relay",
+                json::quoted(&[name, format!(".v{number}.json").as_bytes()].concat())
+            ),
+        };
+        Err(RowError::new(format!("[contract_missing] the event has no schema, because {problem}")))
+    }
+}
+
+/// Splits `OrderCreated.v2.json` into the event type and the version. Files in subdirectories are not event schemas.
+fn name_of_schema(file: &str) -> Option<(&str, u32)> {
+    let (event_type, version) = file.strip_suffix(".json")?.rsplit_once(".v")?;
+    Some((event_type, version_number(version)?)).filter(|_| !file.contains('/'))
+}
+
+/// Parses a number without a sign or leading zeros, so that a version has only one file name.
+fn version_number(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|_| text == "0" || !text.starts_with(['0', '+']))
+}
+
+fn collect_names(schema: &Value, names: &mut BTreeSet<String>) {
+    match schema {
+        Value::Object(members) => {
+            let properties = members.get("properties").and_then(Value::as_object).into_iter().flatten();
+            let required = members.get("required").and_then(Value::as_array).into_iter().flatten();
+            names.extend(properties.map(|(name, _)| name.clone()));
+            names.extend(required.filter_map(Value::as_str).map(str::to_owned));
+            members.values().for_each(|member| collect_names(member, names));
+        }
+        Value::Array(elements) => elements.iter().for_each(|element| collect_names(element, names)),
+        _ => {}
+    }
+}

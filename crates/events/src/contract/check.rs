@@ -1,0 +1,91 @@
+//! The offline checks of `walpost contract check`: samples, and changes between schemas.
+
+use serde_json::Value;
+
+use super::compatibility::breaking_changes;
+use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema};
+use crate::json_schema;
+
+/// The keyword with which a schema declares that it breaks the previous version on purpose.
+const INTENDED: &str = "x-breaking";
+
+impl Contracts {
+    /// Validates the samples among `files`, and compares each version with the one before it.
+    #[must_use]
+    pub fn check(&self, files: &Files) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (file, payload) in files.iter().filter(|(file, _)| file.starts_with(SAMPLES)) {
+            let result = match self.schema_of_sample(&file[SAMPLES.len()..]) {
+                Some(schema) => self.validate(schema, payload, false).map_err(|error| error.reason),
+                None => Err("[contract_missing] the sample matches no schema; name it after one, as in \
+                             samples/OrderCreated.v1.json or samples/OrderCreated.v1.large.json"
+                    .to_owned()),
+            };
+            problems.extend(result.err().map(|message| Problem::new(file, message)));
+        }
+        for versions in self.schemas.values() {
+            for (old, new) in versions.values().zip(versions.values().skip(1)) {
+                if self.documents.get(&new.file).and_then(|document| document.get(INTENDED)) != Some(&true.into()) {
+                    problems.extend(self.compare((self, old), new, &old.file));
+                }
+            }
+        }
+        problems
+    }
+
+    /// Compares each schema of an earlier copy of the directory with its current form.
+    #[must_use]
+    pub fn check_against(&self, released: &Self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (event_type, versions) in &released.schemas {
+            for (version, old) in versions {
+                match self.schema(event_type, *version) {
+                    Some(new) => problems.extend(self.compare((released, old), new, "the released copy")),
+                    None => {
+                        let message = "[contract_removed] the schema was deleted, but events may still have this \
+                                       version; restore it";
+                        problems.push(Problem::new(&old.file, message.to_owned()));
+                    }
+                }
+            }
+        }
+        problems
+    }
+
+    /// Returns the files beside the schemas that have no version in their name, and that no other file mentions.
+    #[must_use]
+    pub fn unreferenced_files(&self) -> Vec<&str> {
+        let texts: Vec<(&String, String)> =
+            self.documents.iter().map(|(file, json)| (file, json.to_string())).collect();
+        let is_used = |(file, document): &(&String, &Value)| {
+            let id = document.get("$id").and_then(Value::as_str).unwrap_or(file);
+            let is_mentioned =
+                || texts.iter().any(|(other, text)| other != file && (text.contains(*file) || text.contains(id)));
+            file.contains('/') || name_of_schema(file).is_some() || is_mentioned()
+        };
+        self.documents.iter().filter(|entry| !is_used(entry)).map(|(file, _)| file.as_str()).collect()
+    }
+
+    /// Returns the schema whose name, without `.json`, starts the sample's name.
+    fn schema_of_sample(&self, name: &str) -> Option<&Schema> {
+        name.rmatch_indices('.').find_map(|(end, _)| {
+            let file = format!("{}.json", &name[..end]);
+            name_of_schema(&file).and_then(|(event_type, version)| self.schema(event_type, version))
+        })
+    }
+
+    fn compare(&self, (owner, old): (&Self, &Schema), new: &Schema, baseline: &str) -> Vec<Problem> {
+        let messages = match (owner.dereferenced(old), self.dereferenced(new)) {
+            (Ok(old), Ok(new)) => breaking_changes(&old, &new)
+                .iter()
+                .map(|change| format!("{change}, compared with {baseline}"))
+                .collect(),
+            (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
+        };
+        messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
+    }
+
+    fn dereferenced(&self, schema: &Schema) -> Result<Value, String> {
+        json_schema::dereference(self.documents.get(&schema.file).unwrap_or(&Value::Null), &self.documents)
+    }
+}

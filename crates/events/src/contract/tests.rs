@@ -1,0 +1,122 @@
+use serde_json::json;
+
+use super::*;
+
+fn files(documents: &[(&str, Value)]) -> Files {
+    documents.iter().map(|(name, document)| ((*name).to_owned(), document.to_string().into_bytes())).collect()
+}
+
+fn violation(schema: Value, payload: &Value, is_private: bool) -> String {
+    let validation = Validation::new(Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap());
+    let reason = validation.apply((Some(b"A"), None), payload.to_string().as_bytes(), is_private).unwrap_err().reason;
+    reason.strip_prefix("[contract_violated] the payload violates A.v1.json: ").unwrap().to_owned()
+}
+
+#[test]
+fn a_violation_has_the_path_and_the_rule_but_no_data() {
+    let field = |schema: Value| json!({"properties": {"a": schema}});
+    for (schema, payload, expected) in [
+        (field(json!({"items": {"minimum": 1}})), json!({"a": [1, -7]}), r#"$.a[1] fails the rule "minimum" (1)"#),
+        (field(json!({"type": "integer"})), json!({"a": "x"}), r#"$.a fails the rule "type" (integer)"#),
+        (field(json!({"format": "email"})), json!({"a": "x"}), r#"$.a fails the rule "format" (email)"#),
+        (field(json!({"required": ["b-c"]})), json!({"a": {}}), r#"$.a.b-c fails the rule "required""#),
+        (json!({"additionalProperties": {"enum": [1]}}), json!({"x@y.z": 2}), r#"$.* fails the rule "enum" ([1])"#),
+        (json!({"additionalProperties": {"const": 1}}), json!({"5551234": 2}), r#"$.* fails the rule "const" (1)"#),
+    ] {
+        assert_eq!(violation(schema, &payload, false), expected);
+    }
+}
+
+#[test]
+fn with_redaction_only_names_from_the_schemas_are_shown() {
+    let (schema, payload) = (json!({"properties": {"a": {}}, "additionalProperties": false}), json!({"Alice": 1}));
+    assert_eq!(violation(schema.clone(), &payload, false), r#"$.Alice fails the rule "additionalProperties""#);
+    assert_eq!(violation(schema, &payload, true), r#"$.* fails the rule "additionalProperties""#);
+}
+
+#[test]
+fn type_and_version_select_the_schema() {
+    let schemas = files(&[("a.B.v1.json", json!({"const": 1})), ("a.B.v12.json", json!({"const": 12}))]);
+    let mut validation = Validation::new(Contracts::compile(&schemas).unwrap());
+    let code = |validation: &Validation, name: Option<&str>, version: Option<&str>| {
+        let result = validation.apply((name.map(str::as_bytes), version.map(str::as_bytes)), b"12", false);
+        result.err().map(|error| error.reason.split(' ').next().unwrap().to_owned())
+    };
+    assert_eq!([code(&validation, Some("a.B"), Some("12")), code(&validation, Some("a.B"), Some("v12"))], [None, None]);
+    let unknown = [(None, None), (Some("a.b"), None), (Some("a.B"), Some("2")), (Some("a.B"), Some("x"))];
+    for (name, version) in unknown {
+        assert_eq!(code(&validation, name, version).as_deref(), Some("[contract_missing]"));
+    }
+    validation.allows_missing_schema = true;
+    assert!(unknown.into_iter().all(|(name, version)| code(&validation, name, version).is_none()));
+    assert_eq!(code(&validation, Some("a.B"), None).as_deref(), Some("[contract_violated]"));
+}
+
+#[test]
+fn references_resolve_by_path_or_id_within_the_directory_only() {
+    let compile = |root: Value| {
+        Contracts::compile(&files(&[
+            ("A.v1.json", root),
+            ("lib/a b.json", json!({"$ref": "../lib/int.json#/$defs/n"})),
+            ("lib/int.json", json!({"$defs": {"n": {"type": "integer"}}})),
+            ("named.json", json!({"$id": "urn:example:named", "type": "integer"})),
+        ]))
+    };
+    for root in [
+        json!({"$ref": "lib/a%20b.json"}),
+        json!({"$ref": "urn:example:named"}),
+        json!({"$id": "https://example.com/schemas/A.v1.json", "$ref": "lib/a%20b.json"}),
+        json!({"$schema": "http://json-schema.org/draft-07/schema#", "$ref": "./lib/int.json#/$defs/n"}),
+    ] {
+        let validation = Validation::new(compile(root.clone()).unwrap_or_else(|problems| panic!("{problems:?}")));
+        let accepts = |payload: &[u8]| validation.apply((Some(b"A"), None), payload, false).is_ok();
+        assert!(accepts(b"1") && !accepts(b"true"), "{root}");
+    }
+    let manifest = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/../../examples/contracts/common/money.json");
+    for target in ["../lib/int.json", "/lib/int.json", "lib/missing.json", manifest, "http://schemas.invalid/a.json"] {
+        let problems = compile(json!({"$ref": target})).unwrap_err();
+        assert!(problems[0].message.starts_with("[contract_invalid]"), "{target}");
+    }
+}
+
+fn changes(old: Value, new: Value) -> Vec<String> {
+    let files = files(&[("A.v1.json", old), ("A.v3.json", new), ("id.json", json!({"type": "integer"}))]);
+    let problems = Contracts::compile(&files).unwrap().check(&files);
+    problems.iter().map(|problem| problem.message.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn breaking_changes_are_found_at_any_depth() {
+    let nested = |schema: Value| json!({"properties": {"a": {"type": "array", "items": {"allOf": [schema]}}}});
+    let old = json!({"properties": {"id": {"$ref": "id.json"}, "x": {"type": "string"}}, "required": ["id"]});
+    let with = |pointer: &str, value: Value| {
+        let mut new = old.clone();
+        *new.pointer_mut(pointer).unwrap() = value;
+        changes(nested(old.clone()), nested(new))
+    };
+    assert_eq!(with("/properties/x", json!(false)), ["[contract_field_removed] $.a[*].x"]);
+    assert_eq!(with("/required", json!(["id", "x"])), ["[contract_field_required] $.a[*].x"]);
+    assert_eq!(with("/required", json!([])), ["[contract_field_optional] $.a[*].id"]);
+    for retyped in [json!({"type": "number"}), json!({"anyOf": [{"$ref": "id.json"}, {"type": "null"}]}), json!({})] {
+        assert_eq!(with("/properties/id", retyped), ["[contract_field_retyped] $.a[*].id"]);
+    }
+    assert_eq!(with("/properties/id", json!({"enum": [1, 2]})), [""; 0]);
+}
+
+#[test]
+fn compatible_recursive_and_intended_changes_pass() {
+    let old = json!({"properties": {"a": {"type": ["string", "null"]}, "next": {"$ref": "#"}}});
+    let new = json!({"properties": {"a": {"type": "string"}, "b": {"type": "string"}, "next": {"$ref": "#"}}});
+    assert_eq!(changes(old.clone(), new), [""; 0]);
+    assert_eq!(changes(old.clone(), json!({"x-breaking": true})), [""; 0]);
+    assert_eq!(changes(old, json!({})).len(), 2);
+}
+
+#[test]
+fn a_schema_that_refers_only_to_itself_terminates() {
+    for schema in [json!({"$ref": "#"}), json!({"allOf": [{"$ref": "A.v1.json"}]}), json!({"not": {"$ref": "#"}})] {
+        let files = files(&[("A.v1.json", schema.clone()), ("A.v2.json", schema), ("samples/A.v1.json", json!(1))]);
+        let problems = Contracts::compile(&files).map_or_else(|problems| problems, |contracts| contracts.check(&files));
+        assert!(problems.iter().all(|problem| problem.message.starts_with("[contract_")), "{problems:?}");
+    }
+}

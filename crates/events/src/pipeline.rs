@@ -1,0 +1,71 @@
+//! Runs the steps of one outbox around its router.
+
+use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::record::Record;
+use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
+
+use crate::cloudevents::CloudEvents;
+use crate::contract::Validation;
+use crate::redact::Redactor;
+use crate::registry::{Encoding, Schemas};
+
+/// The steps of one outbox, in the order in which they run. `S` supplies registered schemas.
+#[derive(Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Pipeline<S> {
+    type_column: String,
+    /// Validates the payload that the service wrote.
+    pub validation: Option<Validation>,
+    /// Redacts the payload before the router reads it, and the headers afterwards.
+    pub redactor: Option<Redactor>,
+    /// Encodes the record's value.
+    pub encoding: Option<Encoding<S>>,
+    /// Adds the CloudEvents attributes.
+    pub cloudevents: Option<CloudEvents>,
+}
+
+impl<S> Pipeline<S> {
+    /// Creates a pipeline without steps. `type_column` holds an event's type.
+    #[must_use]
+    pub fn new(type_column: String) -> Self {
+        Self { type_column, validation: None, redactor: None, encoding: None, cloudevents: None }
+    }
+
+    /// Returns whether the pipeline has no step.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.validation.is_none() && self.redactor.is_none() && self.encoding.is_none() && self.cloudevents.is_none()
+    }
+}
+
+impl<S: Schemas> Transform for Pipeline<S> {
+    fn columns(&self) -> Columns<'_> {
+        let mut columns = Columns::default();
+        let requires_type = self.validation.is_some()
+            || self.cloudevents.is_some()
+            || self.encoding.as_ref().is_some_and(Encoding::requires_type);
+        columns.event_type = Some((&self.type_column, requires_type));
+        columns.version = self.validation.as_ref().map(|step| (step.version_column.as_str(), step.requires_version));
+        columns
+    }
+
+    fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError> {
+        if let Some((validation, payload)) = self.validation.as_ref().zip(event.payload) {
+            validation.apply((event.event_type, event.version), payload, self.redactor.is_some())?;
+        }
+        let mut record = match self.redactor.as_ref().map(Redactor::start) {
+            Some(mut redaction) => {
+                let redacted = event.payload.map(|payload| redaction.payload(payload)).transpose()?.flatten();
+                let mut record = route(redacted.as_deref().map(str::as_bytes))?;
+                redaction.finish(&mut record.headers)?;
+                record
+            }
+            None => route(None)?,
+        };
+        let encoding = self.encoding.as_ref().map(|encoding| encoding.apply(event, &mut record)).transpose()?;
+        if let Some(cloudevents) = &self.cloudevents {
+            cloudevents.apply(event, encoding.flatten(), &mut record)?;
+        }
+        Ok(record)
+    }
+}

@@ -1,0 +1,82 @@
+//! `walpost contract check`: checks a contract directory offline.
+
+use std::path::Path;
+
+use serde::Serialize;
+use walpost_core::diagnostics::code;
+use walpost_events::contract::{Contracts, Files, Problem, SAMPLES};
+
+use super::dlq::printable;
+use super::{Outcome, counted};
+use crate::config::contract_files;
+use crate::exit::{CommandError, Exit};
+use crate::output;
+
+/// One line of `--json`.
+#[derive(Serialize)]
+struct Line<'a> {
+    file: &'a str,
+    code: Option<&'a str>,
+    message: &'a str,
+}
+
+/// Compiles the schemas, validates the samples, and reports breaking changes. `against` is an earlier copy of the
+/// directory.
+pub(crate) fn check_contracts(directory: &Path, against: Option<&Path>, is_json: bool) -> Outcome {
+    let files = read(directory)?;
+    let released = against.map(compile_released).transpose()?;
+    let contracts = Contracts::compile(&files);
+    let problems = match &contracts {
+        Ok(contracts) => {
+            for file in contracts.unreferenced_files() {
+                let message = format!(
+                    "[contract_unused] {}: no event uses this file; name a schema after its event type and version, as \
+                     in OrderCreated.v1.json",
+                    directory.join(file).display()
+                );
+                complain!("{}", output::labelled("warning", &printable(&message)));
+            }
+            let changes = released.iter().flat_map(|released| contracts.check_against(released));
+            contracts.check(&files).into_iter().chain(changes).collect()
+        }
+        Err(problems) => problems.clone(),
+    };
+    for problem in &problems {
+        print(directory, problem, is_json);
+    }
+    match contracts.ok().filter(|_| problems.is_empty()) {
+        _ if is_json => {}
+        Some(contracts) => {
+            let samples = files.keys().filter(|file| file.starts_with(SAMPLES)).count();
+            let (schemas, samples) = (counted(contracts.count() as u64, "schema"), counted(samples as u64, "sample"));
+            say!("check passed: {schemas} and {samples}");
+        }
+        None => say!("check failed: {} found", counted(problems.len() as u64, "problem")),
+    }
+    Ok(if problems.is_empty() { Exit::Success } else { Exit::Findings })
+}
+
+fn read(directory: &Path) -> Result<Files, CommandError> {
+    contract_files::read(directory).map_err(|reason| CommandError::with_message(Exit::Usage, printable(&reason)))
+}
+
+fn compile_released(directory: &Path) -> Result<Contracts, CommandError> {
+    Contracts::compile(&read(directory)?).map_err(|problems| {
+        let message = problems.first().map(|problem| located(directory, problem)).unwrap_or_default();
+        CommandError::with_message(Exit::Usage, message)
+    })
+}
+
+fn located(directory: &Path, problem: &Problem) -> String {
+    printable(&code::in_context(&directory.join(&problem.file).display().to_string(), &problem.message))
+}
+
+fn print(directory: &Path, problem: &Problem, is_json: bool) {
+    if is_json {
+        let (code, message) = code::split(&problem.message);
+        let file = &directory.join(&problem.file).display().to_string();
+        say!("{}", serde_json::to_string(&Line { file, code, message }).unwrap_or_default());
+    } else {
+        say!("{}", output::labelled("error", &located(directory, problem)));
+    }
+}

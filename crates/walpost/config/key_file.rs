@@ -1,0 +1,23 @@
+//! Reads a secret key from a file.
+
+use std::path::Path;
+
+use walpost_events::Key;
+
+use super::environment::Environment;
+use crate::input;
+
+/// Reads a key, whose ID is the file's name without `.key`. The error never contains the key.
+pub(crate) fn read(path: &Path, env: &dyn Environment) -> Result<Key, String> {
+    // A name without a directory or an extension may be the key itself.
+    let is_shown = path.to_string_lossy().contains(['/', '.']);
+    let shown = if is_shown { input::shown(path) } else { "the file".to_owned() };
+    let text = env.read(path).map_err(|cause| {
+        format!(
+            "[config_file_unreadable] cannot read {shown}: {cause}; check that it exists and that this user can read it"
+        )
+    })?;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    Key::parse(name.strip_suffix(".key").unwrap_or(&name), &text)
+        .map_err(|reason| format!("[key_file_invalid] cannot use {shown}: {reason}"))
+}

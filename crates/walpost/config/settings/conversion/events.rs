@@ -1,0 +1,170 @@
+//! Validates the sections that define an outbox's pipeline, and the key files.
+
+use std::path::Path;
+
+use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::router::{Router, Target};
+use walpost_events::cloudevents::CloudEvents;
+use walpost_events::contract::{Contracts, Validation};
+use walpost_events::redact::{self, Redactor};
+use walpost_events::{Key, Pipeline};
+
+use super::Conversion;
+use crate::config::field::Field;
+use crate::config::finding::Place;
+use crate::config::raw::events::{self as raw, Action, ContentMode, OnMissingContract, Steps};
+use crate::config::raw::{File, poll::Layout};
+use crate::config::value::Text;
+use crate::config::{contract_files, key_file};
+use crate::registry::Registry;
+
+/// The keys that the configuration names.
+pub(super) struct Keys {
+    encryption: Option<Key>,
+    hash: Option<Key>,
+    pub(super) archive: Option<Key>,
+}
+
+/// What a pipeline depends on besides its own sections.
+pub(super) struct Context<'a> {
+    pub(super) file: &'a File,
+    pub(super) keys: &'a Keys,
+    pub(super) router: &'a Router,
+    pub(super) layout: Layout,
+    pub(super) type_column: Option<String>,
+}
+
+impl Conversion<'_> {
+    pub(super) fn keys(&mut self, file: &File) -> Keys {
+        let raw::Redaction { encryption_key_file, hash_key_file, .. } = &file.redaction;
+        let [encryption, hash, archive] =
+            [encryption_key_file, hash_key_file, &file.retention.archive_key_file].map(|field| self.key(field));
+        // Hashing a chosen text would otherwise reveal a derived encryption key.
+        if encryption.iter().chain(&archive).any(|key| hash.as_ref().is_some_and(|hash| hash.is_same_secret(key))) {
+            let reason = "[config_conflict] the hash key is also an encryption key; create another with: openssl rand \
+                          -base64 32";
+            self.error(hash_key_file, reason);
+        }
+        Keys { encryption, hash, archive }
+    }
+
+    fn key(&mut self, field: &Field<Option<Text>>) -> Option<Key> {
+        let path = Path::new(&field.value.as_ref()?.value);
+        if self.env.is_readable_by_all(path) {
+            let file = path.display();
+            self.warn(field, format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`"));
+        }
+        key_file::read(path, self.env).map_err(|reason| self.error(field, reason)).ok()
+    }
+
+    /// Returns an outbox's pipeline. A step whose section has an error is left out, and the error is recorded.
+    pub(super) fn pipeline(&mut self, steps: &Steps, context: Context<'_>) -> Pipeline<Registry> {
+        let default = if context.layout == Layout::Walpost { "event_type" } else { "type" };
+        let mut pipeline = Pipeline::new(context.type_column.clone().unwrap_or_else(|| default.to_owned()));
+        pipeline.validation = steps.contract.as_ref().and_then(|section| self.validation(section, context.router));
+        pipeline.redactor = (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context));
+        pipeline.encoding = steps.registry.as_ref().and_then(|section| self.encoding(section));
+        if let Some(section) = &steps.cloudevents {
+            let is_structured = section.mode.value == ContentMode::Structured;
+            if is_structured && steps.registry.is_some() {
+                let reason = "[config_conflict] a registry's deserializers cannot read a value inside a structured \
+                              CloudEvent; set mode = \"binary\"";
+                self.error(&section.mode, reason);
+            }
+            let source =
+                section.source.value.as_ref().map_or_else(|| default_source(context), |text| text.value.clone());
+            let step = CloudEvents::new(&source, is_structured);
+            pipeline.cloudevents = step.map_err(|reason| self.error(&section.source, reason)).ok();
+        }
+        pipeline
+    }
+
+    /// Returns the value of a required key, or records an error at its section.
+    pub(super) fn required<'f, T>(&mut self, field: &'f Field<Option<T>>, section: Option<Place>) -> Option<&'f T> {
+        if field.value.is_none() && !self.findings.has_error_for(&field.key) {
+            self.findings.error(&field.key, section, "[config_missing_key] the key is missing; add it to this section");
+        }
+        field.value.as_ref()
+    }
+
+    fn validation(&mut self, section: &raw::Contract, router: &Router) -> Option<Validation> {
+        let directory = Path::new(&self.required(&section.directory, section.place)?.value);
+        let files = contract_files::read(directory).map_err(|reason| self.error(&section.directory, reason)).ok()?;
+        let contracts = Contracts::compile(&files).map_err(|problems| {
+            for problem in problems {
+                let path = directory.join(&problem.file).display().to_string();
+                self.error(&section.directory, code::in_context(&path, &problem.message));
+            }
+        });
+        let mut validation = Validation::new(contracts.ok()?);
+        let column = self.column(&section.version_column);
+        if let Some(column) = column.or_else(|| router.options().table_field_event_schema_version.clone()) {
+            (validation.version_column, validation.requires_version) = (column, section.version_column.is_set());
+        }
+        validation.allows_missing_schema = section.on_missing_schema.value == OnMissingContract::Publish;
+        Some(validation)
+    }
+
+    fn redactor(&mut self, rules: &[raw::Redact], context: &Context<'_>) -> Redactor {
+        let (mut paths, mut headers) = (Vec::new(), Vec::new());
+        for rule in rules {
+            let action = self.action(rule, context);
+            match (&rule.path.value, &rule.header.value) {
+                (Some(path), None) => {
+                    let path = path.value.parse().map_err(|reason: String| self.error(&rule.path, reason));
+                    paths.extend(path.ok().zip(action));
+                }
+                (None, Some(_)) => headers.extend(self.redacted_header(&rule.header, context.router).zip(action)),
+                (Some(_), Some(_)) => {
+                    self.error(&rule.header, "[config_conflict] a rule has either path or header; write two rules");
+                }
+                (None, None) if self.findings.has_error_for(&rule.header.key) => {}
+                (None, None) => drop(self.required(&rule.path, rule.place)),
+            }
+        }
+        Redactor::new(paths, headers)
+    }
+
+    fn action(&mut self, rule: &raw::Redact, Context { file, keys, .. }: &Context<'_>) -> Option<redact::Action> {
+        let (key, field, action): (_, _, fn(Key) -> _) = match self.required(&rule.action, rule.place)? {
+            Action::Drop => return Some(redact::Action::Drop),
+            Action::Mask => return Some(redact::Action::Mask),
+            Action::Hash => (&keys.hash, &file.redaction.hash_key_file, redact::Action::Hash),
+            Action::Encrypt => (&keys.encryption, &file.redaction.encryption_key_file, redact::Action::Encrypt),
+        };
+        if !field.is_set() {
+            self.error(&rule.action, format!("[config_missing_key] this action needs a key; set {}", field.key));
+        }
+        key.clone().map(action)
+    }
+
+    /// Rejects a header whose value is also published or logged elsewhere, and warns about one that no row can have.
+    fn redacted_header(&mut self, field: &Field<Option<Text>>, router: &Router) -> Option<String> {
+        let (name, options) = (self.column(field)?, router.options());
+        let identifying = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
+        let placements = options.table_fields_additional_placement.iter();
+        let mut sources = placements
+            .filter(|placed| matches!(&placed.target, Target::Header(header) if header.eq_ignore_ascii_case(&name)));
+        let source = sources.next().map(|placed| &placed.column);
+        let is_identifying = source.is_some_and(|column| identifying.contains(&column) || EventLabel::shows(column));
+        if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
+            let reason = format!(
+                "[config_conflict] the header {name:?} cannot be redacted, because its value identifies the event in \
+                 records and logs; keep personal data out of it"
+            );
+            self.error(field, reason);
+        } else if source.is_none() && router.extensions().headers_column.is_none() && !name.starts_with("trace") {
+            self.warn(field, format!("no column is published as the header {name:?}; check the name"));
+        }
+        Some(name)
+    }
+}
+
+fn default_source(Context { file, router, .. }: Context<'_>) -> String {
+    let relay = file.relay.name.value.as_ref().unwrap_or(&file.source.slot.value);
+    match &router.connector().options().topic_prefix {
+        Some(prefix) => format!("/debezium/postgresql/{prefix}"),
+        None => format!("/walpost/{}", relay.value),
+    }
+}

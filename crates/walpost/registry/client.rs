@@ -1,0 +1,166 @@
+//! The one call of the registry's REST API that walpost needs: `GET /subjects/{subject}/versions/{version}`.
+
+use std::time::Duration;
+
+use http_body_util::Full;
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue};
+use hyper::{Request, StatusCode, Uri};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use walpost_events::registry::Encoder;
+
+use crate::http_client::{HttpClient, TlsFiles};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// The most schemas that one schema may refer to, directly or not.
+const MAX_REFERENCES: usize = 200;
+
+/// The `error_code` values for an unknown subject and an unknown version. Any other 404 means a wrong URL.
+const NOT_FOUND_CODES: [i64; 2] = [40401, 40402];
+
+/// Everything but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// How to reach a registry.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Server {
+    /// Has no credentials and no query.
+    pub(crate) url: Uri,
+    /// Marked as sensitive, so `Debug` hides it.
+    pub(crate) authorization: Option<HeaderValue>,
+    pub(crate) tls_files: TlsFiles,
+}
+
+/// Why a subject has no encoder. Each variant holds the whole message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    /// The registry does not have the subject or the version.
+    #[error("{0}")]
+    Missing(String),
+    /// The account may not read the subject.
+    #[error("{0}")]
+    Forbidden(String),
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("{0}")]
+    Unusable(String),
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    id: u32,
+    schema: String,
+    /// The registry omits the type `AVRO`.
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    /// -1 stands for the latest version.
+    version: i64,
+}
+
+#[derive(Deserialize)]
+struct ErrorBody {
+    error_code: i64,
+}
+
+/// A client that connects on first use. After a failure it reads the TLS files again, which may have been renewed.
+#[derive(Debug, Default)]
+pub(super) struct Client {
+    http: Option<HttpClient>,
+}
+
+impl Client {
+    /// Fetches and compiles a version of a subject, or its latest version.
+    pub(super) async fn fetch(
+        &mut self,
+        server: &Server,
+        subject: &str,
+        version: Option<u32>,
+    ) -> Result<Encoder, FetchError> {
+        let Version { id, schema, schema_type, references } = self.get(server, subject, version).await?;
+        let unusable = |reason: String| {
+            FetchError::Unusable(format!(
+                "[schema_unusable] cannot use schema {id} of subject {subject:?}: {reason}; register a corrected version"
+            ))
+        };
+        let (mut wanted, mut found) = (references.unwrap_or_default(), Vec::<(String, String)>::new());
+        while let Some(Reference { name, subject, version }) = wanted.pop() {
+            if found.iter().any(|(known, _)| *known == name) {
+                continue;
+            }
+            if found.len() == MAX_REFERENCES {
+                return Err(unusable(format!("it has more than {MAX_REFERENCES} references")));
+            }
+            let referenced = match self.get(server, &subject, version.try_into().ok()).await {
+                Err(FetchError::Missing(_)) => Err(unusable(format!("its reference {name:?} is not registered"))),
+                result => result,
+            }?;
+            wanted.extend(referenced.references.unwrap_or_default());
+            found.push((name, referenced.schema));
+        }
+        Encoder::new(id, schema_type.as_deref().unwrap_or("AVRO"), &schema, &found).map_err(unusable)
+    }
+
+    async fn get(&mut self, server: &Server, subject: &str, version: Option<u32>) -> Result<Version, FetchError> {
+        let message = |reason: &str| {
+            format!("[registry_unavailable] cannot read subject {subject:?} from {}: {reason}", server.url)
+        };
+        let unavailable = |reason: &str| FetchError::Unavailable(message(reason));
+        let response = self.send(server, subject, version).await;
+        let (status, body) = response.map_err(|error| unavailable(&format!("{error:#}")))?;
+        let is_missing = || {
+            let error = serde_json::from_slice::<ErrorBody>(body.as_deref().unwrap_or_default());
+            error.is_ok_and(|error| NOT_FOUND_CODES.contains(&error.error_code))
+        };
+        // A response is never quoted, because a proxy's error page may repeat the credentials.
+        match status {
+            StatusCode::OK => {
+                let body = body.as_deref().ok_or_else(|| unavailable("the response is incomplete or exceeds 4 MiB"))?;
+                serde_json::from_slice(body).map_err(|_| unavailable("the response is not a schema; check the URL"))
+            }
+            StatusCode::NOT_FOUND if is_missing() => {
+                let what = version.map_or("subject".to_owned(), |version| format!("version {version} of subject"));
+                Err(FetchError::Missing(format!(
+                    "[schema_not_registered] the schema registry has no {what} {subject:?}; register a schema for it"
+                )))
+            }
+            StatusCode::UNAUTHORIZED => {
+                Err(unavailable(&format!("HTTP {status}; check the credentials under [outbox.registry]")))
+            }
+            StatusCode::FORBIDDEN => {
+                Err(FetchError::Forbidden(message(&format!("HTTP {status}; allow this account to read the subject"))))
+            }
+            _ if status == StatusCode::NOT_FOUND || status.is_redirection() => Err(unavailable(&format!(
+                "HTTP {status}; check that the URL is that of the Confluent API, which Apicurio Registry serves under \
+                 /apis/ccompat/v7"
+            ))),
+            _ => Err(unavailable(&format!("HTTP {status}"))),
+        }
+    }
+
+    async fn send(
+        &mut self,
+        server: &Server,
+        subject: &str,
+        version: Option<u32>,
+    ) -> anyhow::Result<(StatusCode, Option<bytes::Bytes>)> {
+        let (base, subject) = (server.url.path().trim_end_matches('/'), utf8_percent_encode(subject, ESCAPED));
+        let version = version.map_or("latest".to_owned(), |version| version.to_string());
+        let mut request = Request::get(format!("{base}/subjects/{subject}/versions/{version}"))
+            .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json")
+            .body(Full::default())?;
+        request.headers_mut().extend(server.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        let mut http = self.http.take().map_or_else(|| HttpClient::new(&server.url, &server.tls_files), Ok)?;
+        let response = http.send(request, TIMEOUT, MAX_RESPONSE_BYTES).await?;
+        self.http = Some(http);
+        Ok(response)
+    }
+}
