@@ -8,7 +8,7 @@ use crate::commands::{self, Outcome};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Contract {
-    /// Compile the schemas, validate the samples, and report breaking changes; exits with 10 on a problem
+    /// Compile the schemas, validate the samples, and report breaking changes; exits with 5 on a problem
     ///
     /// It needs no configuration and no network, so it can run in CI.
     #[command(after_long_help = "Example:\n  walpost contract check contracts --against /tmp/main/contracts")]

@@ -48,7 +48,7 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
     for (section, line) in prerequisites(section.header, key.name) {
         add(section, (*line).to_owned());
     }
-    if key.name != "url" {
+    if (section.header, key.name) != ("[source]", "url") {
         add("[source]", "url = \"postgres://u@h/d\"".to_owned());
     }
     let names_sink = section.header == "[sink]"

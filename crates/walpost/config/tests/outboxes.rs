@@ -41,3 +41,43 @@ fn matching_tables_become_outboxes_unless_they_have_their_own() {
     assert_eq!(expanded.outboxes().iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>(), tables[..2]);
     assert_eq!((expanded.time_column(&tables[0]), expanded.time_column(&tables[1])), (None, Some("at")));
 }
+
+#[test]
+fn rejects_invalid_steps_without_printing_secrets() {
+    let registry = |keys: &str| format!("[outbox.registry]\nurl = \"http://registry\"\n{keys}");
+    let rule = |keys: &str| format!("[[outbox.redact]]\n{keys}");
+    let placed = "router = { \"table.fields.additional.placement\" = \"aggregateid:header:user\" }\n";
+    let env = Fake::default().with_file("/a.key", &"01".repeat(32)).with_file("/b.key", &"01".repeat(32));
+    let env = env.with_file("/short.key", "pearl");
+    for (sections, part) in [
+        ("[outbox.contract]".to_owned(), "directory: [config_missing_key]"),
+        ("[outbox.contract]\ndirectory = \"missing\"".to_owned(), "[contract_unreadable]"),
+        ("[outbox.contract]\ndirectory = \"examples/contracts/common\"".to_owned(), "has no schema"),
+        ("[outbox.registry]\nurl = \"https://u:pearl@registry\"".to_owned(), "username and password"),
+        ("[outbox.registry]\nurl = \"registry:8081\"".to_owned(), "one http or https URL"),
+        ("[outbox.registry]\nurl = \"http://registry:99999\"".to_owned(), "one http or https URL"),
+        (registry("password = \"pearl\""), "username: [config_missing_key]"),
+        (registry("token = \"pearl\"\nusername = \"u\""), "either token"),
+        (registry("token = \"pearl\\npearl\""), "control character"),
+        (registry("ca_file = \"/a.key\""), "TLS is off"),
+        (registry("version = 0"), "start at 1"),
+        (registry("record_name = \"{topic}\""), "only placeholder"),
+        (registry("[outbox.cloudevents]\nmode = \"structured\""), "set mode = \"binary\""),
+        ("[outbox.cloudevents]\nsource = \"a b\"".to_owned(), "URI reference"),
+        ("[outbox.redact]\npath = \"$.a\"".to_owned(), "[[outbox.redact]] with double brackets"),
+        (rule("path = \"$.a\""), "action: [config_missing_key]"),
+        (rule("action = \"drop\""), "path: [config_missing_key]"),
+        (rule("path = \"a.b\"\naction = \"drop\""), "not a supported JSON path"),
+        (rule("path = \"$.a\"\nheader = \"a\"\naction = \"drop\""), "two rules"),
+        (rule("path = \"$.a\"\naction = \"hash\""), "set redaction.hash_key_file"),
+        (rule("header = \"Correlation_ID\"\naction = \"drop\""), "identifies the event"),
+        (placed.to_owned() + &rule("header = \"user\"\naction = \"drop\""), "identifies the event"),
+        ("[redaction]\nhash_key_file = \"/short.key\"".to_owned(), "[key_file_invalid]"),
+        ("[redaction]\nhash_key_file = \"pearl/pearl=\"".to_owned(), "[config_file_unreadable]"),
+        ("[redaction]\nhash_key_file = \"/a.key\"\nencryption_key_file = \"/b.key\"".to_owned(), "also an encryption"),
+    ] {
+        let errors = parse(&with("", &sections), false, &env).map(drop).expect_err(&sections);
+        let text: String = errors.iter().map(|error| format!("{}: {}\n", error.key, error.reason)).collect();
+        assert!(errors.len() == 1 && text.contains(part) && !text.contains("pearl"), "{sections}\n{text}");
+    }
+}

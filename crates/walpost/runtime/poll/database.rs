@@ -17,14 +17,13 @@ use crate::exit::{CommandError, Exit};
 use crate::telemetry::log;
 use crate::telemetry::server::wall_clock;
 
-/// Starts the error of a read that waits for a schema registry, and not for the database.
-pub(super) const HELD: &str = "[rows_held] ";
-
 /// The result of a request. An error is its message.
 pub(super) enum Response {
     Leased(Result<Grant, String>),
     /// The rows, and the column of each value that their records do not preserve.
     Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>),
+    /// A read returned no rows, because a schema is unavailable for this reason.
+    Held(String),
     /// The outcomes, and the buckets among them that another instance has taken.
     Written(Vec<Outcomes>, Result<Vec<u8>, String>),
     Swept(Result<Sweep, String>),
@@ -105,7 +104,7 @@ impl Worker {
                         self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
                     let reader = self.reader.insert(reader);
                     match reader.hold_reason() {
-                        Some(reason) => Response::Read(Err(format!("{HELD}rows are held: {reason}"))),
+                        Some(reason) => Response::Held(reason.to_owned()),
                         None => Response::Read(rows.map(|rows| (rows, reader.take_lossy_values()))),
                     }
                 }

@@ -12,7 +12,7 @@ use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
 
-use super::database::{HELD, Response};
+use super::database::Response;
 use crate::backends::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
@@ -122,7 +122,14 @@ impl Reporter {
     pub(super) fn responded(&mut self, response: &Response, now: Moment) {
         let (statement, result) = match response {
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
-            Response::Read(read) => (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now))),
+            Response::Read(read) => {
+                self.report.hold = None;
+                (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now)))
+            }
+            Response::Held(reason) => {
+                self.report.hold = Some(Failure::new(Class::Route, reason));
+                (Statement::Read, Ok(()))
+            }
             Response::Written(outcomes, fenced) => {
                 (Statement::Write, fenced.as_ref().map(|fenced| self.written(outcomes, fenced)))
             }
@@ -132,15 +139,10 @@ impl Reporter {
         let last = std::mem::take(&mut self.statements[statement as usize]).failure;
         let Err(reason) = result else {
             if was_failing && self.statements.iter().all(|state| state.failure.is_none()) {
-                tracing::info!(code = "polling_resumed", "polling has resumed");
+                tracing::info!(code = "polling_resumed", "the database accepts all statements again");
             }
             return;
         };
-        // The registry client logs its own failures.
-        if reason.starts_with(HELD) {
-            self.statements[statement as usize].failure = Some((reason.clone(), now));
-            return;
-        }
         let others = self.statements.iter().filter_map(|state| state.failure.as_ref());
         let logged = others.chain(&last).find(|(known, at)| known == reason && now.since(*at) < LOG_INTERVAL);
         let logged_at = logged.map(|(_, at)| *at).unwrap_or_else(|| {
@@ -182,6 +184,7 @@ impl Reporter {
         // An instance without leases reads nothing, so no read would clear the failure.
         if leases == 0 && self.is_ordered {
             self.statements[Statement::Read as usize].failure = None;
+            self.report.hold = None;
         }
     }
 

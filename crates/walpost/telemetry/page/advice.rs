@@ -72,6 +72,10 @@ const CAUSES: &[(&[&str], Advice)] = advice! {
         "Raise the topic's `message.timestamp.before.max.ms` for an old backlog. Otherwise correct the clocks.";
     "kafka_throttled" => Error "Kafka throttles the relay" "delivery-is-held"
         "Raise the quota.";
+    "registry_unavailable" => Error "The schema registry is unavailable" "delivery-is-held"
+        "Check the registry, and the URL and credentials under `[outbox.registry]`. The relay then resumes by itself.";
+    "schema_not_registered" | "schema_unusable" => Error "A subject has no usable schema" "delivery-is-held"
+        "Register a schema for the subject. The relay then resumes by itself.";
     "dlq_flood_limit" | "dlq_parked_limit" => Error "The DLQ is full" "dead-letters-appear"
         "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and restart.";
     "standby_lagging" => Error "A standby lags" "delivery-is-held"

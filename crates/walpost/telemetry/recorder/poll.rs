@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use walpost_core::delivery::ledger::Load;
+use walpost_core::diagnostics::failure::Failure;
 use walpost_core::poll::Poller;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::{Moment, Timestamp};
@@ -17,6 +18,8 @@ use crate::telemetry::status::{DlqSnapshot, Phase, PollSnapshot};
 /// What a polling relay has counted since it started.
 #[derive(Debug, Default)]
 pub(crate) struct PollReport {
+    /// Why reads wait for a schema registry, if they do.
+    pub(crate) hold: Option<Failure>,
     pub(crate) traffic: Traffic,
     pub(crate) dead_rows: u64,
     pub(crate) parked_rows: u64,
@@ -63,7 +66,7 @@ impl Recorder {
             awaits_letters: false,
             heard_at: now,
             is_stopping: poller.is_stopping(),
-            trouble: status.outage,
+            trouble: status.outage.or_else(|| report.hold.clone()),
         };
         let has_acknowledged =
             std::mem::replace(&mut self.delivered_before, self.totals.delivered) != self.totals.delivered;
