@@ -123,6 +123,15 @@ fn guard_warns_with_the_time_left_and_keeps_the_slot() {
 }
 
 #[test]
+fn check_warns_if_a_dropped_slot_could_not_be_filled() {
+    let postgres = Postgres::builder().start().unwrap();
+    let rig = guarded(&postgres, shared_kafka(), "guard_times", "true");
+    rig.call(&["check"]).assert_said(0, &["[time_column_needed]"]);
+    rig.sql("ALTER TABLE outbox ADD created_at timestamptz DEFAULT now()");
+    assert!(!rig.call(&["check"]).output.says("[time_column_needed]"));
+}
+
+#[test]
 #[ignore = "slow: the guard waits 30 seconds before it drops the slot; runs with --full"]
 fn guard_drops_the_slot_on_request_and_a_fill_loses_nothing() {
     let kafka = breakable_kafka();

@@ -11,6 +11,7 @@ use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{InspectedTable, Inspection, Publication};
+use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::admin::{failover, inspect, preflight};
 use walpost_postgres::client::sql;
 
@@ -20,6 +21,7 @@ use crate::backends::checkpoint::AnyStore;
 #[cfg(feature = "kafka")]
 use crate::backends::dlq::AnyDlq;
 use crate::backends::polled::Polled;
+use crate::backends::tables::time_column;
 use crate::backends::{backfill, factory, orphaned_dlq, patterns, prune, schema_check};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
@@ -93,6 +95,7 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
     findings.extend(failover::findings(&failover_state, settings.source().is_for_standbys()));
     findings.extend(walpost_postgres::admin::synchronous::name_finding(&sql).await?);
     findings.extend(walpost_postgres::admin::patroni::finding(&sql, &subject.slot).await?);
+    findings.extend(unfillable_tables(settings, &sql, &inspection).await?);
     if with_start {
         // A running relay logs these itself, with their codes.
         let paths = inspect::insert_paths(&sql, &subject.outboxes).await?;
@@ -105,6 +108,28 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         findings.extend(prune::findings(&sql, configured).await?);
     }
     Ok(findings)
+}
+
+/// Warns about each table whose gap no fill could publish after the guard has dropped the slot.
+async fn unfillable_tables(
+    settings: &Settings,
+    sql: &sql::Session,
+    inspection: &Inspection,
+) -> Result<Vec<Finding>, PostgresError> {
+    if !settings.guard().drops_slot || repair::tracks_commits(sql).await? != TracksCommits::No {
+        return Ok(Vec::new());
+    }
+    let lacks_time = |(outbox, inspected): &(&Outbox, &InspectedTable)| {
+        inspected.found.as_ref().is_some_and(|table| !matches!(time_column(settings, outbox, table, None), Ok(Some(_))))
+    };
+    let warning = |(outbox, _): (&Outbox, _)| {
+        let problem = format!(
+            "[time_column_needed] the rows of {} have no time, so a fill could not find those in the gap after a drop",
+            outbox.table
+        );
+        Finding::warning("guard.drop_slot", problem, "turn track_commit_timestamp on, or set outbox.time_column")
+    };
+    Ok(settings.outboxes().iter().zip(&inspection.tables).filter(lacks_time).map(warning).collect())
 }
 
 /// Checks the configured backfills, and suggests one for existing rows until the relay has published an event.

@@ -24,7 +24,8 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
         messages.push(format!("[slot_metrics_failed] cannot query the slot metrics: {reason}"));
     }
     let mut problems: Vec<Problem> = messages.iter().map(|message| explain(message, inputs.has_details)).collect();
-    if facts.circuit_breaker() != "closed" {
+    // A known cause, such as a missing topic, has better advice than the breaker's.
+    if facts.circuit_breaker() != "closed" && problems.iter().all(|problem| problem.codes.len() < 2) {
         problems.push(from_advice(&advice::CIRCUIT_OPEN));
     }
     if facts.health().is_ready() && facts.behind_seconds() > Some(MAX_LAG_SECONDS) {

@@ -172,7 +172,7 @@ function totals(report) {
     total("Pending events", known(report.gauges.pending_events, (events) => count(Math.round(events)))),
     total("Oldest pending event", known(report.oldest_pending_seconds, duration)),
     total("Open dead letters", known(open, count), open ? "warning" : ""),
-    total("Blocked keys", known(parked_keys, count)),
+    total("Parked keys", known(parked_keys, count)),
     total("Circuit breaker", breaker.replace("_", "-"), breaker === "closed" ? "ok" : "error"),
   ];
 }

@@ -117,6 +117,19 @@ fn reset_is_requested_once_and_waits_for_reports() {
     assert_eq!(dispatcher.next_publication(later), Some(Ticket(1)), "both records are retried in order");
 }
 
+#[test]
+fn breaker_is_half_open_until_the_retry_is_acknowledged() {
+    let mut dispatcher = dispatcher(1);
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Err(failure(Class::Sink)) }, NOW);
+    assert!(dispatcher.take_reset(NOW));
+    dispatcher.sink_reset(Ok(()), NOW);
+    assert_eq!(dispatcher.breaker().name(), "open");
+    let later = NOW.after(Duration::from_secs(60));
+    assert_eq!((dispatcher.next_publication(later), dispatcher.breaker().name()), (Some(Ticket(0)), "half_open"));
+    dispatcher.delivery_reported(Delivery { ticket: Ticket(0), outcome: Ok(()) }, later);
+    assert_eq!(dispatcher.breaker().name(), "closed");
+}
+
 /// Queues a replay of the row with ticket `of`.
 fn replay(dispatcher: &mut Dispatcher<Lsn>, of: Ticket, id: DeadLetterId) {
     let item = dispatcher.ledger.item(of).unwrap();
