@@ -148,7 +148,7 @@ fn nothing_leaks_in_wal_mode_and_reconcile_allows_for_ciphertext() {
 #[ignore = "slow: repeats a default test in poll mode"]
 fn nothing_leaks_in_poll_mode() {
     let poll = |rig: &mut Rig| {
-        rig.configure(|config| config.set("source", "mode", r#""poll""#).set("poll", "max_attempts", "1"))
+        rig.configure(|config| config.set("source", "mode", r#""poll""#).set("poll", "max_attempts", "1"));
     };
     assert_nothing_leaks(rig("redact_poll", poll).0, |_, _| {});
 }

@@ -169,6 +169,13 @@ impl Router {
         self.routes.only_topic().filter(|_| !uses_schema(&self.options)).map(|topic| &**topic)
     }
 
+    /// Returns whether the value converter turns a JSON payload into a JSON string, or wraps it with its schema.
+    #[must_use]
+    pub fn wraps_json(&self) -> bool {
+        let converter = &self.connector.value;
+        converter.writes_schemas() || (converter.writes_json() && self.options.expansion().is_none())
+    }
+
     /// Returns how the session must react to an UPDATE of an outbox row. DELETE and TRUNCATE are always ignored.
     #[must_use]
     pub fn on_update(&self) -> InvalidOperation {

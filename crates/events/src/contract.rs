@@ -2,18 +2,18 @@
 
 mod check;
 mod compatibility;
+mod shape;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use jsonschema::Validator;
 use serde_json::Value;
 use walpost_core::diagnostics::row_error::RowError;
 
 use crate::json;
-use crate::json_schema::{self, Documents};
+use crate::json_schema::{Documents, JsonSchema};
 
 /// The subdirectory that holds sample payloads.
 pub const SAMPLES: &str = "samples/";
@@ -50,7 +50,7 @@ pub struct Contracts {
 #[derive(Debug)]
 struct Schema {
     file: String,
-    validator: Validator,
+    compiled: JsonSchema,
 }
 
 impl Contracts {
@@ -71,10 +71,10 @@ impl Contracts {
         for (file, document) in contracts.documents.iter() {
             collect_names(document, &mut contracts.names);
             let Some((event_type, version)) = name_of_schema(file) else { continue };
-            match json_schema::compile(document, &contracts.documents) {
-                Ok(validator) => {
+            match JsonSchema::compile(document, &contracts.documents) {
+                Ok(compiled) => {
                     let versions = contracts.schemas.entry(event_type.to_owned()).or_default();
-                    versions.insert(version, Schema { file: file.clone(), validator });
+                    versions.insert(version, Schema { file: file.clone(), compiled });
                 }
                 Err(error) => problems.push(Problem::new(file, format!("[contract_invalid] invalid schema: {error}"))),
             }
@@ -99,15 +99,16 @@ impl Contracts {
 
     /// Validates a payload. With `is_private`, the message has only those member names that a schema has too.
     fn validate(&self, schema: &Schema, payload: &[u8], is_private: bool) -> Result<(), RowError> {
-        let payload = json::parsed(payload)?;
-        let Err(error) = schema.validator.validate(&payload) else { return Ok(()) };
         let step_to = |name: &str| match self.names.contains(name) {
             true => format!(".{name}"),
             false if is_private => ".*".to_owned(),
             false => json::step_to(name),
         };
-        let violation = json_schema::describe(&error, &payload, step_to);
-        Err(RowError::new(format!("[contract_violated] the payload violates {}: {violation}", schema.file)))
+        let Some(violation) = schema.compiled.violation(&json::parsed(payload)?, step_to) else { return Ok(()) };
+        Err(RowError::new(format!(
+            "[contract_violated] the payload violates {}: {violation}; correct it or the schema",
+            schema.file
+        )))
     }
 }
 

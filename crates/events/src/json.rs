@@ -9,10 +9,13 @@ use serde_json::value::RawValue;
 use walpost_core::diagnostics::row_error::RowError;
 
 /// Bounds the memory for one payload, whose parsed form can be 16 times larger.
-const MAX_PAYLOAD_BYTES: usize = 8 << 20;
+pub(crate) const MAX_PAYLOAD_BYTES: usize = 8 << 20;
 
 /// Bounds recursion, and the time for reading a payload level by level.
 pub(crate) const MAX_DEPTH: usize = 64;
+
+/// Bounds the memory further, because a parsed object takes at least 600 bytes.
+const MAX_CONTAINERS: usize = 100_000;
 
 /// The most characters of a member's name in a message.
 const MAX_NAME_LENGTH: usize = 64;
@@ -26,28 +29,33 @@ pub(crate) fn text(payload: &[u8]) -> Result<&str, RowError> {
     if payload.len() > MAX_PAYLOAD_BYTES {
         return too_large(format!("has {} bytes, but the limit is {} MiB", payload.len(), MAX_PAYLOAD_BYTES >> 20));
     }
-    if is_too_deep(payload) {
-        return too_large(format!("has more than {MAX_DEPTH} levels of nesting"));
+    if let Some(problem) = excess_structure(payload) {
+        return too_large(problem);
     }
-    std::str::from_utf8(payload).map_err(|_| RowError::new("[payload_not_json] the payload is not UTF-8 text"))
+    std::str::from_utf8(payload)
+        .map_err(|_| RowError::new("[payload_not_json] the payload is not UTF-8 text; correct the row"))
 }
 
-fn is_too_deep(payload: &[u8]) -> bool {
+fn excess_structure(payload: &[u8]) -> Option<String> {
     if payload.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() <= MAX_DEPTH {
-        return false;
+        return None;
     }
-    let (mut depth, mut is_in_string, mut bytes) = (0_usize, false, payload.iter());
+    let (mut depth, mut count, mut is_in_string, mut bytes) = (0_usize, 0, false, payload.iter());
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_in_string = !is_in_string,
             b'\\' if is_in_string => drop(bytes.next()),
-            b'{' | b'[' if !is_in_string && depth == MAX_DEPTH => return true,
-            b'{' | b'[' if !is_in_string => depth += 1,
+            b'{' | b'[' if is_in_string => {}
+            b'{' | b'[' if depth == MAX_DEPTH => return Some(format!("has more than {MAX_DEPTH} levels of nesting")),
+            b'{' | b'[' if count == MAX_CONTAINERS => {
+                return Some(format!("has more than {MAX_CONTAINERS} objects and arrays"));
+            }
+            b'{' | b'[' => (depth, count) = (depth + 1, count + 1),
             b'}' | b']' if !is_in_string => depth = depth.saturating_sub(1),
             _ => {}
         }
     }
-    false
+    None
 }
 
 /// Checks a payload's syntax, and returns it without surrounding white space.
@@ -60,10 +68,10 @@ pub(crate) fn parsed(payload: &[u8]) -> Result<Value, RowError> {
     serde_json::from_str(text(payload)?).map_err(|error| not_json(&error))
 }
 
-pub(crate) fn not_json(error: &serde_json::Error) -> RowError {
+fn not_json(error: &serde_json::Error) -> RowError {
     // Only the messages of other categories can quote the input.
     let detail = if error.is_syntax() || error.is_eof() { format!(": {error}") } else { String::new() };
-    RowError::new(format!("[payload_not_json] the payload is not valid JSON{detail}"))
+    RowError::new(format!("[payload_not_json] cannot read the payload as JSON{detail}; correct the row"))
 }
 
 /// The type of a JSON value.
@@ -173,8 +181,9 @@ mod tests {
     fn limits_are_exact() {
         let nested = |depth| "[".repeat(depth) + &"]".repeat(depth);
         let long = |bytes: usize| format!("\"{}\"", "x".repeat(bytes - 2));
-        assert_eq!((code(&nested(64)), code(&long(8 << 20))), (None, None));
-        for payload in [nested(65), "[".repeat(1 << 20), long((8 << 20) + 1)] {
+        let wide = |count: usize| format!("[{}0]", "{},".repeat(count - 1));
+        assert_eq!([code(&nested(64)), code(&long(8 << 20)), code(&wide(100_000))], [None, None, None]);
+        for payload in [nested(65), wide(100_001), "[".repeat(1 << 20), long((8 << 20) + 1)] {
             assert_eq!(code(&payload).as_deref(), Some("[payload_too_large]"));
         }
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use jsonschema::error::{TypeKind, ValidationErrorKind as Rule};
-use jsonschema::{Retrieve, Uri, ValidationError, ValidationOptions, Validator};
+use jsonschema::{Registry, Retrieve, Uri, ValidationError, Validator};
 use percent_encoding::percent_decode_str;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The base URI of the documents. It has a directory, so that `../` leaves it instead of being ignored.
 const BASE: &str = "walpost:///schemas/";
@@ -31,7 +31,7 @@ impl Retrieve for Retriever {
         let by_id = self.documents.values().find(|document| id_of(document) == Some(uri));
         let path = uri.strip_prefix(BASE).or_else(|| uri.strip_prefix(self.own_base.as_deref()?)).unwrap_or(uri);
         let found = by_id.or_else(|| self.documents.get(&*percent_decode_str(path).decode_utf8_lossy()));
-        found.cloned().ok_or_else(|| "walpost reads only the schemas that it was given".into())
+        found.cloned().ok_or_else(|| "unknown schema".into())
     }
 }
 
@@ -39,27 +39,96 @@ fn id_of(document: &Value) -> Option<&str> {
     Some(document.get("$id").or_else(|| document.get("id"))?.as_str()?.trim_end_matches('#'))
 }
 
-fn options(schema: &Value, documents: &Documents) -> ValidationOptions<'static> {
-    let own_base = id_of(schema).and_then(|id| id.get(..=id.rfind('/')?)).map(str::to_owned);
-    let retriever = Retriever { documents: Arc::clone(documents), own_base };
-    jsonschema::options().with_base_uri(BASE).with_retriever(retriever).should_validate_formats(true)
+impl Retriever {
+    fn new(schema: &Value, documents: &Documents) -> Self {
+        let own_base = id_of(schema).and_then(|id| id.get(..=id.rfind('/')?)).map(str::to_owned);
+        Self { documents: Arc::clone(documents), own_base }
+    }
 }
 
-pub(crate) fn compile(schema: &Value, documents: &Documents) -> Result<Validator, String> {
-    options(schema, documents).build(schema).map_err(|error| {
-        let text = error.to_string().replace(BASE, "").replace("walpost:///", "../");
-        let text: String = text.chars().take(400).collect();
-        if error.instance_path().is_empty() { text } else { format!("at {}: {text}", error.instance_path()) }
-    })
+/// A compiled schema.
+#[derive(Debug)]
+pub(crate) struct JsonSchema {
+    schema: Value,
+    documents: Documents,
+    validator: Validator,
+    /// Describes violations. It is compiled at the first one, from schemas with [opaque branches](hide_branches).
+    explainer: OnceLock<Option<Validator>>,
 }
 
-/// Returns a schema with its references replaced by their targets. Only circular references remain.
-pub(crate) fn dereference(schema: &Value, documents: &Documents) -> Result<Value, String> {
-    options(schema, documents).dereference(schema).map_err(|error| error.to_string().replace(BASE, ""))
+impl JsonSchema {
+    pub(crate) fn compile(schema: &Value, documents: &Documents) -> Result<Self, String> {
+        let validator = validator(schema, documents).map_err(|error| match error.kind() {
+            Rule::Referencing(referencing::Error::Unretrievable { uri, .. }) => {
+                let target = uri.replace(BASE, "").replace("walpost:///", "../");
+                format!("a $ref or $schema names {target:?}, which is not among the schemas that walpost may read")
+            }
+            _ => {
+                let text: String = error.to_string().replace(BASE, "").chars().take(400).collect();
+                if error.instance_path().is_empty() { text } else { format!("at {}: {text}", error.instance_path()) }
+            }
+        })?;
+        Ok(Self { schema: schema.clone(), documents: Arc::clone(documents), validator, explainer: OnceLock::new() })
+    }
+
+    /// Returns the path and the rule of a payload's first violation. `step_to` formats the name of a member.
+    pub(crate) fn violation(&self, payload: &Value, step_to: impl Fn(&str) -> String) -> Option<String> {
+        if self.validator.is_valid(payload) {
+            return None;
+        }
+        let explainer = self.explainer.get_or_init(|| {
+            let (mut schema, mut documents) = (self.schema.clone(), BTreeMap::clone(&self.documents));
+            let has_if = documents.values().chain([&schema]).any(|schema| schema.to_string().contains("unevaluated"));
+            documents.values_mut().chain([&mut schema]).for_each(|schema| hide_branches(schema, has_if));
+            validator(&schema, &Arc::new(documents)).ok()
+        });
+        // There is no explainer if a `$ref` points into a branch.
+        let error = explainer.as_ref().and_then(|explainer| explainer.validate(payload).err());
+        Some(error.map_or_else(|| "$ fails the schema".to_owned(), |error| describe(&error, payload, step_to)))
+    }
+
+    /// Returns an index of the schema and of everything that it refers to, and the schema's URI in it.
+    pub(crate) fn index(&self) -> Result<(Registry<'_>, Uri<String>), referencing::Error> {
+        let registry = Registry::new().retriever(Retriever::new(&self.schema, &self.documents));
+        Ok((registry.add(BASE, &self.schema)?.prepare()?, referencing::uri::from_str(BASE)?))
+    }
+
+    pub(crate) fn document(&self) -> &Value {
+        &self.schema
+    }
 }
 
-/// Returns the path and the rule of a violation in `payload`. `step_to` formats the name of a member.
-pub(crate) fn describe(error: &ValidationError<'_>, payload: &Value, step_to: impl Fn(&str) -> String) -> String {
+fn validator(schema: &Value, documents: &Documents) -> Result<Validator, ValidationError<'static>> {
+    let options = jsonschema::options().with_base_uri(BASE).should_validate_formats(true);
+    options.with_retriever(Retriever::new(schema, documents)).build(schema)
+}
+
+/// Wraps each branch of `anyOf` and `oneOf` in an equivalent schema that reports no errors from within.
+///
+/// The library collects every error of every branch, which takes exponential memory for a recursive schema. Only the
+/// form with `if` lets `unevaluatedProperties` see a branch, but old drafts lack that keyword.
+fn hide_branches(schema: &mut Value, has_if: bool) {
+    match schema {
+        Value::Array(elements) => elements.iter_mut().for_each(|element| hide_branches(element, has_if)),
+        Value::Object(members) => {
+            for (keyword, value) in members {
+                hide_branches(value, has_if);
+                let branches = value.as_array_mut().filter(|_| keyword == "anyOf" || keyword == "oneOf");
+                for branch in branches.into_iter().flatten() {
+                    let inner = branch.take();
+                    *branch = if has_if {
+                        json!({"if": inner, "then": {}, "else": false})
+                    } else {
+                        json!({"not": {"not": inner}})
+                    };
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn describe(error: &ValidationError<'_>, payload: &Value, step_to: impl Fn(&str) -> String) -> String {
     let (mut path, mut value) = (String::from("$"), Some(payload));
     for token in error.instance_path().as_str().split('/').skip(1) {
         // A pointer does not distinguish an index from a numeric name, which may be data.

@@ -9,7 +9,7 @@ mod tests;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use jsonschema::Validator;
+use serde_json::value::RawValue;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::record::Record;
@@ -17,7 +17,8 @@ use walpost_core::router::transform::Attributes;
 use walpost_core::time::Timestamp;
 
 use crate::cloudevents::BINARY;
-use crate::{json, json_schema};
+use crate::json::{self, Kind};
+use crate::json_schema::JsonSchema;
 
 const HEADER_BYTES: usize = 5;
 
@@ -136,7 +137,7 @@ pub struct Encoder {
 enum Format {
     Avro(Box<avro::Encoder>),
     Protobuf(protobuf::Encoder),
-    Json(Validator),
+    Json(Box<JsonSchema>),
 }
 
 impl Encoder {
@@ -153,7 +154,7 @@ impl Encoder {
                 let parse = |text: &str| serde_json::from_str(text).map_err(|error| error.to_string());
                 let documents = references.iter().map(|(name, text)| Ok((name.clone(), parse(text)?)));
                 let documents = Arc::new(documents.collect::<Result<_, String>>()?);
-                Format::Json(json_schema::compile(&parse(text)?, &documents)?)
+                Format::Json(Box::new(JsonSchema::compile(&parse(text)?, &documents)?))
             }
             other => return Err(format!("its type is {other:?}, not AVRO, PROTOBUF or JSON")),
         };
@@ -177,12 +178,10 @@ impl Encoder {
         match &self.format {
             Format::Avro(encoder) => encoder.encode(payload, &mut output)?,
             Format::Protobuf(encoder) => encoder.encode(payload, record_name, &mut output)?,
-            Format::Json(validator) => {
-                let value = json::parsed(payload)?;
-                let describe = |error| mismatch(&json_schema::describe(&error, &value, json::step_to));
-                validator.validate(&value).map_err(describe)?;
-                output.extend_from_slice(payload);
-            }
+            Format::Json(schema) => match schema.violation(&json::parsed(payload)?, json::step_to) {
+                Some(violation) => return Err(mismatch(&violation)),
+                None => output.extend_from_slice(payload),
+            },
         }
         Ok(output)
     }
@@ -197,8 +196,36 @@ impl Encoder {
     }
 }
 
+/// Why a value does not fit.
+struct Mismatch {
+    /// The path to the value, innermost step first.
+    steps: Vec<String>,
+    problem: String,
+}
+
+impl Mismatch {
+    fn new(problem: impl Into<String>) -> Self {
+        Self { steps: Vec::new(), problem: problem.into() }
+    }
+
+    fn expected(what: &str, value: &RawValue) -> Self {
+        Self::new(format!("must be {what}, but is {}", Kind::of(value)))
+    }
+
+    fn inside(mut self, step: String) -> Self {
+        self.steps.push(step);
+        self
+    }
+}
+
+impl From<Mismatch> for RowError {
+    fn from(Mismatch { steps, problem }: Mismatch) -> Self {
+        mismatch(&format!("${} {problem}", steps.into_iter().rev().collect::<String>()))
+    }
+}
+
 fn mismatch(problem: &str) -> RowError {
-    RowError::new(format!("[schema_mismatch] {problem}"))
+    RowError::new(format!("[schema_mismatch] {problem}; correct the row, or register a schema that fits it"))
 }
 
 /// Appends a number in the zigzag encoding of Avro, which Confluent also uses for Protobuf's message indexes.

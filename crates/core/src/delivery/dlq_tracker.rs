@@ -80,7 +80,7 @@ pub(crate) struct DlqTracker {
     /// The number of rows dead-lettered since the last commit. Operators cannot see them yet.
     uncommitted_writes: u64,
     /// Replays that wait for the description of their relation.
-    pub(super) unrouted: Vec<Marked>,
+    pub(crate) unrouted: Vec<Marked>,
     /// Whether that description has been requested.
     is_describe_requested: bool,
     inventory: InventoryState,

@@ -73,6 +73,7 @@ use decoder::Decoder;
 pub use decoder::LossyValues;
 pub use divergence::Diverged;
 pub use outcomes::{Counters, Notice, SessionError};
+use schema_wait::Wait;
 pub use status::View;
 
 pub use crate::delivery::bisection::Bisection;
@@ -109,8 +110,8 @@ pub struct Session {
     polled_at: Moment,
     /// Whether the server was asked for a reply and has sent nothing since.
     is_reply_pending: bool,
-    /// When to route the replays again whose schema was pending.
-    replays_resume_at: Option<Moment>,
+    /// Set while replays wait for a schema.
+    replay_wait: Option<Wait>,
 }
 
 /// The lifecycle of a session.
@@ -153,7 +154,7 @@ impl Session {
             heard_at: now,
             polled_at: now,
             is_reply_pending: false,
-            replays_resume_at: None,
+            replay_wait: None,
             settings,
         };
         // The start position may already be at `stop_at`, and an idle server would send no frame to trigger the check.
@@ -270,8 +271,9 @@ impl Session {
         // If a `Relation` message arrived after the replays' request, it needs a newer description and gets its own.
         if self.dispatcher.dlq.awaits_description_of(relation) {
             let decoder = &mut self.decoder;
-            let is_done = self.dispatcher.route_replays(relation, |entry| decoder.reroute(entry, description));
-            self.replays_resume_at = (!is_done).then(|| self.polled_at.after(schema_wait::MAX_INTERVAL));
+            let pending = self.dispatcher.route_replays(relation, |entry| decoder.reroute(entry, description));
+            self.replay_wait =
+                pending.map(|reason| Wait::for_replays(&reason, self.replay_wait.as_ref(), self.polled_at));
             return;
         }
         self.decoder.described(relation, description);
@@ -460,7 +462,7 @@ impl Session {
             .into_iter()
             .chain(transaction_timers)
             .chain(self.decoder.schema_wait.as_ref().filter(|_| self.is_reading()).and_then(|wait| wait.retry_at()))
-            .chain(self.replays_resume_at.filter(|at| *at > now))
+            .chain(self.replay_wait.as_ref().map(|wait| wait.retry_at).filter(|at| *at > now))
             .chain([feedback, phase])
             .fold(awake, Moment::min)
     }
@@ -492,7 +494,7 @@ impl Session {
     fn take_replay_describe_request(&mut self) -> bool {
         let may_request = matches!(self.phase, Phase::Running) && !self.decoder.is_awaiting_description();
         may_request
-            && self.replays_resume_at.is_none_or(|at| self.polled_at >= at)
+            && self.replay_wait.as_ref().is_none_or(|wait| self.polled_at >= wait.retry_at)
             && self.dispatcher.dlq.take_describe_request()
     }
 

@@ -1,10 +1,11 @@
 //! The offline checks of `walpost contract check`: samples, and changes between schemas.
 
+use jsonschema::{Registry, Uri};
 use serde_json::Value;
 
 use super::compatibility::breaking_changes;
+use super::shape::Node;
 use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema};
-use crate::json_schema;
 
 /// The keyword with which a schema declares that it breaks the previous version on purpose.
 const INTENDED: &str = "x-breaking";
@@ -25,8 +26,8 @@ impl Contracts {
         }
         for versions in self.schemas.values() {
             for (old, new) in versions.values().zip(versions.values().skip(1)) {
-                if self.documents.get(&new.file).and_then(|document| document.get(INTENDED)) != Some(&true.into()) {
-                    problems.extend(self.compare((self, old), new, &old.file));
+                if new.compiled.document().get(INTENDED) != Some(&true.into()) {
+                    problems.extend(compare(old, new, &old.file, &format!("add {INTENDED:?}: true")));
                 }
             }
         }
@@ -40,7 +41,7 @@ impl Contracts {
         for (event_type, versions) in &released.schemas {
             for (version, old) in versions {
                 match self.schema(event_type, *version) {
-                    Some(new) => problems.extend(self.compare((released, old), new, "the released copy")),
+                    Some(new) => problems.extend(compare(old, new, "the released copy", "add a new version")),
                     None => {
                         let message = "[contract_removed] the schema was deleted, but events may still have this \
                                        version; restore it";
@@ -73,19 +74,21 @@ impl Contracts {
             name_of_schema(&file).and_then(|(event_type, version)| self.schema(event_type, version))
         })
     }
+}
 
-    fn compare(&self, (owner, old): (&Self, &Schema), new: &Schema, baseline: &str) -> Vec<Problem> {
-        let messages = match (owner.dereferenced(old), self.dereferenced(new)) {
-            (Ok(old), Ok(new)) => breaking_changes(&old, &new)
-                .iter()
-                .map(|change| format!("{change}, compared with {baseline}"))
-                .collect(),
-            (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
-        };
-        messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
-    }
+/// `baseline` names the old schema, and `remedy` says how to make such a change on purpose.
+fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<Problem> {
+    let messages = match (old.compiled.index(), new.compiled.index()) {
+        (Ok(old_index), Ok(new_index)) => {
+            let changes = breaking_changes(root(old, &old_index), root(new, &new_index));
+            changes.iter().map(|change| format!("{change}, compared with {baseline}; undo that, or {remedy}")).collect()
+        }
+        (Err(error), _) | (_, Err(error)) => vec![format!("[contract_invalid] invalid schema: {error}")],
+    };
+    messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
+}
 
-    fn dereferenced(&self, schema: &Schema) -> Result<Value, String> {
-        json_schema::dereference(self.documents.get(&schema.file).unwrap_or(&Value::Null), &self.documents)
-    }
+fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {
+    let schema = schema.compiled.document();
+    Node { schema, resolver: registry.resolver(base.clone()) }.child(schema)
 }

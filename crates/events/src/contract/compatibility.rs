@@ -1,156 +1,125 @@
 //! Finds the changes between two JSON Schemas that would break a consumer.
 //!
-//! Whether one schema accepts a subset of another is too hard to decide in general. So each schema is reduced to the
-//! [`Shape`] that a consumer's code depends on: its fields, their types, and which of them are required.
+//! Whether one schema accepts a subset of another is too hard to decide in general, so only their
+//! [shapes](super::shape) are compared.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
-/// Returns a message for each breaking change. The schemas must be dereferenced.
-pub(super) fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
-    let mut changes = Vec::new();
-    compare(&Shape::of(old), &Shape::of(new), "$", &mut changes);
-    changes
-}
+use super::shape::{Node, Shape, Step};
 
-/// The way from a value to a part of it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Step<'a> {
-    Field(&'a str),
-    OtherFields,
-    Element(usize),
-    OtherElements,
-}
-
-#[derive(Clone, Default)]
-struct Shape<'a> {
-    /// The allowed types, or `None` for all.
-    types: Option<BTreeSet<&'a str>>,
-    required: BTreeSet<&'a str>,
-    parts: BTreeMap<Step<'a>, Shape<'a>>,
-}
-
-impl<'a> Shape<'a> {
-    fn of(schema: &'a Value) -> Self {
-        let list = |keyword: &str| schema.get(keyword).and_then(Value::as_array).into_iter().flatten();
-        let object = |keyword: &str| schema.get(keyword).filter(|value| value.is_object());
-        let required: BTreeSet<&str> = list("required").filter_map(Value::as_str).collect();
-        let mut parts: BTreeMap<_, _> = required.iter().map(|name| (Step::Field(name), Self::default())).collect();
-        let properties = schema.get("properties").and_then(Value::as_object).into_iter().flatten();
-        let properties = properties.filter(|(_, schema)| **schema != false);
-        parts.extend(properties.map(|(name, schema)| (Step::Field(name), Self::of(schema))));
-        parts.extend(object("additionalProperties").map(|schema| (Step::OtherFields, Self::of(schema))));
-        parts.extend(object("items").map(|schema| (Step::OtherElements, Self::of(schema))));
-        // Before draft 2020-12, `items` with an array meant `prefixItems`.
-        let prefix = list("prefixItems").chain(list("items"));
-        parts.extend(prefix.enumerate().map(|(index, schema)| (Step::Element(index), Self::of(schema))));
-        let alternatives = ["anyOf", "oneOf"].map(|keyword| list(keyword).map(Self::of).reduce(Self::or));
-        let others = list("allOf").map(Self::of).chain(alternatives.into_iter().flatten());
-        others.fold(Self { types: types_of(schema), required, parts }, Self::and)
-    }
-
-    /// Returns the shape of a value that has both shapes.
-    fn and(mut self, other: Self) -> Self {
-        self.types = match (self.types, other.types) {
-            (Some(one), Some(other)) => {
-                let allows = |types: &BTreeSet<&str>, name: &str| {
-                    types.contains(name) || (name == "integer" && types.contains("number"))
-                };
-                Some(one.union(&other).copied().filter(|name| allows(&one, name) && allows(&other, name)).collect())
-            }
-            (one, other) => one.or(other),
-        };
-        self.required.extend(other.required);
-        Self { parts: merged(self.parts, other.parts, Self::and), ..self }
-    }
-
-    /// Returns the shape of a value that has either shape.
-    fn or(self, other: Self) -> Self {
-        let required = match (self.may_be("object"), other.may_be("object")) {
-            (true, true) => &self.required & &other.required,
-            (true, false) => self.required,
-            (false, _) => other.required,
-        };
-        let types = self.types.zip(other.types).map(|(one, other)| &one | &other);
-        Self { types, required, parts: merged(self.parts, other.parts, Self::or) }
-    }
-
-    fn may_be(&self, name: &str) -> bool {
-        self.types.as_ref().is_none_or(|types| types.contains(name))
-    }
-
-    fn type_names(&self) -> String {
-        self.types.as_ref().map_or("any type".to_owned(), |types| Vec::from_iter(types.iter().copied()).join(" or "))
-    }
-}
-
-type Parts<'a> = BTreeMap<Step<'a>, Shape<'a>>;
-
-fn merged<'a>(mut parts: Parts<'a>, others: Parts<'a>, merge: fn(Shape<'a>, Shape<'a>) -> Shape<'a>) -> Parts<'a> {
-    for (step, other) in others {
-        let shape = match parts.remove(&step) {
-            Some(own) => merge(own, other),
-            None => other,
-        };
-        parts.insert(step, shape);
-    }
-    parts
-}
-
-fn types_of(schema: &Value) -> Option<BTreeSet<&str>> {
-    let type_of = |value: &Value| match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
-        Value::Number(_) => "integer",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    };
-    match (schema.get("type"), schema.get("enum"), schema.get("const")) {
-        (Some(Value::String(name)), ..) => Some([name.as_str()].into()),
-        (Some(Value::Array(names)), ..) => Some(names.iter().filter_map(Value::as_str).collect()),
-        (_, Some(Value::Array(values)), _) => Some(values.iter().map(type_of).collect()),
-        (_, _, constant) => constant.map(|value| [type_of(value)].into()),
-    }
-}
-
-fn compare(old: &Shape<'_>, new: &Shape<'_>, path: &str, changes: &mut Vec<String>) {
-    // A consumer that handles null, or any type, also handles less.
-    let is_retyped = old.types.as_ref().is_some_and(|types| {
-        let mut without_null = types.clone();
-        without_null.remove("null");
-        new.types.as_ref().is_none_or(|new| new != types && *new != without_null)
-    });
-    if is_retyped {
-        let (from, to) = (old.type_names(), new.type_names());
-        changes.push(format!("[contract_field_retyped] {path} changed from {from} to {to}"));
-        if ["object", "array"].iter().all(|name| !old.may_be(name) || !new.may_be(name)) {
-            return;
+/// Returns a message for each breaking change. A definition that is used in several places is reported once, at its
+/// shortest path.
+pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Vec<String> {
+    let mut comparison = Comparison::default();
+    comparison.queue.push_back(("$".to_owned(), vec![old], vec![new]));
+    let mut seen = BTreeSet::new();
+    while let Some((path, old, new)) = comparison.queue.pop_front() {
+        let addresses =
+            |nodes: &[Node<'_>]| BTreeSet::from_iter(nodes.iter().map(|node| std::ptr::from_ref(node.schema)));
+        if seen.insert((addresses(&old), addresses(&new))) {
+            comparison.compare_values(&path, &Shape::alternatives(&old), &Shape::alternatives(&new));
         }
     }
-    for name in new.required.difference(&old.required) {
-        changes.push(format!("[contract_field_required] {path}.{name} is now required, and older events lack it"));
+    comparison.changes
+}
+
+#[derive(Default)]
+struct Comparison<'a> {
+    /// The path of each value that is still to be compared, and its old and new subschemas.
+    queue: VecDeque<(String, Vec<Node<'a>>, Vec<Node<'a>>)>,
+    changes: Vec<String>,
+}
+
+/// An alternative, and its [tags](Shape::tags).
+type Tagged<'s, 'a> = (&'s Shape<'a>, BTreeMap<&'a str, &'a Value>);
+
+impl<'a> Comparison<'a> {
+    fn report(&mut self, change: String) {
+        if !self.changes.contains(&change) {
+            self.changes.push(change);
+        }
     }
-    for (step, part) in &old.parts {
-        let path = match step {
-            Step::Field(name) => format!("{path}.{name}"),
-            Step::OtherFields => format!("{path}.*"),
-            Step::Element(index) => format!("{path}[{index}]"),
-            Step::OtherElements => format!("{path}[*]"),
+
+    fn compare_values(&mut self, path: &str, old: &[Shape<'a>], new: &[Shape<'a>]) {
+        let (old_types, new_types) = (all_types(old), all_types(new));
+        // A consumer that handles null, or any type, also handles less.
+        let is_kept = |types: &BTreeSet<&str>| {
+            new_types.as_ref().is_some_and(|new| new == types || *new == types - &["null"].into())
         };
-        match (step, new.parts.get(step)) {
-            (Step::Field(_) | Step::Element(_), None) => {
-                changes.push(format!("[contract_field_removed] {path} was removed"));
-            }
-            (_, None) => compare(part, &Shape::default(), &path, changes),
-            (_, Some(changed)) => {
-                if matches!(step, Step::Field(name) if old.required.contains(name) && !new.required.contains(name)) {
-                    changes.push(format!("[contract_field_optional] {path} is no longer required"));
+        if !old_types.as_ref().is_none_or(is_kept) {
+            let [from, to] = [old_types, new_types]
+                .map(|types| types.map_or("any type".to_owned(), |types| Vec::from_iter(types).join(" or ")));
+            self.report(format!("[contract_field_retyped] {path} changed from {from} to {to}"));
+        }
+        let has_choice = old.len() > 1 || new.len() > 1;
+        let [old, new] = [old, new].map(|shapes| {
+            let containers = shapes.iter().filter(|shape| shape.may_be("object") || shape.may_be("array"));
+            // Without a choice, a constant such as a version number may change.
+            Vec::from_iter(containers.map(|shape| (shape, if has_choice { shape.tags() } else { BTreeMap::new() })))
+        });
+        for alternative @ (shape, tags) in &old {
+            match (closest(alternative, &new), tags.first_key_value()) {
+                (Some(changed), _) => self.compare_parts(path, shape, changed),
+                (None, Some((name, value))) => {
+                    self.report(format!(
+                        "[contract_field_removed] {path} lost its alternative whose {name} is {value}"
+                    ));
                 }
-                compare(part, changed, &path, changes);
+                (None, None) => {}
             }
         }
+        // A consumer takes a new alternative for an old one, unless a tag distinguishes them.
+        for alternative in &new {
+            closest(alternative, &old).into_iter().for_each(|shape| self.compare_parts(path, shape, alternative.0));
+        }
     }
+
+    fn compare_parts(&mut self, path: &str, old: &Shape<'a>, new: &Shape<'a>) {
+        for name in new.required.difference(&old.required) {
+            self.report(format!("[contract_field_required] {path}.{name} is now required, and older events lack it"));
+        }
+        for (step, nodes) in &old.parts {
+            let path = match step {
+                Step::Field(name) => format!("{path}.{name}"),
+                Step::Members(_) => format!("{path}.*"),
+                Step::Element(index) => format!("{path}[{index}]"),
+                Step::OtherElements => format!("{path}[*]"),
+            };
+            let changed = new.parts.get(step);
+            if changed.is_none() && matches!(step, Step::Field(_) | Step::Element(_)) {
+                self.report(format!("[contract_field_removed] {path} was removed"));
+                continue;
+            }
+            if matches!(step, Step::Field(name) if old.required.contains(name) && !new.required.contains(name)) {
+                self.report(format!("[contract_field_optional] {path} is no longer required"));
+            }
+            self.queue.push_back((path, nodes.clone(), changed.cloned().unwrap_or_default()));
+        }
+    }
+}
+
+/// Returns the types that any alternative allows, or `None` for all.
+fn all_types<'a>(shapes: &[Shape<'a>]) -> Option<BTreeSet<&'a str>> {
+    shapes.iter().try_fold(BTreeSet::new(), |types, shape| Some(&types | shape.types.as_ref()?))
+}
+
+/// Returns the candidate that is most like an alternative, among those that its type and its tags do not rule out.
+fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]) -> Option<&'s Shape<'a>> {
+    let may_match = |(other, other_tags): &&Tagged<'s, 'a>| {
+        ["object", "array"].iter().any(|name| shape.may_be(name) && other.may_be(name))
+            && tags.iter().all(|(name, value)| other_tags.get(name).is_none_or(|other| other == value))
+    };
+    let differences = |other: &&Shape<'a>| {
+        let missing = |one: &Shape<'a>, other: &Shape<'a>| {
+            one.parts.keys().filter(|step| !other.parts.contains_key(step)).count()
+        };
+        let retyped = shape.parts.iter().filter(|(step, nodes)| {
+            let types = |nodes: &[Node<'a>]| all_types(&Shape::alternatives(nodes));
+            other.parts.get(step).is_some_and(|others| types(nodes) != types(others))
+        });
+        missing(shape, other) + missing(other, shape) + (&shape.required ^ &other.required).len() + retyped.count()
+    };
+    candidates.iter().filter(may_match).map(|(other, _)| *other).min_by_key(differences)
 }

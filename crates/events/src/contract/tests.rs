@@ -9,7 +9,13 @@ fn files(documents: &[(&str, Value)]) -> Files {
 fn violation(schema: Value, payload: &Value, is_private: bool) -> String {
     let validation = Validation::new(Contracts::compile(&files(&[("A.v1.json", schema)])).unwrap());
     let reason = validation.apply((Some(b"A"), None), payload.to_string().as_bytes(), is_private).unwrap_err().reason;
-    reason.strip_prefix("[contract_violated] the payload violates A.v1.json: ").unwrap().to_owned()
+    reason
+        .strip_prefix("[contract_violated] the payload violates A.v1.json: ")
+        .unwrap()
+        .split(';')
+        .next()
+        .unwrap()
+        .to_owned()
 }
 
 #[test]
@@ -119,4 +125,43 @@ fn a_schema_that_refers_only_to_itself_terminates() {
         let problems = Contracts::compile(&files).map_or_else(|problems| problems, |contracts| contracts.check(&files));
         assert!(problems.iter().all(|problem| problem.message.starts_with("[contract_")), "{problems:?}");
     }
+}
+
+#[test]
+fn a_violation_deep_in_recursive_alternatives_is_described_cheaply() {
+    let rules = json!({"type": "array", "items": {"$ref": "#/$defs/rule"}});
+    let branches = ["and", "or", "not"].map(|name| json!({"properties": {"op": {"const": name}, "rules": rules}}));
+    let payload = (0..30).fold(json!({"op": "bad"}), |inner, _| json!({"op": "not", "rules": [inner]}));
+    for rule in [json!({"oneOf": branches}), json!({"oneOf": branches, "unevaluatedProperties": {}})] {
+        let schema = json!({"properties": {"a": {"$ref": "#/$defs/rule"}}, "$defs": {"rule": rule}});
+        assert_eq!(violation(schema, &json!({"a": payload}), false), r#"$.a fails the rule "oneOf""#);
+    }
+}
+
+#[test]
+fn alternatives_are_paired_by_their_tags() {
+    let variant = |kind: &str, required: &[&str]| json!({"type": "object", "properties": {"kind": {"const": kind}}, "required": required});
+    let (card, bank) = (variant("card", &["amount", "last4"]), variant("bank", &["amount"]));
+    let old = json!({"oneOf": [card, bank]});
+    let to = |branches: Value| changes(old.clone(), json!({"oneOf": branches}));
+    assert_eq!(to(json!([bank, variant("cash", &["x"]), card])), [""; 0]);
+    assert_eq!(changes(card.clone(), old.clone()), [""; 0]);
+    assert_eq!(to(json!([bank, variant("card", &["last4"])])), ["[contract_field_removed] $.amount"]);
+    assert_eq!(to(json!([variant("card", &["amount", "last4", "cvv"]), bank])), ["[contract_field_required] $.cvv"]);
+    assert_eq!(to(json!([bank])), ["[contract_field_removed] $"]);
+    let untagged = json!({"anyOf": [{"required": ["a"]}, {"required": ["b"]}, {"items": {"type": "string"}}]});
+    assert_eq!(changes(untagged.clone(), untagged), [""; 0]);
+}
+
+#[test]
+fn definitions_that_all_refer_to_each_other_are_compared_once() {
+    let schema = |last: &str| {
+        let link =
+            |to: usize| (format!("f{to}"), json!({"anyOf": [{"$ref": format!("#/$defs/{to}")}, {"type": "null"}]}));
+        let entity = json!({"type": "object", "properties": Value::from_iter((0..20).map(link))});
+        let mut definitions = Value::from_iter((0..20).map(|name| (name.to_string(), entity.clone())));
+        definitions["19"]["patternProperties"] = json!({"^x": {"type": last}});
+        json!({"$ref": "#/$defs/0", "$defs": definitions})
+    };
+    assert_eq!(changes(schema("string"), schema("integer")), ["[contract_field_retyped] $.f19.*"]);
 }

@@ -6,10 +6,11 @@ use std::collections::HashMap;
 
 use apache_avro::Schema;
 use apache_avro::schema::{Name, RecordField, RecordSchema};
+use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use walpost_core::diagnostics::row_error::RowError;
 
-use super::{mismatch, write_count};
+use super::{Mismatch, write_count};
 use crate::json::{self, Kind, Member};
 
 /// Bounds the recursion for a schema whose defaults contain themselves. A payload uses at most three levels per level
@@ -20,6 +21,11 @@ const MAX_DEPTH: usize = 4 * json::MAX_DEPTH;
 /// them again, which nested unions would multiply without bound.
 const MAX_READS: usize = 4 * MAX_DEPTH;
 
+const TOO_COMPLEX: &str = "is too complex or too large with the schema's unions and defaults";
+
+/// The attribute that holds a field's default.
+const DEFAULT: &str = "walpost.default";
+
 #[derive(Debug)]
 pub(super) struct Encoder {
     root: Schema,
@@ -28,11 +34,12 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(text: &str, references: &[(String, String)]) -> Result<Self, String> {
-        let mut texts: Vec<&str> = references.iter().map(|(_, text)| text.as_str()).collect();
+        let mut texts: Vec<String> = references.iter().map(|(_, text)| with_unchecked_defaults(text)).collect();
         // One schema can be referred to under several names.
         texts.sort_unstable();
         texts.dedup();
-        let (root, others) = Schema::parse_str_with_list(text, texts).map_err(|error| error.to_string())?;
+        let (root, others) =
+            Schema::parse_str_with_list(&with_unchecked_defaults(text), texts).map_err(|error| error.to_string())?;
         let mut named = HashMap::new();
         others.iter().chain([&root]).for_each(|schema| collect_names(schema, &mut named));
         Ok(Self { root, named })
@@ -46,9 +53,9 @@ impl Encoder {
         }
         let budget = payload.len().max(4096).saturating_mul(MAX_READS);
         let mut writer = Writer { named: &self.named, output, budget, depth: 0, is_default: false };
-        writer.write(&self.root, json::raw(payload)?).map_err(|Mismatch { steps, problem }| {
-            mismatch(&format!("${} {problem}", steps.into_iter().rev().collect::<String>()))
-        })
+        let result = writer.write(&self.root, json::raw(payload)?);
+        // A union would report its branches instead of the limit.
+        Ok(if writer.is_exhausted() { Err(Mismatch::new(TOO_COMPLEX)) } else { result }?)
     }
 }
 
@@ -67,6 +74,30 @@ fn text_branch(schema: &Schema) -> Option<Option<usize>> {
     }
 }
 
+/// Moves each field's default to [`DEFAULT`]. Registries accept invalid defaults, such as null for a string, but the
+/// library would reject the whole schema.
+fn with_unchecked_defaults(text: &str) -> String {
+    fn rename(schema: &mut Value) {
+        for field in schema.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some((default, field)) =
+                field.as_object_mut().and_then(|field| Some((field.remove("default")?, field)))
+            {
+                field.insert(DEFAULT.to_owned(), default);
+            }
+        }
+        match schema {
+            Value::Array(elements) => elements.iter_mut().for_each(rename),
+            Value::Object(members) => {
+                members.iter_mut().filter(|(name, _)| *name != DEFAULT).for_each(|(_, member)| rename(member));
+            }
+            _ => {}
+        }
+    }
+    let Ok(mut schema) = serde_json::from_str(text) else { return text.to_owned() };
+    rename(&mut schema);
+    schema.to_string()
+}
+
 fn collect_names(schema: &Schema, named: &mut HashMap<Name, Schema>) {
     match schema {
         Schema::Ref { .. } => return,
@@ -77,28 +108,6 @@ fn collect_names(schema: &Schema, named: &mut HashMap<Name, Schema>) {
         _ => {}
     }
     named.extend(schema.name().map(|name| (name.clone(), schema.clone())));
-}
-
-/// Why a value does not fit.
-struct Mismatch {
-    /// The path to the value, innermost step first.
-    steps: Vec<String>,
-    problem: String,
-}
-
-impl Mismatch {
-    fn new(problem: impl Into<String>) -> Self {
-        Self { steps: Vec::new(), problem: problem.into() }
-    }
-
-    fn expected(what: &str, value: &RawValue) -> Self {
-        Self::new(format!("must be {what}, but is {}", Kind::of(value)))
-    }
-
-    fn inside(mut self, step: String) -> Self {
-        self.steps.push(step);
-        self
-    }
 }
 
 struct Writer<'a> {
@@ -112,10 +121,15 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    /// Defaults can make the output much larger than the payload.
+    fn is_exhausted(&self) -> bool {
+        self.budget == 0 || self.output.len() > 2 * json::MAX_PAYLOAD_BYTES
+    }
+
     fn write(&mut self, schema: &Schema, value: &RawValue) -> Result<(), Mismatch> {
         self.budget = self.budget.saturating_sub(value.get().len());
-        if self.budget == 0 || self.depth == MAX_DEPTH {
-            return Err(Mismatch::new("is too complex for the schema's unions or defaults"));
+        if self.is_exhausted() || self.depth == MAX_DEPTH {
+            return Err(Mismatch::new(TOO_COMPLEX));
         }
         self.depth += 1;
         let result = match schema {
@@ -153,7 +167,7 @@ impl Writer<'_> {
     }
 
     fn write_missing(&mut self, field: &RecordField) -> Result<(), Mismatch> {
-        let Some(default) = field.default.as_ref().and_then(|default| to_raw_value(default).ok()) else {
+        let Some(default) = field.custom_attributes.get(DEFAULT).and_then(|default| to_raw_value(default).ok()) else {
             return self
                 .write(&field.schema, RawValue::NULL)
                 .map_err(|_| Mismatch::new("is missing, and has no default"));
@@ -161,13 +175,14 @@ impl Writer<'_> {
         let was_default = std::mem::replace(&mut self.is_default, true);
         let result = self.write(&field.schema, &default);
         self.is_default = was_default;
-        result
+        result.map_err(|_| Mismatch::new("is missing, and its default is invalid"))
     }
 
     fn write_union(&mut self, branches: &[Schema], value: &RawValue) -> Result<(), Mismatch> {
         let is_null = Kind::of(value) == Kind::Null;
         let mut mismatches = Vec::new();
-        for branch in branches.iter().enumerate().filter(|(_, branch)| matches!(branch, Schema::Null) == is_null) {
+        let candidates = || branches.iter().enumerate().filter(|(_, branch)| matches!(branch, Schema::Null) == is_null);
+        for branch in (0..3).flat_map(|rank| candidates().filter(move |(_, branch)| inexactness(branch) == rank)) {
             match self.write_branch(branch, value) {
                 Ok(()) => return Ok(()),
                 Err(mismatch) => mismatches.push(mismatch),
@@ -216,6 +231,15 @@ impl Writer<'_> {
         if count > 0 {
             write_count(count, self.output);
         }
+    }
+}
+
+/// Ranks the branches that would round a number or take any word for base64 after the others.
+fn inexactness(branch: &Schema) -> u8 {
+    match branch {
+        Schema::Float => 2,
+        Schema::Double | Schema::Bytes | Schema::Fixed(_) => 1,
+        _ => 0,
     }
 }
 

@@ -1,19 +1,23 @@
 //! Encodes JSON as a Protobuf message, by the canonical JSON mapping.
 
+mod inspect;
+
 use std::collections::BTreeMap;
 
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
-use serde_path_to_error::{Segment, Track};
 use walpost_core::diagnostics::row_error::RowError;
 
-use super::{mismatch, write_count};
+use super::{Mismatch, write_count};
 use crate::json;
 
 /// The file name of the subject's own schema.
 const ROOT: &str = "walpost-subject.proto";
+
+/// The compiler recurses for each level of braces, without a limit of its own.
+const MAX_NESTING: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct Encoder {
@@ -35,8 +39,11 @@ impl FileResolver for Sources {
 
 impl Encoder {
     pub(super) fn new(text: &str, references: &[(String, String)]) -> Result<Self, String> {
-        let sources = references.iter().cloned().chain([(ROOT.to_owned(), text.to_owned())]);
-        let mut compiler = Compiler::with_file_resolver(Sources(sources.collect()));
+        let sources: BTreeMap<_, _> = references.iter().cloned().chain([(ROOT.to_owned(), text.to_owned())]).collect();
+        if sources.values().any(|text| nesting(text) > MAX_NESTING) {
+            return Err(format!("it has more than {MAX_NESTING} levels of nesting"));
+        }
+        let mut compiler = Compiler::with_file_resolver(Sources(sources));
         compiler.open_file(ROOT).map_err(|error| error.to_string())?;
         let file = compiler.descriptor_pool().get_file_by_name(ROOT);
         let messages: Vec<_> = file.iter().flat_map(prost_reflect::FileDescriptor::messages).collect();
@@ -46,38 +53,28 @@ impl Encoder {
     pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<(), RowError> {
         let is_named = |message: &MessageDescriptor| message.full_name() == name || message.name() == name;
         let index = self.messages.iter().position(is_named).unwrap_or(0);
-        let (descriptor, text) = (&self.messages[index], json::text(payload)?);
-        let mut deserializer = serde_json::Deserializer::from_str(text);
-        let message = DynamicMessage::deserialize(descriptor.clone(), &mut deserializer);
-        let message = message.map_err(|error| describe(&error, descriptor, text))?;
-        deserializer.end().map_err(|error| json::not_json(&error))?;
+        let (descriptor, value) = (&self.messages[index], json::raw(payload)?);
+        let message = convert(descriptor, value.get());
+        inspect::message(descriptor, value, message.is_none())?;
+        let message = message.ok_or_else(|| Mismatch::new(format!("is not a valid {}", descriptor.full_name())))?;
         // The path to the message is a counted list of indexes. The path [0] is abbreviated to an empty list.
         if index > 0 {
             write_count(1, output);
         }
         write_count(index, output);
-        message.encode(output).map_err(|error| mismatch(&error.to_string()))
+        Ok(message.encode(output).map_err(|error| Mismatch::new(error.to_string()))?)
     }
 }
 
-/// Describes an error without its own message, which may quote the value.
-fn describe(error: &serde_json::Error, descriptor: &MessageDescriptor, text: &str) -> RowError {
-    if !error.is_data() {
-        return json::not_json(error);
-    }
-    let (mut deserializer, mut track) = (serde_json::Deserializer::from_str(text), Track::new());
-    let tracked = serde_path_to_error::Deserializer::new(&mut deserializer, &mut track);
-    // This repeats the error, and records its path.
-    drop(DynamicMessage::deserialize(descriptor.clone(), tracked));
-    let step = |segment: &Segment| match segment {
-        Segment::Seq { index } => format!("[{index}]"),
-        Segment::Map { key } => json::step_to(key),
-        _ => ".*".to_owned(),
-    };
-    let path: String = track.path().iter().map(step).collect();
-    let (message, name) = (error.to_string(), descriptor.full_name());
-    match message.strip_prefix("unrecognized field name '").and_then(|rest| rest.rsplit_once('\'')) {
-        Some((field, _)) => mismatch(&format!("${path}{} is not a field of the message {name}", json::step_to(field))),
-        None => mismatch(&format!("${path} does not fit its type in the message {name}")),
-    }
+/// Drops the library's error, because it may quote the value.
+fn convert(descriptor: &MessageDescriptor, json: &str) -> Option<DynamicMessage> {
+    DynamicMessage::deserialize(descriptor.clone(), &mut serde_json::Deserializer::from_str(json)).ok()
+}
+
+fn nesting(text: &str) -> usize {
+    let depths = text.bytes().scan(0_usize, |depth, byte| {
+        *depth = (*depth + usize::from(byte == b'{')).saturating_sub(usize::from(byte == b'}'));
+        Some(*depth)
+    });
+    depths.max().unwrap_or(0)
 }

@@ -7,7 +7,7 @@ use super::*;
 /// Returns the bytes after the frame's header, or the reason without its code.
 fn encode(schema_type: &str, schema: &str, payload: &str) -> Result<Vec<u8>, String> {
     let framed = Encoder::new(258, schema_type, schema, &[]).unwrap().encode(payload.as_bytes(), "shop.B");
-    let framed = framed.map_err(|error| code::split(&error.reason).1.to_owned())?;
+    let framed = framed.map_err(|error| code::split(&error.reason).1.split(';').next().unwrap().to_owned())?;
     assert_eq!(framed[..5], [0, 0, 0, 1, 2]);
     Ok(framed[5..].to_vec())
 }
@@ -98,7 +98,11 @@ fn avro_string_schema_takes_the_payload_as_text() {
 fn avro_unions_cannot_backtrack_without_bound() {
     let other = json!({"type": "record", "name": "Q", "fields": [{"name": "f", "type": ["R", "Q"]}]});
     let payload = r#"{"f":"#.repeat(60) + "1" + &"}".repeat(60);
-    assert!(encode("AVRO", &record(&json!([{"name": "f", "type": ["R", other]}])), &payload).is_err());
+    assert!(
+        encode("AVRO", &record(&json!([{"name": "f", "type": ["R", other]}])), &payload)
+            .unwrap_err()
+            .contains("too complex")
+    );
 }
 
 #[test]
@@ -135,10 +139,42 @@ fn protobuf_selects_the_named_message_and_hides_values() {
         message A {} message B { repeated int64 big_id = 1; google.protobuf.Timestamp at = 2; B next = 3; }"#;
     let encode = |payload| encode("PROTOBUF", schema, payload);
     assert_eq!(encode(r#"{"big_id": [1], "at": "1970-01-01T00:00:02Z"}"#), Ok(vec![2, 2, 10, 1, 1, 18, 2, 8, 2]));
-    assert_eq!(
-        encode(r#"{"bigId": [1, "secret"]}"#).unwrap_err(),
-        "$.bigId[1] does not fit its type in the message shop.B"
-    );
+    assert_eq!(encode(r#"{"bigId": [1, "secret"]}"#).unwrap_err(), "$.bigId has an entry that is not a valid int64");
     assert_eq!(encode(r#"{"next": {"x": 1}}"#).unwrap_err(), "$.next.x is not a field of the message shop.B");
-    assert!(encode("{} {}").unwrap_err().starts_with("the payload is not valid JSON"));
+    assert!(encode("{} {}").unwrap_err().starts_with("cannot read the payload as JSON"));
+}
+
+#[test]
+fn protobuf_rejects_what_would_be_lost_or_changed() {
+    let schema = r#"syntax = "proto2"; message M { required int64 user_id = 1; map<string, M> by_name = 2;
+        oneof choice { uint64 a = 3; bool b = 4; } }"#;
+    for (payload, expected) in [
+        (r#"{"a": 1}"#, "$.user_id is required, but missing"),
+        (r#"{"user_id": 9007199254740993.0}"#, "$.user_id must be a 64-bit integer"),
+        (r#"{"user_id": 1, "a": 18446744073709551616}"#, "$.a must be a 64-bit integer"),
+        (r#"{"user_id": 1, "userId": 2}"#, "$.userId cannot be set together with the field user_id"),
+        (r#"{"user_id": 1, "a": 1, "b": true}"#, "$.b cannot be set together with the field a"),
+        (
+            r#"{"user_id": 1, "by_name": {"jane": {"user_id": true}}}"#,
+            "$.by_name.*.user_id (a boolean) is not a valid int64",
+        ),
+    ] {
+        let reason = encode("PROTOBUF", schema, payload).unwrap_err();
+        assert!(reason.starts_with(expected), "{reason}");
+    }
+    assert!(encode("PROTOBUF", schema, r#"{"user_id": 9007199254740993, "a": 5.0, "b": null}"#).is_ok());
+    assert!(Encoder::new(1, "PROTOBUF", &("message M {".repeat(3000) + &"}".repeat(3000)), &[]).is_err());
+}
+
+#[test]
+fn avro_unions_prefer_an_exact_branch() {
+    assert_eq!(field(&json!(["double", "long"]), "1"), Ok(vec![2, 2]));
+    assert_eq!(field(&json!(["bytes", "string"]), "\"John\""), Ok(b"\x02\x08John".to_vec()));
+}
+
+#[test]
+fn an_invalid_avro_default_matters_only_when_it_is_needed() {
+    let schema = record(&json!([{"name": "f", "type": "string", "default": null}]));
+    assert_eq!(encode("AVRO", &schema, r#"{"f": ""}"#), Ok(vec![0]));
+    assert_eq!(encode("AVRO", &schema, "{}").unwrap_err(), "$.f is missing, and its default is invalid");
 }

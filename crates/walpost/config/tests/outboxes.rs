@@ -72,6 +72,15 @@ fn rejects_invalid_steps_without_printing_secrets() {
         (rule("path = \"$.a\"\naction = \"hash\""), "set redaction.hash_key_file"),
         (rule("header = \"Correlation_ID\"\naction = \"drop\""), "identifies the event"),
         (placed.to_owned() + &rule("header = \"user\"\naction = \"drop\""), "identifies the event"),
+        (
+            placed.replace("aggregateid", "ip:envelope,ip") + &rule("header = \"user\"\naction = \"drop\""),
+            "without redaction",
+        ),
+        (
+            placed.to_owned() + "headers_column = \"aggregateid\"\n" + &rule("header = \"a\"\naction = \"drop\""),
+            "without redaction",
+        ),
+        (registry("[outbox.connect]\n\"value.converter\" = \"JsonConverter\""), "quote or wrap"),
         ("[redaction]\nhash_key_file = \"/short.key\"".to_owned(), "[key_file_invalid]"),
         ("[redaction]\nhash_key_file = \"pearl/pearl=\"".to_owned(), "[config_file_unreadable]"),
         ("[redaction]\nhash_key_file = \"/a.key\"\nencryption_key_file = \"/b.key\"".to_owned(), "also an encryption"),

@@ -23,12 +23,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
     }
 
     /// Routes the replays that waited for the description of `relation`. One that cannot be routed stays open.
-    /// Returns `false` if a schema is pending. That replay and the later ones then wait for another description.
+    /// Returns the reason if a schema is pending. That replay and the later ones then wait for another description.
     pub(crate) fn route_replays(
         &mut self,
         relation: u32,
         mut route: impl FnMut(&DeadLetter) -> Result<Record, RowError>,
-    ) -> bool {
+    ) -> Option<String> {
         let mut described = self.dlq.take_described(relation).into_iter();
         while let Some(marked) = described.next() {
             let Marked { id, letter: ref dead_letter, .. } = marked;
@@ -47,11 +47,11 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 Err(error) if error.pending_reason().is_some() => {
                     let waiting: Vec<_> = described.filter(|later| self.dlq.is_replaying(later.id)).collect();
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
-                    return false;
+                    return error.pending_reason().map(str::to_owned);
                 }
                 Err(error) => self.fail_replay(id, error.reason),
             }
         }
-        true
+        None
     }
 }

@@ -417,7 +417,7 @@ impl Decoder {
 
     /// Returns why the stream is held at a row that has no schema, if it is.
     pub(super) fn schema_hold(&self) -> Option<&Failure> {
-        self.schema_wait.as_ref()?.hold()
+        self.schema_wait.as_ref()?.wait.as_ref()?.hold()
     }
 
     /// Returns whether an earlier session or a previous relay has settled this event.

@@ -9,33 +9,55 @@ use crate::time::Moment;
 
 /// The bounds of the interval between two attempts, which grows with the wait.
 const MIN_INTERVAL: Duration = Duration::from_millis(1);
-pub(super) const MAX_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A shorter wait is an ordinary lookup, and is not reported.
 const HOLD_AFTER: Duration = Duration::from_secs(1);
 
-/// A frame whose row got a [pending](crate::diagnostics::row_error::RowError::pending) error.
+/// A wait for a schema.
 #[derive(Debug)]
-pub(super) struct SchemaWait {
-    frame: XLogData,
+pub(super) struct Wait {
     failure: Failure,
-    /// When the wait began, and when to try again. Set by the first poll.
-    timing: Option<(Moment, Moment)>,
+    since: Moment,
+    pub(super) retry_at: Moment,
     is_held: bool,
 }
 
-impl SchemaWait {
-    pub(super) fn new(frame: XLogData, reason: &str) -> Box<Self> {
-        Box::new(Self { frame, failure: Failure::new(Class::Route, reason), timing: None, is_held: false })
+impl Wait {
+    /// Begins a wait, or continues the `earlier` one.
+    fn new(reason: &str, earlier: Option<&Self>, now: Moment) -> Self {
+        let since = earlier.map_or(now, |earlier| earlier.since);
+        let retry_at = now.after((now.since(since) / 4).clamp(MIN_INTERVAL, MAX_INTERVAL));
+        Self { failure: Failure::new(Class::Route, reason), since, retry_at, is_held: now.since(since) >= HOLD_AFTER }
+    }
+
+    /// Each attempt to route replays costs a catalog query, so they are retried at the longest interval.
+    pub(super) fn for_replays(reason: &str, earlier: Option<&Self>, now: Moment) -> Self {
+        Self { retry_at: now.after(MAX_INTERVAL), ..Self::new(reason, earlier, now) }
     }
 
     /// Returns the reason for a wait that has become a hold.
     pub(super) fn hold(&self) -> Option<&Failure> {
         self.is_held.then_some(&self.failure)
     }
+}
+
+/// A frame whose row got a [pending](crate::diagnostics::row_error::RowError::pending) error.
+#[derive(Debug)]
+pub(super) struct SchemaWait {
+    frame: XLogData,
+    reason: String,
+    /// Set by the first poll, because the decoder has no clock.
+    pub(super) wait: Option<Wait>,
+}
+
+impl SchemaWait {
+    pub(super) fn new(frame: XLogData, reason: &str) -> Box<Self> {
+        Box::new(Self { frame, reason: reason.to_owned(), wait: None })
+    }
 
     pub(super) fn retry_at(&self) -> Option<Moment> {
-        self.timing.map(|(_, retry_at)| retry_at)
+        self.wait.as_ref().map(|wait| wait.retry_at)
     }
 }
 
@@ -52,10 +74,13 @@ impl Session {
             Err(error) => self.end(Cause::Broken(error), now),
         }
         if let Some(next) = &mut self.decoder.schema_wait {
-            let since = wait.timing.map_or(now, |(since, _)| since);
-            let interval = (now.since(since) / 4).clamp(MIN_INTERVAL, MAX_INTERVAL);
-            next.timing = Some((since, now.after(interval)));
-            next.is_held = now.since(since) >= HOLD_AFTER;
+            next.wait = Some(Wait::new(&next.reason, wait.wait.as_ref(), now));
         }
+    }
+
+    /// Returns why the stream or the replays are held for a schema, if they are.
+    pub(super) fn schema_hold(&self) -> Option<&Failure> {
+        let replays = self.replay_wait.as_ref().filter(|_| !self.dispatcher.dlq.unrouted.is_empty());
+        self.decoder.schema_hold().or_else(|| replays?.hold())
     }
 }

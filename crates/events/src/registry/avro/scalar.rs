@@ -24,7 +24,7 @@ pub(super) fn write(schema: &Schema, value: &RawValue, is_default: bool, output:
         Schema::Int => "a 32-bit integer".to_owned(),
         Schema::Long => "a 64-bit integer".to_owned(),
         Schema::Float | Schema::Double => "a number within the range of its floating-point type".to_owned(),
-        Schema::String => "a string".to_owned(),
+        Schema::String => "a valid Unicode string".to_owned(),
         Schema::Bytes => "a base64 string".to_owned(),
         Schema::Fixed(fixed) | Schema::Duration(fixed) => format!("a base64 string of {} bytes", fixed.size),
         Schema::Enum(symbols) => format!("a symbol of the enum {}", symbols.name),

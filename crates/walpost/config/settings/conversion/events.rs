@@ -65,6 +65,11 @@ impl Conversion<'_> {
         pipeline.validation = steps.contract.as_ref().and_then(|section| self.validation(section, context.router));
         pipeline.redactor = (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context));
         pipeline.encoding = steps.registry.as_ref().and_then(|section| self.encoding(section));
+        if let Some(section) = steps.registry.as_ref().filter(|_| context.router.wraps_json()) {
+            let reason = "[config_conflict] JsonConverter would quote or wrap the payload before it is encoded; remove \
+                          \"value.converter\" from [outbox.connect]";
+            self.error(&section.url, reason);
+        }
         if let Some(section) = &steps.cloudevents {
             let is_structured = section.mode.value == ContentMode::Structured;
             if is_structured && steps.registry.is_some() {
@@ -148,10 +153,22 @@ impl Conversion<'_> {
             .filter(|placed| matches!(&placed.target, Target::Header(header) if header.eq_ignore_ascii_case(&name)));
         let source = sources.next().map(|placed| &placed.column);
         let is_identifying = source.is_some_and(|column| identifying.contains(&column) || EventLabel::shows(column));
+        // Another copy of the header's column would not be redacted.
+        let is_copied = |column: &&String| {
+            let copies = options.table_fields_additional_placement.iter().filter(|placed| placed.column == **column);
+            copies.count() > usize::from(source == Some(column))
+        };
+        let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied);
         if is_identifying || EventLabel::shows(&name) || name.eq_ignore_ascii_case("id") {
             let reason = format!(
                 "[config_conflict] the header {name:?} cannot be redacted, because its value identifies the event in \
                  records and logs; keep personal data out of it"
+            );
+            self.error(field, reason);
+        } else if let Some(column) = copied {
+            let reason = format!(
+                "[config_conflict] the column {column:?} supplies this header, and is also published without redaction; remove \
+                 that entry from table.fields.additional.placement"
             );
             self.error(field, reason);
         } else if source.is_none() && router.extensions().headers_column.is_none() && !name.starts_with("trace") {
