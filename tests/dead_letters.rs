@@ -6,6 +6,7 @@ mod acls;
 mod commands;
 mod damaged;
 mod deadlocks;
+mod erase;
 mod recovery;
 mod references;
 mod safe_output;

@@ -3,6 +3,7 @@
 mod commands;
 mod delivery;
 mod enqueue;
+mod erase;
 mod failures;
 mod instances;
 mod monitoring;

@@ -88,9 +88,9 @@ enum Command {
     /// Check the JSON Schemas of event contracts
     #[command(subcommand)]
     Contract(contract::Contract),
-    /// Inspect, replay or drop dead letters (undeliverable rows)
+    /// Inspect, replay, drop or erase dead letters (undeliverable rows)
     #[command(subcommand)]
-    Dlq(dlq::Dlq),
+    Dlq(dlq::Command),
     /// Remove old outbox rows that are proven to be published
     ///
     /// Without --yes, only counts the rows. Keeps every row that is unconfirmed, has an open DLQ entry, or may have
@@ -348,8 +348,9 @@ fn perform(command: Command) -> Exit {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             with_settings(&config, |settings| commands::status(settings, form))
         }
-        Command::Dlq(dlq) => with_options(dlq.into_action(), commands::dlq),
         Command::Contract(contract) => finish(async { contract.perform() }),
+        Command::Dlq(dlq::Command::Action(dlq)) => with_options(dlq.into_action(), commands::dlq),
+        Command::Dlq(dlq::Command::Erase(erase)) => with_options(erase.into_options(), commands::erase),
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
@@ -497,7 +498,7 @@ mod tests {
     #[test]
     fn dlq_commands_accept_ids_without_an_option() {
         let action = |line: &str| match Cli::try_parse_from(line.split(' ')).unwrap().command {
-            Command::Dlq(dlq) => format!("{:?}", dlq.into_action().1),
+            Command::Dlq(dlq::Command::Action(dlq)) => format!("{:?}", dlq.into_action().1),
             _ => String::new(),
         };
         for verb in ["replay", "drop", "unmark"] {

@@ -36,6 +36,7 @@ pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
 pub(crate) use config_new::{NewConfig, config_new};
 pub(crate) use contract::check_contracts;
+pub(crate) use dlq::erase::{Erase, erase};
 pub use dlq::{Dlq, DlqFormat, Marking, dlq};
 pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};

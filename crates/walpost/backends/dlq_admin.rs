@@ -70,6 +70,33 @@ impl AnyDlqAdmin {
         }
     }
 
+    /// Returns whether some dead letters are unreadable or not visible yet, so that no filter can match them.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        match self {
+            Self::Table(_) => false,
+            #[cfg(feature = "kafka")]
+            Self::Topic(admin) => admin.is_incomplete() || !admin.unreadable().is_empty(),
+        }
+    }
+
+    /// Makes later queries see the changes since the last read.
+    pub(crate) async fn catch_up(&mut self) -> Result<(), Error> {
+        match self {
+            Self::Table(_) => Ok(()),
+            #[cfg(feature = "kafka")]
+            Self::Topic(admin) => Ok(admin.catch_up().await?),
+        }
+    }
+
+    /// Deletes the matching dead letters that were sent or dropped, and returns their number.
+    pub(crate) async fn erase_ended(&mut self, filter: &Filter) -> Result<i64, Error> {
+        match self {
+            Self::Table(admin) => Ok(admin.erase_ended(filter).await?),
+            #[cfg(feature = "kafka")]
+            Self::Topic(admin) => Ok(admin.erase_ended(filter).await?),
+        }
+    }
+
     /// Returns the matching dead letters with IDs greater than `after_id`, in ID order.
     pub(crate) async fn list(&self, filter: &Filter, after_id: i64) -> Result<Vec<Listed>, Error> {
         match self {

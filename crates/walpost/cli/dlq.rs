@@ -1,5 +1,7 @@
 //! The arguments of `walpost dlq`.
 
+mod erase;
+
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -51,6 +53,19 @@ fn parse_substring(typed: &str) -> Result<String, &'static str> {
     } else {
         Ok(typed.to_owned())
     }
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    #[command(flatten)]
+    Action(Box<Dlq>),
+    /// Delete all dead letters of one key, with their payloads
+    ///
+    /// Covers sent and dropped dead letters too. Open ones are dropped first, so they are never published; that needs a
+    /// running relay. Exits with 12 if any remain. In poll mode, it deletes the key's dead, retrying and parked rows.
+    /// Without --yes, the command only shows a preview. See docs/personal-data.md.
+    #[command(after_long_help = "Example:\n  walpost dlq erase --key customer-1017 --yes")]
+    Erase(erase::Erase),
 }
 
 #[derive(Debug, Subcommand)]

@@ -3,6 +3,7 @@
 //! This command never publishes, because only the relay can preserve the order within a key. A mark therefore takes
 //! effect only while a relay is running.
 
+pub(crate) mod erase;
 mod json;
 mod masking;
 mod poll;

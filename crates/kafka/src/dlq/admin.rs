@@ -1,8 +1,8 @@
 //! Lets an operator inspect dead letters and mark them for the relay.
 //!
-//! Only the relay publishes or ends dead letters, because only the relay preserves the order within a key. The one
-//! exception is that an operator can delete unreadable ones. Marks are written outside any transaction, by a producer
-//! that fences no other, so a running relay is not disturbed. If the relay ends a dead letter first, its result wins.
+//! Only the relay publishes or ends dead letters, because only the relay preserves the order within a key. An
+//! operator can delete only unreadable and ended ones. Marks are written outside any transaction, by a producer that
+//! fences no other, so a running relay is not disturbed. If the relay ends a dead letter first, its result wins.
 
 mod selection;
 
@@ -129,11 +129,39 @@ impl DlqAdmin {
     /// Fails if the topic cannot be read or written.
     pub async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, DlqError> {
         self.catch_up().await?;
-        let rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
+        let mut rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
+        // The relay may read only some of the marks. If it dropped a key's first dead letter then, it would publish the
+        // parked ones whose marks it has not read.
+        if mark == Mark::Drop {
+            rows.reverse();
+        }
         let mark_record = MarkRecord { mark, by: format!("{} ({by})", self.settings.client()), at: now() };
         let records: Vec<_> = rows.iter().map(|row| self.records.mark_record(row, &mark_record)).collect();
         self.write(&records).await?;
         Ok(i64::try_from(rows.len()).unwrap_or(i64::MAX))
+    }
+
+    /// Writes tombstones for the sent and dropped dead letters that match the filter, ignoring its limit, and returns
+    /// their number. Also completes interrupted deletions, whose remaining records no filter can match.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be read or written.
+    pub async fn erase_ended(&mut self, filter: &Filter) -> Result<i64, DlqError> {
+        self.catch_up().await?;
+        let (keys, count) = {
+            let index = self.reader.index();
+            let rows = selection::ended(&index, filter, now());
+            (index.keys_to_erase(&rows), rows.len())
+        };
+        let records: Vec<_> = keys.into_iter().map(|key| self.records.tombstone(key, now())).collect();
+        self.write(&records).await?;
+        Ok(i64::try_from(count).unwrap_or(i64::MAX))
+    }
+
+    /// Returns whether an open transaction may have hidden dead letters when the topic was opened.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.hidden.is_some()
     }
 
     async fn write(&self, records: &[Record]) -> Result<(), DlqError> {
@@ -147,7 +175,11 @@ impl DlqAdmin {
         Ok(())
     }
 
-    async fn catch_up(&mut self) -> Result<(), DlqError> {
+    /// Reads the records that were committed since the last read.
+    ///
+    /// # Errors
+    /// Fails if the topic cannot be read.
+    pub async fn catch_up(&mut self) -> Result<(), DlqError> {
         self.reader.catch_up().await.map_err(DlqError::Read)
     }
 }

@@ -1,7 +1,8 @@
 //! Lets an operator inspect dead letters and mark them for replay or drop.
 //!
 //! This module only records requests. The relay carries them out, because only it can keep each key in order. Any open
-//! entry can be marked. If the relay sends or drops an entry first, the mark has no effect.
+//! entry can be marked. If the relay sends or drops an entry first, the mark has no effect. An operator
+//! can delete only entries that were sent or dropped.
 
 mod selection;
 mod summary;
@@ -75,6 +76,13 @@ const MARK: &str = "{selected}, done AS (
     WHERE letter.id = ANY (ARRAY(SELECT id FROM entries WHERE is_selected)) AND letter.state NOT IN ('sent', 'dropped')
     AND ((letter.state, letter.accepts_changed) IS DISTINCT FROM ($16::text, $18::bool)
          OR $16::text = 'waiting' AND letter.cause = 'parked' AND letter.marked_at IS NULL) RETURNING 1
+)
+SELECT count(*) FROM done";
+
+const ERASE_ENDED: &str = "
+WITH done AS (
+    DELETE FROM walpost.dead_letter AS letter
+    WHERE {fits} AND letter.state IN ('sent', 'dropped') AND ($14::bigint IS NULL OR true) RETURNING 1
 )
 SELECT count(*) FROM done";
 
@@ -152,11 +160,24 @@ impl DlqAdmin {
         let (state, accepts_changed) = (mark.state().word(), mark == Mark::ReplayChanged);
         let mut all = parameters.of_filter().to_vec();
         all.extend([&selection.with_those_behind as &(dyn ToSql + Sync), &state, &by, &accepts_changed]);
-        let (statement, mut tries) = (sql(MARK), 1);
+        self.change(MARK, &all).await
+    }
+
+    /// Deletes the sent and dropped entries that match the filter, ignoring its limit, and returns their number.
+    ///
+    /// # Errors
+    /// The table cannot be written.
+    pub async fn erase_ended(&self, filter: &Filter) -> Result<i64, Error> {
+        self.change(ERASE_ENDED, &Parameters::new(filter, &self.relay, self.charset).of_filter()).await
+    }
+
+    /// Runs a statement that changes entries and returns their number.
+    async fn change(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<i64, Error> {
+        let (statement, mut tries) = (sql(statement), 1);
         loop {
-            match self.session.query_one_within(MARK_TIMEOUT, &statement, &all).await {
+            match self.session.query_one_within(MARK_TIMEOUT, &statement, parameters).await {
                 // The relay locks entries in a different order when it records outcomes. The failed statement has
-                // marked nothing.
+                // changed nothing.
                 Err(error) if error.sqlstate() == Some(DEADLOCK) && tries < MARK_TRIES => tries += 1,
                 result => return field(&result?, "count"),
             }

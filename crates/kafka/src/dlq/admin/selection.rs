@@ -64,6 +64,12 @@ pub(super) fn count(index: &Index, filter: &Filter, now: Timestamp) -> i64 {
     i64::try_from(matching.count()).unwrap_or(i64::MAX)
 }
 
+/// Returns the rows of the matching dead letters that were sent or dropped, ignoring the filter's limit.
+pub(super) fn ended(index: &Index, filter: &Filter, now: Timestamp) -> BTreeSet<RowId> {
+    let matching = all(index).filter(|candidate| !candidate.entry.is_open() && matches_filter(*candidate, filter, now));
+    matching.map(|candidate| *candidate.row).collect()
+}
+
 /// Returns the listing of one dead letter.
 pub(super) fn listed(index: &Index, id: i64, row: &RowId, entry: &Entry, now: Timestamp) -> Option<Listed> {
     Candidate::of(index, (id, row, entry)).map(|candidate| to_listed(candidate, now))

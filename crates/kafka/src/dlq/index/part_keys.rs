@@ -3,8 +3,10 @@
 //! Nearly every dead letter is written once, and a few bytes describe the keys of that write. The keys of any further
 //! writes are stored individually.
 
+use std::collections::BTreeSet;
+
 use super::super::key::{self, Kind, RowId, WriteTag};
-use super::Index;
+use super::{Entry, Index};
 
 /// The part keys of the first write seen for a dead letter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,6 +41,15 @@ impl Index {
         if !part_keys.take(number, tag) {
             self.other_part_keys.insert((row, kind));
         }
+    }
+
+    /// Returns the record keys of these rows' dead letters, and of the ended ones that have already lost a part. The
+    /// index must be detailed.
+    pub(in crate::dlq) fn keys_to_erase(&self, rows: &BTreeSet<RowId>) -> Vec<String> {
+        let is_partly_deleted =
+            |entry: &Entry| !entry.is_open() && entry.document.is_none() && entry.unreadable_document.is_none();
+        let selected = self.entries.iter().filter(|(row, entry)| rows.contains(row) || is_partly_deleted(entry));
+        selected.flat_map(|(row, entry)| self.keys_of(*row, entry.part_keys, entry.mark_record.is_some())).collect()
     }
 
     /// Returns all record keys of a dead letter, with the state key last.
