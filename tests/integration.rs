@@ -17,6 +17,7 @@ mod config_schema;
 mod contracts;
 mod crash;
 mod dead_letters;
+mod decryption;
 mod delivery;
 mod deploy;
 mod describing;

@@ -29,6 +29,12 @@ pub enum ErrorKind {
     FormatNewer,
     /// Any other error from the driver, which [`std::error::Error::source`] returns.
     Database,
+    /// A key cannot be read, or is malformed.
+    InvalidKey,
+    /// The keyring lacks the record's key. A retry succeeds once it has that key.
+    UnknownKey,
+    /// An encrypted value was altered, or the key is wrong, or the value is only a part of a string.
+    Undecryptable,
 }
 
 impl Error {
@@ -36,6 +42,11 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind
+    }
+
+    #[cfg(feature = "decrypt")]
+    pub(crate) fn new(kind: ErrorKind, message: String) -> Self {
+        Self { kind, message, source: None }
     }
 
     pub(crate) fn invalid(problem: impl fmt::Display) -> Self {

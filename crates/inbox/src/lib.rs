@@ -11,6 +11,8 @@
 //! The features `tokio-postgres` and `sqlx` each add a module with `install`, `receive` and `prune`. Both call the SQL
 //! functions in [`SCHEMA`], which make all decisions. Both work through PgBouncer in transaction mode.
 //!
+//! The feature `decrypt` adds a `Keyring`, which decrypts the values that the relay's redaction rules encrypted.
+//!
 //! # Concurrency
 //!
 //! If two transactions receive the same ID, the second waits for the first. It gets [`Delivery::First`] if the first
@@ -19,8 +21,12 @@
 
 #![cfg_attr(not(any(feature = "sqlx", feature = "tokio-postgres")), allow(dead_code, reason = "only drivers use it"))]
 
+#[cfg(feature = "decrypt")]
+mod decryptor;
 mod error;
 mod inbox;
+#[cfg(feature = "decrypt")]
+mod keyring;
 mod message;
 #[cfg(feature = "sqlx")]
 pub mod sqlx;
@@ -28,8 +34,12 @@ mod statements;
 #[cfg(feature = "tokio-postgres")]
 pub mod tokio_postgres;
 
+#[cfg(feature = "decrypt")]
+pub use decryptor::Decryptor;
 pub use error::{Error, ErrorKind};
 pub use inbox::{Delivery, Inbox, OnGap, OnUnknownVersion};
+#[cfg(feature = "decrypt")]
+pub use keyring::Keyring;
 pub use message::Message;
 
 /// The SQL statement that creates the schema `walpost_inbox`, with its tables and functions. It is idempotent.
@@ -39,3 +49,7 @@ pub const SCHEMA: &str = include_str!("../inbox.sql");
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/consumers.md")]
 struct Manual;
+
+#[cfg(all(doctest, feature = "decrypt"))]
+#[doc = include_str!("../../../docs/personal-data.md")]
+struct PersonalDataManual;

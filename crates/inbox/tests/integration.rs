@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests and their shared helpers fail by panicking")]
 
 mod concurrency;
+mod decrypt;
 mod driver;
 mod install;
 mod plain_sql;
