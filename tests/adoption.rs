@@ -1,5 +1,6 @@
 //! Adopting an existing outbox, and looking after it: backfill, other shapes, setup, pruning and comparisons.
 
+mod archive;
 mod backfill;
 mod prune;
 mod reconcile;

@@ -2,6 +2,7 @@
 //!
 //! Settings belong in the configuration file, not in flags, so that one file describes everything a relay does.
 
+mod archive;
 #[cfg(feature = "kafka")]
 mod compare;
 mod contract;
@@ -98,6 +99,9 @@ enum Command {
     /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),
+    /// Read archives of pruned rows
+    #[command(subcommand)]
+    Archive(archive::Archive),
     /// Compare the outbox tables with the topics; exits with 5 if they differ
     ///
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
@@ -339,6 +343,7 @@ fn perform(command: Command) -> Exit {
         }
         Command::Repair(repair) => with_options(repair.into_options(), commands::repair),
         Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
+        Command::Archive(archive) => finish(async move { archive.run() }),
         #[cfg(feature = "kafka")]
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]

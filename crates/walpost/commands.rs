@@ -14,6 +14,7 @@ macro_rules! complain {
     };
 }
 
+pub(crate) mod archive;
 mod check;
 mod checkpoint;
 mod config_new;

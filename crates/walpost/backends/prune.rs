@@ -2,7 +2,7 @@
 //!
 //! [`walpost_postgres::retention`] describes the proof.
 
-mod archive;
+pub(crate) mod archive;
 mod poll;
 
 use std::path::Path;
@@ -192,7 +192,8 @@ impl Inspector<'_> {
         (criteria.has_time, criteria.horizon) = (has_time, settled.horizon);
         criteria.id_column.clone_from(&outbox.router.options().table_field_event_id);
         criteria.dead_letters = settled.dead_letters.get(&table.name).into_iter().flatten().cloned().collect();
-        let archive = request.archive.map(|directory| Archive::open(directory, &table.name, self.now)).transpose()?;
+        let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
+        let archive = request.archive.map(open).transpose()?;
         Ok(Target { table, period, criteria, partitions_before: is_maintained.then_some(cutoff), archive })
     }
 

@@ -2,18 +2,25 @@
 //!
 //! A file gets its name only after it was synced and read back, so every `.jsonl.gz` file is complete. The name holds
 //! the format version, the number of rows and the start of the SHA-256 of the uncompressed content.
+//!
+//! With a key, the compressed bytes are [encrypted](encryption) before they reach the file, whose name ends in `.enc`.
+
+mod encryption;
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
+pub(crate) use encryption::OpenError;
+use encryption::{Decryptor, Encryptor};
 use flate2::Compression;
-use flate2::read::GzDecoder;
+use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_events::Key;
 use walpost_postgres::retention::Removed;
 
 use crate::backends::setup::SetupError;
@@ -21,12 +28,57 @@ use crate::exit::{CommandError, Exit};
 
 const FORMAT_VERSION: u32 = 1;
 
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
+
 /// The files of one prune of one table.
 #[derive(Debug)]
 pub(super) struct Archive {
     directory: PathBuf,
     /// The start of each file name: the table and the time of the prune.
     stem: String,
+    key: Option<Key>,
+}
+
+/// The destination of the compressed bytes.
+enum Output {
+    Plain(NamedTempFile),
+    Encrypted(Box<Encryptor<NamedTempFile>>),
+}
+
+impl Output {
+    fn finish(self) -> io::Result<NamedTempFile> {
+        match self {
+            Self::Plain(file) => Ok(file),
+            Self::Encrypted(encryptor) => encryptor.finish(),
+        }
+    }
+}
+
+impl Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Plain(file) => file.write(bytes),
+            Self::Encrypted(encryptor) => encryptor.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(file) => file.flush(),
+            Self::Encrypted(encryptor) => encryptor.flush(),
+        }
+    }
+}
+
+/// Returns a reader for the JSON Lines of a plain or an encrypted file. The reader fails where the file is damaged.
+pub(crate) fn read(file: File, keys: &[Key]) -> Result<impl BufRead + use<>, OpenError> {
+    let mut file = BufReader::new(file);
+    let compressed: Box<dyn Read> = match file.fill_buf()?.starts_with(GZIP_MAGIC) {
+        true => Box::new(file),
+        false => Box::new(Decryptor::open(file, keys)?),
+    };
+    // Unlike `GzDecoder`, this reads to the end of its input, so the last chunk is always authenticated.
+    Ok(BufReader::new(MultiGzDecoder::new(compressed)))
 }
 
 /// The result of [`Archive::write`].
@@ -57,11 +109,16 @@ impl Summary {
 
 impl Archive {
     /// Checks that files can be created in the directory.
-    pub(super) fn open(directory: &Path, table: &TableName, now: Timestamp) -> Result<Self, CommandError> {
+    pub(super) fn open(
+        directory: &Path,
+        table: &TableName,
+        now: Timestamp,
+        key: Option<&Key>,
+    ) -> Result<Self, CommandError> {
         let safe = |name: &str| name.replace(|c: char| !c.is_alphanumeric() && c != '_', "_");
         let time = now.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).collect::<String>();
         let stem = format!("{}.{}-{time}Z", safe(&table.schema), safe(&table.table));
-        let archive = Self { directory: directory.to_owned(), stem };
+        let archive = Self { directory: directory.to_owned(), stem, key: key.cloned() };
         tempfile::tempfile_in(directory).map_err(|error| archive.error(&error))?;
         Ok(archive)
     }
@@ -69,8 +126,7 @@ impl Archive {
     /// Writes the rows to a new file, and makes it durable.
     pub(super) async fn write(&self, mut removed: Removed) -> Result<Archived, SetupError> {
         let failed = |error: io::Error| self.error(&error);
-        let file = tempfile::Builder::new().prefix(".walpost-").suffix(".tmp").tempfile_in(&self.directory);
-        let mut writer = BufWriter::new(GzEncoder::new(file.map_err(failed)?, Compression::fast()));
+        let mut writer = BufWriter::new(self.create().map_err(failed)?);
         let mut written = Summary::default();
         while let Some(row) = removed.next().await? {
             // A `json` column keeps its line breaks, which can only be white space between tokens.
@@ -79,23 +135,40 @@ impl Archive {
             writeln!(writer, "{line}").map_err(failed)?;
         }
         let rows = written.rows;
-        let file = writer.into_inner().map_err(io::Error::from).and_then(GzEncoder::finish).map_err(failed)?;
+        let output = writer.into_inner().map_err(io::Error::from).and_then(GzEncoder::finish);
+        let file = output.and_then(Output::finish).map_err(failed)?;
         let path = (rows > 0).then(|| self.keep(file, written.finish())).transpose().map_err(failed)?;
         Ok(Archived { rows, path })
+    }
+
+    /// Creates a temporary file.
+    fn create(&self) -> io::Result<GzEncoder<Output>> {
+        let file = tempfile::Builder::new().prefix(".walpost-").suffix(".tmp").tempfile_in(&self.directory)?;
+        let output = match &self.key {
+            Some(key) => Output::Encrypted(Box::new(Encryptor::new(file, key)?)),
+            None => Output::Plain(file),
+        };
+        Ok(GzEncoder::new(output, Compression::fast()))
     }
 
     /// Verifies a temporary file, and gives it its name.
     fn keep(&self, file: NamedTempFile, (rows, checksum): (u64, [u8; 32])) -> io::Result<PathBuf> {
         file.as_file().sync_all()?;
-        let mut read = Summary::default();
-        for line in BufReader::new(GzDecoder::new(file.reopen()?)).split(b'\n') {
-            read.add(&line?);
+        let mut stored = Summary::default();
+        for line in read(file.reopen()?, self.key.as_slice()).map_err(io::Error::other)?.split(b'\n') {
+            stored.add(&line?);
         }
-        if read.finish() != (rows, checksum) {
+        if stored.finish() != (rows, checksum) {
             return Err(io::Error::other("the file's row count or checksum differs from what was written"));
         }
+        let (checksum, suffix) = match &self.key {
+            // An unkeyed checksum would let anyone confirm a guess at the content.
+            Some(key) => (key.derive(&[b"walpost archive name", checksum.as_slice()].concat()), ".enc"),
+            None => (checksum, ""),
+        };
         let checksum = u64::from_be_bytes(checksum.first_chunk().copied().unwrap_or_default());
-        let path = self.directory.join(format!("{}-{rows}-{checksum:016x}.v{FORMAT_VERSION}.jsonl.gz", self.stem));
+        let name = format!("{}-{rows}-{checksum:016x}.v{FORMAT_VERSION}.jsonl.gz{suffix}", self.stem);
+        let path = self.directory.join(name);
         file.persist(&path)?;
         File::open(&self.directory)?.sync_all()?;
         Ok(path)
@@ -124,15 +197,15 @@ impl Archived {
 mod tests {
     use super::*;
 
-    fn keep(content: &[u8], lines: &[&str]) -> (io::Result<PathBuf>, Vec<String>) {
+    fn keep(content: &[u8], lines: &[&str], key: Option<&Key>) -> (io::Result<PathBuf>, Vec<String>) {
         let directory = tempfile::tempdir().unwrap();
         let table = TableName { schema: "..".to_owned(), table: "out/box".to_owned() };
-        let archive = Archive::open(directory.path(), &table, Timestamp::default()).unwrap();
-        let mut encoder = GzEncoder::new(NamedTempFile::new_in(&directory).unwrap(), Compression::fast());
+        let archive = Archive::open(directory.path(), &table, Timestamp::default(), key).unwrap();
+        let mut encoder = archive.create().unwrap();
         encoder.write_all(content).unwrap();
         let mut written = Summary::default();
         lines.iter().for_each(|line| written.add(line.as_bytes()));
-        let result = archive.keep(encoder.finish().unwrap(), written.finish());
+        let result = archive.keep(encoder.finish().unwrap().finish().unwrap(), written.finish());
         let entries = std::fs::read_dir(&directory).unwrap();
         (result, entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect())
     }
@@ -140,14 +213,17 @@ mod tests {
     #[test]
     fn names_a_verified_file_by_table_time_rows_and_checksum() {
         // printf '{}\n' | sha256sum
-        assert_eq!(keep(b"{}\n", &["{}"]).1, ["__.out_box-20000101T000000Z-1-ca3d163bab055381.v1.jsonl.gz"]);
+        assert_eq!(keep(b"{}\n", &["{}"], None).1, ["__.out_box-20000101T000000Z-1-ca3d163bab055381.v1.jsonl.gz"]);
     }
 
     #[test]
     fn rejects_a_file_that_differs_from_what_was_written() {
-        for content in [&b"{}\n"[..], b"{}\n[]\n"] {
-            let (result, files) = keep(content, &["{}", "{}"]);
-            assert!(result.is_err() && files.is_empty(), "{result:?} {files:?}");
+        let key = Key::parse("a", &"ab".repeat(32)).unwrap();
+        for key in [None, Some(&key)] {
+            for content in [&b"{}\n"[..], b"{}\n[]\n"] {
+                let (result, files) = keep(content, &["{}", "{}"], key);
+                assert!(result.is_err() && files.is_empty(), "{result:?} {files:?}");
+            }
         }
     }
 }

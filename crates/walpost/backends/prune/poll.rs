@@ -27,8 +27,8 @@ impl PolledTarget {
         let sql = polled.connect(sql::BULK_TIMEOUT).await?;
         let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
         super::require_delete(&sql, polled.outbox).await?;
-        let archive =
-            request.archive.map(|directory| Archive::open(directory, &polled.outbox.table, now)).transpose()?;
+        let open = |directory| Archive::open(directory, &polled.outbox.table, now, polled.settings.archive_key());
+        let archive = request.archive.map(open).transpose()?;
         let cutoff = Some(now.before(request.older_than)).filter(|_| !request.older_than.is_zero());
         Ok(Self { sql, table, cutoff, archive })
     }

@@ -34,7 +34,6 @@ impl Retention {
 
 impl Settings {
     /// Returns the key that encrypts archives.
-    #[allow(dead_code)]
     pub(crate) fn archive_key(&self) -> Option<&Key> {
         self.retention.archive_key.as_ref()
     }

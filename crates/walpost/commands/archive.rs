@@ -1,0 +1,50 @@
+//! `walpost archive read`: prints the rows of archive files.
+
+use std::fs::File;
+use std::io::{BufRead as _, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use walpost_events::Key;
+
+use crate::backends::prune::archive::{self, OpenError};
+use crate::config::{Process, key_file};
+use crate::exit::{CommandError, Exit, Outcome};
+
+/// Prints the JSON Lines of each file, and stops at the first error.
+pub(crate) fn read(files: &[PathBuf], key_files: &[PathBuf]) -> Outcome {
+    let usage = |message| CommandError::with_message(Exit::Usage, message);
+    let keys = key_files.iter().map(|path| key_file::read(path, &Process)).collect::<Result<Vec<_>, _>>();
+    let keys = keys.map_err(usage)?;
+    for path in files {
+        print_rows(path, &keys).map_err(|error| usage(describe(path, &error)))?;
+    }
+    Ok(Exit::Success)
+}
+
+fn print_rows(path: &Path, keys: &[Key]) -> Result<(), OpenError> {
+    for line in archive::read(File::open(path)?, keys)?.lines() {
+        say!("{}", line?);
+    }
+    Ok(())
+}
+
+fn describe(path: &Path, error: &OpenError) -> String {
+    // The errors of the cipher and the gzip decoder, unlike those of the file system.
+    let is_damage = |kind| matches!(kind, ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof);
+    let problem = format!("cannot read the archive {}: {error}", path.display());
+    match error {
+        OpenError::Io(error) if is_damage(error.kind()) => format!(
+            "[archive_damaged] the archive {} is truncated or altered, so the output is incomplete: {error}; restore \
+             the file from a backup",
+            path.display()
+        ),
+        OpenError::Io(_) | OpenError::NotAnArchive => {
+            format!("[archive_unreadable] {problem}; pass a readable .jsonl.gz or .jsonl.gz.enc file")
+        }
+        OpenError::FormatNewer(_) => format!("[archive_format_newer] {problem}; read it with a newer walpost"),
+        OpenError::KeyMissing(_) => format!("[archive_key_missing] {problem}; pass that key's file with --key-file"),
+        OpenError::KeyWrong(_) => {
+            format!("[archive_key_wrong] {problem}; pass the key that retention.archive_key_file held at that time")
+        }
+    }
+}
