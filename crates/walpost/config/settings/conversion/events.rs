@@ -167,8 +167,8 @@ impl Conversion<'_> {
             self.error(field, reason);
         } else if let Some(column) = copied {
             let reason = format!(
-                "[config_conflict] the column {column:?} supplies this header, and is also published without redaction; remove \
-                 that entry from table.fields.additional.placement"
+                "[config_conflict] the column {column:?} supplies this header, and is also published without \
+                 redaction; remove that entry from table.fields.additional.placement"
             );
             self.error(field, reason);
         } else if source.is_none() && router.extensions().headers_column.is_none() && !name.starts_with("trace") {
