@@ -4,6 +4,7 @@ pub(crate) mod connector;
 pub(crate) mod converters;
 pub(crate) mod database;
 pub(crate) mod draft;
+pub(crate) mod encoding;
 pub(crate) mod given;
 pub(crate) mod json;
 pub(crate) mod manifest;

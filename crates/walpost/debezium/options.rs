@@ -3,6 +3,7 @@
 mod capture;
 mod connect;
 mod connector;
+pub(crate) mod encoding;
 mod producer;
 mod server;
 
@@ -132,6 +133,9 @@ pub static CONNECTOR: &[Group] = &[
     connect::CONVERTERS,
 ];
 
+/// The options of the value converters that become a section of their own. Each group is searched separately.
+pub(crate) static ENCODINGS: &[Group] = &[encoding::CONFLUENT, encoding::APICURIO, encoding::CLOUDEVENTS];
+
 /// The options that only a Kafka Connect worker has.
 pub static WORKER: &[Group] = &[connect::WORKER];
 
@@ -146,7 +150,7 @@ pub static TRANSFORMS: &[Group] = &[connect::TRANSFORMS];
 
 /// Returns all groups.
 pub fn groups() -> impl Iterator<Item = &'static Group> {
-    [CONNECTOR, WORKER, PRODUCER, SERVER, TRANSFORMS].into_iter().flatten()
+    [CONNECTOR, ENCODINGS, WORKER, PRODUCER, SERVER, TRANSFORMS].into_iter().flatten()
 }
 
 /// Finds an option's entry in `groups`. An exact name takes precedence over a pattern, and a longer pattern over a

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use walpost_core::util::options::KnownOption;
 use walpost_core::{connect, router};
 
-use super::options::{CONNECTOR, Group, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
+use super::options::{Group, Support, groups};
 
 const INTRODUCTION: &str = "\
 # Debezium and walpost
@@ -162,7 +162,7 @@ pub fn render() -> String {
     for option in connect::Options::known() {
         row(&mut page, &[&code(option.name), &default_of(option)]);
     }
-    for group in [CONNECTOR, WORKER, PRODUCER, SERVER, TRANSFORMS].into_iter().flatten() {
+    for group in groups() {
         render_group(&mut page, group);
     }
     page
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn serialization_options_are_in_the_connector_table() {
         for option in connect::Options::known() {
-            let entry = options::find(CONNECTOR, option.name);
+            let entry = options::find(options::CONNECTOR, option.name);
             assert_eq!(entry.map(|entry| entry.fate), Some(Support::Same), "{}", option.name);
         }
     }

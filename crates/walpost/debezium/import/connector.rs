@@ -2,6 +2,7 @@
 
 use super::converters::{self, Worker};
 use super::draft::{Draft, Heading};
+use super::encoding::{self, Encoding};
 use super::given::{Connector, InputFiles, Runtime};
 use super::manifest::STRIMZI_SECURITY;
 use super::option_map::OptionMap;
@@ -72,6 +73,7 @@ pub(crate) fn import_for(
     let mut draft = Draft::default();
     let mut worker =
         if connector.runtime == Runtime::Connect { everything.worker.clone() } else { OptionMap::default() };
+    let encoding = encoding::take(&mut options, &worker, &mut draft);
     let Chain { routings, undecided } = router::chain(&mut options, &prefix, version, &mut draft);
     if routings.is_empty() {
         return Err(
@@ -82,8 +84,9 @@ pub(crate) fn import_for(
     }
     database::source(&mut options, &mut draft);
     let is_given = !everything.worker_files.is_empty() || connector.runtime == Runtime::Server;
-    let mut connect =
-        converters::connect(&mut options, &prefix, &Worker { options: &worker, is_given }, version, &mut draft);
+    let defaults = Worker { options: &worker, is_given };
+    let mut connect = converters::connect(&mut options, (&prefix, encoding.is_some()), &defaults, version, &mut draft);
+    encoding.iter().for_each(|encoding| connect.append(encoding.undecided.clone()));
     connect.append(undecided);
     block_unsupported(&mut options, version, &mut connect);
     let mut merged = worker.clone();
@@ -91,7 +94,7 @@ pub(crate) fn import_for(
     block_unresolved(&merged, &mut connect);
     block_missing(&connector.options, &mut connect);
     block_omissions(&mut options, &connector.options, &mut connect);
-    outboxes(&mut options, (&routings, purpose), connect, &mut draft);
+    outboxes(&mut options, (&routings, purpose), connect, encoding.as_ref(), &mut draft);
     sink(&mut options, &mut worker, connector.runtime, &mut draft);
     omit_remaining(&options, connector.runtime, version, &mut draft);
     omit_worker_options(&worker, &mut draft);
@@ -202,6 +205,7 @@ fn outboxes(
     options: &mut OptionMap,
     (routings, purpose): (&[Routing], Purpose),
     mut connect: Section,
+    encoding: Option<&Encoding>,
     draft: &mut Draft,
 ) {
     let (name, list) = ["table.include.list", "table.whitelist"]
@@ -235,6 +239,9 @@ fn outboxes(
                 );
                 draft.key("trace_column", column);
             }
+            if let Some(column) = encoding.and_then(|encoding| encoding.type_column(&routing.section)) {
+                draft.key("type_column", column);
+            }
             routing.section.write("[outbox.router]", index == 0, draft);
             routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));
             if let Some(mode) = &snapshot_mode {
@@ -242,6 +249,7 @@ fn outboxes(
                 backfill.write("[outbox.backfill]", true, draft);
             }
             connect.write("[outbox.connect]", is_first, draft);
+            encoding.iter().for_each(|encoding| encoding.write(is_first, draft));
             is_first = false;
         }
     }

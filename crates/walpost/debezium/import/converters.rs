@@ -16,17 +16,20 @@ pub(super) struct Worker<'a> {
     pub(super) is_given: bool,
 }
 
-/// Takes all options that affect a record's bytes, and returns them as a section.
+/// Takes all options that affect a record's bytes, and returns them as a section. `is_encoded` says whether
+/// another section replaces the value converter.
 pub(super) fn connect(
     options: &mut OptionMap,
-    prefix: &str,
+    (prefix, is_encoded): (&str, bool),
     worker: &Worker<'_>,
     version: Version,
     draft: &mut Draft,
 ) -> Section {
     let mut section = Section::default();
     converter("key", Side::Key, options, worker, &mut section, draft);
-    converter("value", Side::Value, options, worker, &mut section, draft);
+    if !is_encoded {
+        converter("value", Side::Value, options, worker, &mut section, draft);
+    }
     converter("header", Side::Header, options, worker, &mut section, draft);
     if prefix.is_empty() {
         let name = if version <= Version::LAST_WITH_SERVER_NAME { "database.server.name" } else { "topic.prefix" };

@@ -2,7 +2,7 @@
 
 mod properties;
 mod sasl;
-mod security;
+pub(super) mod security;
 
 pub(super) use properties::Properties;
 use properties::property;

@@ -11,7 +11,8 @@ use super::text::{Reference, has_reference, literal};
 use super::version::Version;
 use crate::debezium::options::{self, Support, TRANSFORMS};
 
-const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
+pub(super) const PLACEMENT: &str = "table.fields.additional.placement";
+pub(super) const EVENT_ROUTER: &str = "io.debezium.transforms.outbox.EventRouter";
 const REGEX_ROUTER: &str = "org.apache.kafka.connect.transforms.RegexRouter";
 
 /// One outbox event router in the chain.

@@ -12,6 +12,7 @@ enum Line {
     Comment(String),
     Check(String),
     Pair(String, String),
+    Number(String, u32),
     Undecided { option: String, key: String, value: String, translated: String, why: String },
 }
 
@@ -26,6 +27,10 @@ impl Section {
 
     pub(super) fn pair(&mut self, name: &str, value: &str) {
         self.0.push(Line::Pair(name.to_owned(), value.to_owned()));
+    }
+
+    pub(super) fn number(&mut self, name: &str, value: u32) {
+        self.0.push(Line::Number(name.to_owned(), value));
     }
 
     /// Adds an unsupported option that would change the records, as a line that walpost rejects. `translated` is its
@@ -55,7 +60,7 @@ impl Section {
 
     /// Writes the section. The header is omitted if the section has only comments.
     pub(super) fn write(&self, header: &str, with_comments: bool, draft: &mut Draft) {
-        let has_pairs = self.0.iter().any(|line| matches!(line, Line::Pair(..) | Line::Undecided { .. }));
+        let has_pairs = self.0.iter().any(|line| !matches!(line, Line::Comment(_) | Line::Check(_)));
         if has_pairs {
             draft.section(header);
         }
@@ -65,6 +70,7 @@ impl Section {
                 Line::Check(text) if with_comments => draft.check(text),
                 Line::Comment(_) | Line::Check(_) => {}
                 Line::Pair(name, value) => draft.option(name, value),
+                Line::Number(name, value) => draft.raw(name, &value.to_string()),
                 Line::Undecided { option, key, value, translated, why } => {
                     if with_comments {
                         draft.decide(option, value, why);

@@ -1,6 +1,7 @@
 //! Imports sample configurations and checks the generated files.
 
 mod cases;
+mod encoding;
 mod formats;
 
 use cases::CASES;
@@ -56,6 +57,10 @@ fn environment() -> Fake {
         .with_variable("KAFKA_SASL_OAUTHBEARER_CLIENT_SECRET", "secret")
         .with_variable("KAFKA_SASL_AWS_REGION", "eu-west-1")
         .with_variable("KAFKA_SASL_OAUTHBEARER_CLIENT_ID", "app")
+        .with_variable("SCHEMA_REGISTRY_URL", "https://registry")
+        .with_variable("SCHEMA_REGISTRY_USERNAME", "u")
+        .with_variable("SCHEMA_REGISTRY_PASSWORD", "secret")
+        .with_variable("SCHEMA_REGISTRY_TOKEN", "secret")
         .with_variable("API_SECRET", "secret")
         .with_variable("PGUSER_CDC", "cdc")
         .with_variable("PGPASSWORD", "secret")
@@ -304,11 +309,7 @@ const PREFIX: &str = r#","topic.prefix":"app""#;
 #[test]
 fn unsupported_option_that_changes_records_blocks_the_file() {
     for (options, line, reason) in [
-        (
-            r#""value.converter":"io.confluent.connect.avro.AvroConverter""#,
-            "value.converter",
-            "needs a schema registry",
-        ),
+        (r#""value.converter":"io.confluent.connect.avro.AvroConverter""#, "value.converter", "add [outbox.registry]"),
         (r#""key.converter":"com.acme.Mine""#, "key.converter", "unknown converter"),
         (
             r#""value.converter":"JsonConverter","value.converter.decimal.format":"ROMAN""#,

@@ -48,12 +48,14 @@ pub(super) const CONVERTERS: Group = Group {
     title: "Converters",
     prefix: "",
     about: "A connector that sets no converter uses the worker's. walpost has built-in versions of the Kafka and \
-            Debezium converters that need no schema registry.",
+            Debezium converters. A value converter for a schema registry or for CloudEvents becomes a section of its \
+            own, as the next tables show. Keys and headers are never encoded for a registry.",
     entries: entries! {
         "key.converter", "", "" .. "", Same:
             "set in `[outbox.connect]`. Supports String, Json, ByteArray, BinaryData and Kafka's number converters.";
         "value.converter", "", "" .. "", Same:
-            "set in `[outbox.connect]`. Supports String, Json, ByteArray, BinaryData and Kafka's number converters.";
+            "set in `[outbox.connect]`, with the same converters as for keys. Avro, Protobuf and JsonSchema become \
+             `[outbox.registry]`, and CloudEvents becomes `[outbox.cloudevents]`.";
         "header.converter", "SimpleHeaderConverter", "" .. "", Same: "set in `[outbox.connect]`.";
         "key.converter.*", "", "" .. "", Same: "set in `[outbox.connect]`.";
         "value.converter.*", "", "" .. "", Same: "set in `[outbox.connect]`.";
@@ -148,16 +150,16 @@ pub(super) const TRANSFORMS: Group = Group {
             "records have the headers that the router adds; set extended.headers.enabled = false to drop the context \
              headers.";
         "org.apache.kafka.connect.transforms.HeaderFrom$Value", "", "" .. "", Decide:
-            "use table.fields.additional.placement with `header`.";
+            "use table.fields.additional.placement with `header`. The importer omits the one that only serves \
+             CloudEventsConverter.";
         "org.apache.kafka.connect.transforms.HeaderFrom$Key", "", "" .. "", Decide:
             "use table.fields.additional.placement with `header`.";
         "org.apache.kafka.connect.transforms.InsertField$*", "", "" .. "", Decide:
             "put the value in a column, and use table.fields.additional.placement with `envelope`.";
         "org.apache.kafka.connect.transforms.ReplaceField$*", "", "" .. "", Decide:
-            "walpost publishes payloads unchanged; remove the field before you insert the row, or rename an envelope \
-             field with an alias.";
+            "drop a field with [[outbox.redact]], or rename an envelope field with an alias.";
         "org.apache.kafka.connect.transforms.MaskField$*", "", "" .. "", Decide:
-            "walpost publishes payloads unchanged; mask the field before you insert the row.";
+            "mask the field with [[outbox.redact]], which writes `***`.";
         "org.apache.kafka.connect.transforms.Cast$*", "", "" .. "", Decide:
             "walpost publishes payloads unchanged; change the column's type instead.";
         "org.apache.kafka.connect.transforms.ExtractField$*", "", "" .. "", Decide:

@@ -22,7 +22,8 @@ pub(super) const SERVER: Group = Group {
         "debezium.format.key", "json", "1.2" .. "", Same:
             "becomes `key.converter` in `[outbox.connect]`. Supports json, simplestring and binary.";
         "debezium.format.value", "json", "1.2" .. "", Same:
-            "becomes `value.converter` in `[outbox.connect]`. Supports json, simplestring and binary.";
+            "becomes `value.converter` in `[outbox.connect]` for json, simplestring and binary. avro and protobuf \
+             become `[outbox.registry]`, and cloudevents becomes `[outbox.cloudevents]`.";
         "debezium.format.header", "json", "2.1" .. "", Same: "becomes `header.converter` in `[outbox.connect]`.";
         "debezium.format.key.*", "", "1.2" .. "", Same: "becomes an option of that converter in `[outbox.connect]`.";
         "debezium.format.value.*", "", "1.2" .. "", Same: "becomes an option of that converter in `[outbox.connect]`.";

@@ -188,25 +188,24 @@ fn class_by_name(class_name: &str, side: Side) -> Result<Class, String> {
                 .to_owned())
         }
         Some((_, _, class)) => Ok(class.clone()),
-        None => Err(unknown_class(class_name)),
+        None => Err(unknown_class(class_name, side)),
     }
 }
 
-fn unknown_class(class_name: &str) -> String {
+fn unknown_class(class_name: &str, side: Side) -> String {
     let short = class_name.rsplit('.').next().unwrap_or(class_name);
     let lowercase = short.to_lowercase();
-    if lowercase.contains("cloudevents") {
-        return format!(
-            "\"{class_name}\" is not supported, because it wraps the table's change event; store the CloudEvent \
-             attributes in columns and publish them as headers (table.fields.additional.placement), or store the \
-             CloudEvent's JSON in the payload"
-        );
-    }
-    if ["avro", "protobuf", "jsonschema"].iter().any(|format| lowercase.contains(format)) {
-        return format!(
-            "\"{class_name}\" needs a schema registry and is not supported; have the application serialize the \
-             payload into a bytea column and publish it with BinaryDataConverter, or choose JsonConverter"
-        );
+    let needs_registry = ["avro", "protobuf", "jsonschema"].iter().any(|format| lowercase.contains(format));
+    if needs_registry || lowercase.contains("cloudevents") {
+        let remedy = match side {
+            Side::Value if needs_registry => "remove it, and add [outbox.registry] with the schema registry's url",
+            Side::Value => "remove it, and add [outbox.cloudevents] with mode = \"structured\"",
+            _ => {
+                "walpost encodes only values, with [outbox.registry] or [outbox.cloudevents], so choose \
+                 StringConverter here, or store the encoded bytes in a bytea column and choose ByteArrayConverter"
+            }
+        };
+        return format!("\"{class_name}\" is not a built-in converter; {remedy}");
     }
     match nearest(short, CLASSES.iter().map(|(_, name, _)| *name)) {
         Some(name) => {

@@ -17,14 +17,14 @@ pub(super) fn import(properties: &mut Properties, draft: &mut Draft) {
 
 /// The format of a key store or trust store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StoreFormat {
+pub(crate) enum StoreFormat {
     Pem,
     Pkcs12,
     Jks,
 }
 
 impl StoreFormat {
-    fn of(kind: Option<&str>, path: &str) -> Self {
+    pub(crate) fn of(kind: Option<&str>, path: &str) -> Self {
         let ends = |extensions: &[&str]| extensions.iter().any(|extension| path.to_lowercase().ends_with(extension));
         match kind.map(|kind| kind.trim().to_uppercase()).as_deref() {
             Some("PEM") => Self::Pem,
@@ -44,7 +44,8 @@ fn related(properties: &Properties, names: &[&str]) -> String {
     if present.is_empty() { String::new() } else { format!(" (with {})", present.join(", ")) }
 }
 
-fn stem(path: &str) -> &str {
+/// Returns a path without its extension.
+pub(crate) fn stem(path: &str) -> &str {
     match path.rsplit_once('.') {
         Some((stem, extension)) if !extension.contains('/') => stem,
         _ => path,
