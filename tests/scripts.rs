@@ -11,13 +11,18 @@ const DENO_OPTIONS: &str =
 #[test]
 fn scripts_pass_their_linters_and_type_checks() {
     let scratch = Scratch::new("scripts").unwrap();
-    let files =
-        [("script.js", SCRIPT), ("deno.json", DENO_OPTIONS), ("receiver.py", include_str!("traces/receiver.py"))];
+    let files = [
+        ("script.js", SCRIPT),
+        ("deno.json", DENO_OPTIONS),
+        ("receiver.py", include_str!("traces/receiver.py")),
+        ("registry_reader.py", include_str!("registry/reader.py")),
+        ("cloudevents_reader.py", include_str!("cloudevents/reader.py")),
+    ];
     files.iter().for_each(|(name, text)| fs::write(scratch.path().join(name), text).unwrap());
     for (tool, arguments) in [
         (Tool::DENO, &["check", "--no-remote", "script.js"][..]),
         (Tool::DENO, &["lint", "script.js"]),
-        (Tool::RUFF, &["check", "--select", "E4,E7,E9,F,B,ANN", "receiver.py"]),
+        (Tool::RUFF, &["check", "--select", "E4,E7,E9,F,B,ANN", "."]),
     ] {
         let mut command = tool.command().unwrap();
         command.args(arguments).current_dir(scratch.path()).env("DENO_DIR", scratch.path().join("cache"));

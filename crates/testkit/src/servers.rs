@@ -30,6 +30,8 @@ mod ports;
 mod postgres;
 mod process;
 mod prometheus;
+#[cfg(feature = "clients")]
+mod registry;
 mod scratch;
 mod shared;
 mod tools;
@@ -58,6 +60,8 @@ pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, Postgres
 pub(crate) use process::tail;
 pub use process::{Identity, Signal, dependent, signal_group, spawn_dependent};
 pub use prometheus::Prometheus;
+#[cfg(feature = "clients")]
+pub use registry::{Apicurio, Outage, Schema, StubRegistry};
 pub use scratch::{Scratch, sweep};
 pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgres};
 pub use tools::Tool;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::account::is_root;
-use super::jars::{DEBEZIUM, KAFKA, NAMASTACK, services_folder};
+use super::jars::{APICURIO, DEBEZIUM, KAFKA, NAMASTACK, services_folder};
 use super::process::run;
 use super::scratch::create_dir;
 use super::{Error, Result};
@@ -36,6 +36,8 @@ pub enum Need {
     Kafka,
     /// Debezium's PostgreSQL connector in Kafka Connect.
     Debezium,
+    /// Apicurio Registry.
+    Apicurio,
     /// Compiling and testing the `kerberos` feature: Cyrus SASL with its GSSAPI module, `kinit`, and a KDC.
     Kerberos,
     /// Python with `venv`, for the reference signer of MSK tokens.
@@ -57,7 +59,13 @@ pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
     if !packages.is_empty() {
         install_packages(&packages, needs)?;
     }
-    for (need, jars) in [(Need::Kafka, &KAFKA), (Need::Debezium, &DEBEZIUM), (Need::Namastack, &NAMASTACK)] {
+    let programs = [
+        (Need::Kafka, &KAFKA),
+        (Need::Debezium, &DEBEZIUM),
+        (Need::Namastack, &NAMASTACK),
+        (Need::Apicurio, &APICURIO),
+    ];
+    for (need, jars) in programs {
         if needs.contains(&need) && !jars.are_downloaded() {
             jars.fetch()?;
         }
@@ -213,9 +221,10 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(is_program("javac") && is_program("jar"), "openjdk-17-jdk-headless");
                 require(NAMASTACK.are_downloaded() || is_program("mvn"), "maven");
             }
-            Need::Debezium => {
+            Need::Debezium | Need::Apicurio => {
+                let jars = if *need == Need::Debezium { &DEBEZIUM } else { &APICURIO };
                 require(is_program("java"), "openjdk-17-jre-headless");
-                require(DEBEZIUM.are_downloaded() || is_program("mvn"), "maven");
+                require(jars.are_downloaded() || is_program("mvn"), "maven");
                 require(is_program("setpriv"), "util-linux");
             }
         }

@@ -56,6 +56,14 @@ pub(super) const NAMASTACK: Jars = Jars {
     ],
 };
 
+/// Apicurio Registry's distribution, which is one archive. Maven cannot resolve that of later releases.
+pub(super) const APICURIO: Jars = Jars {
+    name: "apicurio",
+    version: "2.3.1.Final",
+    size: "101 MB",
+    artifacts: &["io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all"],
+};
+
 /// The log4j settings that all Java servers start with, which send the log to stdout.
 pub(super) const LOGGING_TO_CONSOLE: &str = "\
 status = error
@@ -82,7 +90,7 @@ pub(super) struct Jars {
     pub(super) version: &'static str,
     /// The approximate download size.
     pub(super) size: &'static str,
-    /// Maven coordinates, as `group:artifact:version`.
+    /// Maven coordinates, as `group:artifact:version`. A self-contained archive adds `:type:classifier`.
     pub(super) artifacts: &'static [&'static str],
 }
 
@@ -138,14 +146,13 @@ impl Jars {
 
     fn pom(&self) -> String {
         let dependency = |artifact: &&str| {
-            let mut parts = artifact.splitn(3, ':');
-            let mut next = || parts.next().unwrap_or_default();
-            format!(
-                "    <dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>\n",
-                next(),
-                next(),
-                next()
-            )
+            let tags = ["groupId", "artifactId", "version", "type", "classifier"].into_iter().zip(artifact.split(':'));
+            let mut elements: Vec<_> = tags.map(|(tag, text)| format!("<{tag}>{text}</{tag}>")).collect();
+            if elements.len() > 3 {
+                let all = "<exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion>";
+                elements.push(format!("<exclusions>{all}</exclusions>"));
+            }
+            format!("    <dependency>{}</dependency>\n", elements.concat())
         };
         let dependencies: String = self.artifacts.iter().map(dependency).collect();
         format!(

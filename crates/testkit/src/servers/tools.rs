@@ -15,6 +15,8 @@ pub struct Tool {
     source: Source,
     package: &'static str,
     program: &'static str,
+    /// Further requirements for pip.
+    also: &'static [&'static str],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,14 @@ impl Tool {
     pub const TAPLO: Self = Self::new(Source::PyPi("0.9.3"), "taplo");
     /// Lints JavaScript, and checks its types.
     pub const DENO: Self = Self::new(Source::PyPi("2.9.8"), "deno");
+    /// Python with Confluent's deserializers, and protoc.
+    pub const CONFLUENT_PYTHON: Self = Self {
+        program: "python",
+        also: &["confluent-kafka[avro,json,protobuf,schemaregistry]", "grpcio-tools==1.86.0"],
+        ..Self::new(Source::PyPi("2.16.2"), "confluent-kafka")
+    };
+    /// Python with the CloudEvents SDK.
+    pub const CLOUDEVENTS_PYTHON: Self = Self { program: "python", ..Self::new(Source::PyPi("2.2.0"), "cloudevents") };
     /// Lints Python.
     pub const RUFF: Self = Self::new(Source::PyPi("0.17.8"), "ruff");
     /// Python with OpenTelemetry's protobuf definitions.
@@ -49,7 +59,7 @@ impl Tool {
         Self { program: "python", ..Self::new(Source::PyPi("1.38.0"), "opentelemetry-proto") };
 
     const fn new(source: Source, package: &'static str) -> Self {
-        Self { source, package, program: package }
+        Self { source, package, program: package, also: &[] }
     }
 
     /// Returns a command for the program, and installs it first if necessary.
@@ -93,7 +103,8 @@ impl Tool {
             }
             Source::PyPi(version) => {
                 call("python3", |python| python.args(["-m", "venv"]).arg(root))?;
-                call(root.join("bin/pip"), |pip| pip.args(["install", "--quiet", &format!("{package}=={version}")]))
+                let install = ["install", "--quiet", &format!("{package}=={version}")];
+                call(root.join("bin/pip"), |pip| pip.args(install).args(self.also))
             }
             Source::Debian => {
                 let downloads = Scratch::new("download")?;

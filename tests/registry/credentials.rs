@@ -1,0 +1,68 @@
+//! Logging in to a registry.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use walpost_testkit::servers::{Certificates, Scratch, StubRegistry};
+
+use super::{BY_TYPE, Events, Mode, numbered, wait_until_held};
+use crate::dead_letters::stop;
+use crate::rig::LIMIT;
+
+const SECRET: &str = "hunter2-of-the-registry";
+
+/// Asserts that rejected credentials hold the stream, that accepted ones release it, and that no output shows them.
+fn assert_logs_in(label: &str, keys: &str, scheme: &str, credentials: &str) {
+    let (mut events, registry) = (Events::new(label, Mode::Wal), StubRegistry::start().unwrap());
+    let id = registry.register("Placed", &numbered());
+    registry.require("something else");
+    events.use_registry(&registry.url(), &format!("{BY_TYPE}, {keys}"));
+    events.configure(|config| config.set("log", "level", r#""trace""#));
+    events.walpost.set_variable("SECRET", SECRET);
+    events.insert_number("Placed", 1);
+    let relay = events.start();
+    let mut shown = vec![wait_until_held(&relay, "registry_unavailable")];
+    shown.extend(["/", "/metrics"].map(|path| relay.get(path, LIMIT).unwrap().body));
+    for ended in [events.status_of(&relay, &["--json"]), events.call(&["config", "check"]), events.call(&["check"])] {
+        shown.extend([ended.output, ended.log]);
+    }
+    registry.require(&format!("{scheme} {credentials}"));
+    events.assert_numbers(&[(id, 1)]);
+    shown.push(relay.stop(LIMIT).unwrap().log);
+    for text in shown {
+        assert!(!text.contains(SECRET) && !text.contains(credentials), "{text}");
+    }
+}
+
+#[test]
+fn password_logs_in_and_is_never_shown() {
+    let credentials = BASE64_STANDARD.encode(format!("relay:{SECRET}"));
+    assert_logs_in("registry_basic", r#"username = "relay", password = "${SECRET}""#, "Basic", &credentials);
+}
+
+#[test]
+#[ignore = "slow: waits for a hold"]
+fn token_logs_in_and_is_never_shown() {
+    assert_logs_in("registry_bearer", &format!("token = {SECRET:?}"), "Bearer", SECRET);
+}
+
+#[test]
+#[ignore = "slow: waits for two holds"]
+fn mutual_tls_needs_both_certificates() {
+    let (mut events, elsewhere) = (Events::new("registry_tls", Mode::Wal), Scratch::new("other-ca").unwrap());
+    let [ours, other] = [events.walpost.folder(), elsewhere.path()].map(|dir| Certificates::make(dir).unwrap());
+    let (client, registry) = (ours.client("relay").unwrap(), StubRegistry::with_mutual_tls(&ours).unwrap());
+    let id = registry.register("Placed", &numbered());
+    let identity = format!("certificate_file = {:?}, key_file = {:?}", client.certificate, client.key);
+    let [trusted, untrusted] = [&ours, &other].map(|from| format!("{BY_TYPE}, ca_file = {:?}", from.authority));
+    events.insert_number("Placed", 1);
+    for keys in [trusted.clone(), format!("{untrusted}, {identity}")] {
+        events.use_registry(&registry.url(), &keys);
+        let relay = events.start();
+        wait_until_held(&relay, "registry_unavailable");
+        stop(relay);
+    }
+    assert_eq!(registry.requests(), 0);
+    events.use_registry(&registry.url(), &format!("{trusted}, {identity}"));
+    let relay = events.start();
+    events.assert_numbers(&[(id, 1)]);
+    stop(relay);
+}
