@@ -32,6 +32,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
+    ("contracts", 10, DRAIN_METRICS),
     ("poll-drain", 3, POLL_METRICS),
     ("poll-10-keys", 2, POLL_METRICS),
     ("poll-sent-rows", 1, &["events_per_second", "peak_mb"]),
@@ -54,7 +55,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
-        let contest = mode["contests"].as_array().unwrap().iter().find(|contest| contest["workload"] == *name);
+        let mut contests = mode["contests"].as_array().unwrap().iter().chain([&report["contracts"]["contest"]]);
+        let contest = contests.find(|contest| contest["workload"] == *name);
         let turns = contest.unwrap_or_else(|| panic!("{name} is missing"))["turns"].as_array().unwrap();
         assert_eq!(turns.len(), *contestants, "{name}");
         for turn in turns {

@@ -9,11 +9,12 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, network, network-latency, instructions,
-                     poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
+                     contracts, poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
                      poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
                      exactly-once, two-shards, backfill, reconcile, debezium, debezium-tuned,
-                     poll, textbook, textbook-parallel, namastack
+                     poll, textbook, textbook-parallel, namastack, validation, avro, protobuf,
+                     json-schema, cloudevents-binary, cloudevents-structured, mask, hash, encrypt
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
@@ -21,7 +22,7 @@ Benchmark options:
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
   --out DIR          Output directory [default: target/bench]
-  --publish          Also write to docs/; the WAL and the polling results are replaced separately
+  --publish          Also write to docs/; WAL, polling and contracts results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";
 
 /// The test kit's `chaos` binary parses these options, except `--release`.

@@ -37,6 +37,24 @@ pub(crate) enum Contestant {
     TextbookParallel,
     /// namastack outbox, tuned, with a handler that publishes to Kafka.
     Namastack,
+    /// walpost validating each payload against a JSON Schema in a directory.
+    Validation,
+    /// walpost encoding for a registry, with an Avro schema.
+    Avro,
+    /// walpost encoding for a registry, with a Protobuf schema.
+    Protobuf,
+    /// walpost encoding for a registry, with a JSON Schema.
+    JsonSchema,
+    /// walpost publishing CloudEvents in binary mode.
+    CloudeventsBinary,
+    /// walpost publishing CloudEvents in structured mode.
+    CloudeventsStructured,
+    /// walpost masking one field.
+    Mask,
+    /// walpost hashing one field.
+    Hash,
+    /// walpost encrypting one field.
+    Encrypt,
 }
 
 impl Contestant {
@@ -78,6 +96,15 @@ impl fmt::Display for Contestant {
             Self::Textbook => "textbook loop",
             Self::TextbookParallel => "textbook, four workers",
             Self::Namastack => "namastack",
+            Self::Validation => "validation",
+            Self::Avro => "Avro",
+            Self::Protobuf => "Protobuf",
+            Self::JsonSchema => "JSON Schema, registry",
+            Self::CloudeventsBinary => "CloudEvents binary",
+            Self::CloudeventsStructured => "CloudEvents structured",
+            Self::Mask => "redaction, mask",
+            Self::Hash => "redaction, hash",
+            Self::Encrypt => "redaction, encrypt",
         })
     }
 }

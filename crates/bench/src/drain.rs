@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 
 use crate::TIMEOUT;
 use crate::contestant::Contestant;
+use crate::contracts::number_of;
 use crate::meter::{Meter, Reading};
 use crate::network::Network;
 use crate::outbox::Backlog;
@@ -88,7 +89,9 @@ fn timeline(setup: &Setup<'_>, backlog: &Backlog, reading: &Reading, log: &Log) 
             Ok(Timeline { first: log.first_event()?, middle: None, full_speed: None, last: reading.wall })
         }
         _ => {
-            let consumed = setup.topics()?.consume(backlog.shape.events)?.without_duplicates()?;
+            let topics = setup.topics()?;
+            let consumed = topics.consume_with(backlog.shape.events, |record| number_of(setup.contestant, record))?;
+            let consumed = consumed.without_duplicates()?;
             let mut times: Vec<_> =
                 consumed.appends().map(|time| time.duration_since(reading.started).unwrap_or_default()).collect();
             times.sort_unstable();

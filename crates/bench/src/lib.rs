@@ -8,6 +8,7 @@
 //! Each turn verifies the events that were published, and fails if any are missing.
 
 mod contestant;
+mod contracts;
 mod drain;
 mod instructions;
 mod machine;
@@ -174,6 +175,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Co
     let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant, network));
     let turns = match plan.task {
         Task::Drain(shape) => drains(Outbox::create(testbed)?.load(shape)?)?,
+        Task::Contracts(shape) => drains(Outbox::create(testbed)?.load_rows(shape, contracts::ROW)?)?,
         Task::Shards(shape) => drains(Outbox::create_with_shards(testbed)?.load(shape)?)?,
         Task::Kill(shape) => {
             let backlog = Outbox::create(testbed)?.load(shape)?;

@@ -76,9 +76,14 @@ impl Outbox {
         Ok(())
     }
 
-    /// Loads the backlog in slices, with one connection per CPU and at most four.
+    /// Loads a backlog of the default rows.
     pub(crate) fn load(self, shape: Shape) -> Result<Backlog> {
-        self.database.psql(&procedure(shape))?;
+        self.load_rows(shape, &row(shape.payload_bytes, shape.topics))
+    }
+
+    /// Loads the backlog in slices, with one connection per CPU and at most four. `row` is like the result of [`row`].
+    pub(crate) fn load_rows(self, shape: Shape, row: &str) -> Result<Backlog> {
+        self.database.psql(&procedure(shape, row))?;
         let (slice, next) = (SLICE.next_multiple_of(shape.per_transaction), AtomicU32::new(0));
         let load = || -> Result<()> {
             while let first = next.fetch_add(slice, Ordering::Relaxed)
@@ -100,8 +105,7 @@ impl Outbox {
     }
 }
 
-fn procedure(Shape { per_transaction, payload_bytes, topics, other_rows, .. }: Shape) -> String {
-    let row = row(payload_bytes, topics);
+fn procedure(Shape { per_transaction, other_rows, .. }: Shape, row: &str) -> String {
     let events = format!("generate_series(start, least(start + {per_transaction} - 1, last)) AS n");
     format!(
         "CREATE PROCEDURE load(first int, last int) LANGUAGE plpgsql AS $$

@@ -3,6 +3,7 @@
 //! The page and the charts depend only on the JSON, so they can be rendered again without measuring.
 
 mod chart;
+mod contracts;
 mod metric;
 mod network;
 mod page;
@@ -15,6 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use contracts::Contracts;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use polling::Polling;
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,8 @@ pub(crate) struct Report {
     contests: Vec<Contest>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     polling: Option<Polling>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    contracts: Option<Contracts>,
 }
 
 /// The turns of one workload, in the order in which they ran.
@@ -87,11 +91,14 @@ impl Report {
                 (polling.minutes, polling.peer) = (self.minutes, testbed.namastack.get().cloned());
                 polling.contests.push(contest);
             }
+            _ if contest.workload == Workload::Contracts => {
+                self.contracts = Some(Contracts { command: self.command.clone(), facts: self.facts.clone(), contest });
+            }
             _ => self.contests.push(contest),
         }
     }
 
-    /// Writes the report to `docs`. If it lacks the WAL or the polling results, the published ones stay.
+    /// Writes the report to `docs`. If it lacks the WAL, polling or contracts results, the published ones stay.
     pub(crate) fn publish(self, docs: &Path) -> Result<()> {
         let figures = docs.join(DIRECTORY).join(FIGURES);
         if figures.exists() { self.over(Self::read(&figures)?) } else { self }.write(docs)
@@ -99,7 +106,8 @@ impl Report {
 
     fn over(mut self, mut published: Self) -> Self {
         let polling = self.polling.take().or(published.polling.take());
-        Self { polling, ..if self.contests.is_empty() { published } else { self } }
+        let contracts = self.contracts.take().or(published.contracts.take());
+        Self { polling, contracts, ..if self.contests.is_empty() { published } else { self } }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {
@@ -202,6 +210,19 @@ mod tests {
             let merged = report("new", has_wal, has_polling).over(report("old", true, true));
             assert_eq!(merged.contests.len(), 1);
             assert_eq!([merged.command, merged.polling.unwrap().command], expected);
+        }
+    }
+
+    #[test]
+    fn contracts_are_published_separately() {
+        let new = |workload| contest(workload, Metric::PeakMb, &[]);
+        let wal = || Report { contests: vec![new(Workload::Singles)], ..Report::default() };
+        let contracts = || Report {
+            contracts: Some(Contracts { command: String::new(), facts: Vec::new(), contest: new(Workload::Contracts) }),
+            ..Report::default()
+        };
+        for merged in [wal().over(contracts()), contracts().over(wal())] {
+            assert!(merged.contests.len() == 1 && merged.contracts.is_some(), "{merged:?}");
         }
     }
 

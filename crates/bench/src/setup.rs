@@ -191,7 +191,7 @@ impl<'a> Setup<'a> {
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[("route.topic.replacement", &self.route())]);
         let Some(topics) = &self.topics else { return config.set("sink", "type", r#""null""#) };
-        let config = config.kafka(&self.bootstrap());
+        let config = self.testbed.contracts.configure(config.kafka(&self.bootstrap()), self.contestant);
         if self.contestant == Contestant::Backfill {
             return config.outbox_key("backfill", r#"{ order_by = "created_at" }"#);
         }

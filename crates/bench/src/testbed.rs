@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use walpost_testkit::delay::Delay;
 use walpost_testkit::servers::{Debezium, Identity, Kafka, Postgres, wait_until};
 
+use crate::contracts::Fixtures;
 use crate::{TIMEOUT, meter};
 
 /// Overrides of the test kit's settings, so that no checkpoint or vacuum starts during a turn.
@@ -39,6 +40,7 @@ pub(crate) struct Testbed {
     /// The path to the broker in the network workloads.
     pub(crate) delay: Delay,
     pub(crate) walpost: PathBuf,
+    pub(crate) contracts: Fixtures,
     /// The Kafka Connect worker of the network workloads. It keeps running between turns, so that its JVM stays warm.
     pub(crate) worker: OnceCell<Debezium>,
     /// Debezium's versions and settings, recorded when it first runs.
@@ -59,7 +61,8 @@ impl Testbed {
         let (postgres, kafka) = (postgres.fsync(true).start()?, kafka.start()?);
         delay.set_upstream(kafka.proxied_port().context("the broker has no listener for the proxy")?);
         let (worker, peer, idle_timeout) = (OnceCell::new(), OnceCell::new(), IDLE_TIMEOUT.mul_f64(scale));
-        Ok(Self { postgres, kafka, delay, walpost, worker, peer, namastack: OnceCell::new(), idle_timeout })
+        let contracts = Fixtures::create()?;
+        Ok(Self { postgres, kafka, delay, walpost, contracts, worker, peer, namastack: OnceCell::new(), idle_timeout })
     }
 
     pub(crate) fn postmaster(&self) -> Result<Identity> {

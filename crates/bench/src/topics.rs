@@ -7,6 +7,7 @@ use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::KafkaError;
+use rdkafka::message::BorrowedMessage;
 use rdkafka::{ClientConfig, Message as _, Offset, TopicPartitionList};
 use walpost_testkit::servers::{KafkaEndpoint, wait_until};
 use walpost_testkit::workload::connection::block_on;
@@ -82,6 +83,15 @@ impl Topics {
 
     /// Consumes committed records until all `events` events have arrived and every partition is read to its end.
     pub(crate) fn consume(&self, events: u32) -> Result<Consumed> {
+        self.consume_with(events, |record| record.payload().and_then(number_of))
+    }
+
+    /// Like [`Self::consume`], with a function that returns the number of a record's event.
+    pub(crate) fn consume_with(
+        &self,
+        events: u32,
+        number_of: impl Fn(&BorrowedMessage<'_>) -> Option<usize>,
+    ) -> Result<Consumed> {
         let partitions = self.all_at(Offset::Offset(0))?;
         let consumer = self.consumer(&partitions).context("cannot create a consumer")?;
         let (mut tally, mut ends, mut received_at) = (Tally::new(events), 0, Instant::now());
@@ -91,7 +101,7 @@ impl Topics {
                     received_at = Instant::now();
                     let appended_ms = record.timestamp().to_millis().context("a record has no timestamp")?;
                     let appended = SystemTime::UNIX_EPOCH + Duration::from_millis(appended_ms.unsigned_abs());
-                    tally.add(record.payload().and_then(number_of), Arrival { appended, received: received_at })?;
+                    tally.add(number_of(&record), Arrival { appended, received: received_at })?;
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) => ends += 1,
                 // The client recovers from errors on its own.

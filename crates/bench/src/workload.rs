@@ -38,6 +38,7 @@ pub(crate) enum Workload {
     Network,
     NetworkLatency,
     Instructions,
+    Contracts,
     PollDrain,
     #[value(name = "poll-10-keys")]
     PollTenKeys,
@@ -64,6 +65,8 @@ pub(crate) struct Plan {
 pub(crate) enum Task {
     /// Drain a backlog.
     Drain(Shape),
+    /// Drain a backlog whose payloads fit the schemas of [`crate::contracts`].
+    Contracts(Shape),
     /// Drain a backlog that has shard publications.
     Shards(Shape),
     /// Drain a backlog, with a kill and restart partway through.
@@ -148,6 +151,7 @@ impl Workload {
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
             Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(10, 20) }),
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
+            Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
             Self::PollDrain => Task::Poll(rows),
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
             Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),
@@ -173,6 +177,18 @@ impl Workload {
             Self::OtherWalLive => vec![Kafka],
             Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
             Self::Instructions => vec![Null, Kafka],
+            Self::Contracts => vec![
+                Kafka,
+                Contestant::Validation,
+                Contestant::Avro,
+                Contestant::Protobuf,
+                Contestant::JsonSchema,
+                Contestant::CloudeventsBinary,
+                Contestant::CloudeventsStructured,
+                Contestant::Mask,
+                Contestant::Hash,
+                Contestant::Encrypt,
+            ],
             Self::PollDrain => vec![Poll, Textbook, TextbookParallel, Namastack],
             Self::PollTenKeys => vec![Poll, Textbook],
             Self::PollSentRows => vec![Poll],
@@ -183,7 +199,12 @@ impl Workload {
     fn rounds(self) -> RangeInclusive<usize> {
         match self {
             Self::Singles | Self::Fifties => 3..=5,
-            Self::Shards | Self::Latency | Self::PollDrain | Self::PollTenKeys | Self::PollSentRows => 3..=3,
+            Self::Shards
+            | Self::Latency
+            | Self::Contracts
+            | Self::PollDrain
+            | Self::PollTenKeys
+            | Self::PollSentRows => 3..=3,
             Self::Network | Self::NetworkLatency | Self::Instructions => 1..=1,
             _ => 2..=2,
         }
@@ -220,7 +241,7 @@ impl Plan {
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Drain(shape) => shape.fmt(f),
+            Self::Drain(shape) | Self::Contracts(shape) => shape.fmt(f),
             Self::Shards(shape) => write!(f, "Two shards compared with one relay: {shape}"),
             Self::Kill(shape) => write!(f, "Recovery from kill -9: {shape}"),
             Self::Steady(pace) => pace.fmt(f),

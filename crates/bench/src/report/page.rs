@@ -14,6 +14,9 @@ const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
 const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
 const END_POLLING: &str = "<!-- End generated polling results. -->";
+const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not edit. -->";
+const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
+const NO_RESULTS: &str = "There are no results yet.\n\n";
 
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
@@ -23,8 +26,10 @@ const RATIO: (&str, &str) = (
 
 /// Returns the page with the report between its markers.
 pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
-    let polling = report.polling.as_ref().map_or("There are no results yet.\n\n".to_owned(), ToString::to_string);
-    replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)
+    let polling = report.polling.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
+    replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
 }
 
 fn replace(page: &str, begin: &str, end: &str, results: &str) -> Result<String> {
@@ -68,7 +73,7 @@ impl fmt::Display for Contest {
         let metrics: BTreeSet<Metric> = self.turns.iter().flat_map(|turn| turn.figures.known()).collect();
         let baseline = match self.task {
             Task::Drain(_) => Some(Contestant::PgRecvlogical),
-            Task::Shards(_) => Some(Contestant::Kafka),
+            Task::Shards(_) | Task::Contracts(_) => Some(Contestant::Kafka),
             Task::Kill(_) | Task::Steady(_) | Task::Instructions(_) | Task::Poll(_) | Task::Idle(_) => None,
         };
         let name = format!("`{}`", self.workload);
@@ -110,7 +115,9 @@ mod tests {
 
     #[test]
     fn replaces_results_and_keeps_prose() {
-        let page = format!("before\n{BEGIN}\nolder\n{END}\n{BEGIN_POLLING}\nolder\n{END_POLLING}\nafter\n");
+        let markers = [(BEGIN, END), (BEGIN_POLLING, END_POLLING), (BEGIN_CONTRACTS, END_CONTRACTS)];
+        let page =
+            format!("before\n{}after\n", markers.map(|(begin, end)| format!("{begin}\nolder\n{end}\n")).concat());
         let page = fill(&page, &Report::default()).unwrap();
         assert!(page.starts_with("before\n") && page.ends_with("\nafter\n") && !page.contains("older"), "{page}");
         assert!(fill(BEGIN, &Report::default()).is_err());
