@@ -12,8 +12,7 @@ from cloudevents.core.bindings.kafka import KafkaMessage, from_kafka_event
 
 for line in sys.stdin.readlines():
     record = json.loads(line)
-    # The SDK fails on a header without a value, such as the correlation ID of poll mode.
-    headers = {name: base64.b64decode(value) for name, value in record["headers"] if value is not None}
+    headers = {name: base64.b64decode(value) for name, value in record["headers"]}
     event = from_kafka_event(KafkaMessage(headers, None, base64.b64decode(record["value"] or "")))
     time = round(event.get_time().timestamp() * 1000)
     print(json.dumps({**event.get_attributes(), "time": time, "data": event.get_data()}, default=list))

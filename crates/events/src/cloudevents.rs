@@ -52,6 +52,8 @@ impl CloudEvents {
         let (id, event_type) = (required(event.id, "ID")?, required(event.event_type, "type")?);
         let time = time(record.timestamp_ms);
         let content_type = record.value.as_deref().map(|value| encoding.unwrap_or_else(|| content_type(value)));
+        // The Python SDK cannot read a record that has a null header.
+        record.headers.retain(|header| header.value.is_some());
         if self.is_structured {
             if let Some((data, content_type)) = record.value.as_deref().zip(content_type) {
                 record.value = Some(self.structured((id, event_type, time.as_deref()), content_type, data).into());

@@ -21,8 +21,8 @@ const MAX_NESTING: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct Encoder {
-    /// The top-level messages, in file order. Never empty.
-    messages: Vec<MessageDescriptor>,
+    /// Each message with the indexes that lead to it. The top-level ones come first, in file order. Never empty.
+    messages: Vec<(Vec<usize>, MessageDescriptor)>,
 }
 
 /// The text of each file by its name. The well-known types are built in.
@@ -46,22 +46,32 @@ impl Encoder {
         let mut compiler = Compiler::with_file_resolver(Sources(sources));
         compiler.open_file(ROOT).map_err(|error| error.to_string())?;
         let file = compiler.descriptor_pool().get_file_by_name(ROOT);
-        let messages: Vec<_> = file.iter().flat_map(prost_reflect::FileDescriptor::messages).collect();
+        let top_level = file.iter().flat_map(prost_reflect::FileDescriptor::messages).enumerate();
+        let mut messages: Vec<_> = top_level.map(|(index, message)| (vec![index], message)).collect();
+        let mut next = 0;
+        while let Some((path, parent)) = messages.get(next).cloned() {
+            // A map's entry type is not in the schema's text, which is what Confluent's Java client counts in.
+            let children = parent.child_messages().filter(|child| !child.is_map_entry()).enumerate();
+            messages.extend(children.map(|(index, child)| ([&path[..], &[index]].concat(), child)));
+            next += 1;
+        }
         if messages.is_empty() { Err("it defines no message".to_owned()) } else { Ok(Self { messages }) }
     }
 
     pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<(), RowError> {
-        let is_named = |message: &MessageDescriptor| message.full_name() == name || message.name() == name;
-        let index = self.messages.iter().position(is_named).unwrap_or(0);
-        let (descriptor, value) = (&self.messages[index], json::raw(payload)?);
+        // A nested message needs its full name, so that an event's type cannot select one by chance.
+        let is_named = |(path, message): &&(Vec<usize>, MessageDescriptor)| {
+            message.full_name() == name || (path.len() == 1 && message.name() == name)
+        };
+        let (path, descriptor) = self.messages.iter().find(is_named).unwrap_or(&self.messages[0]);
+        let value = json::raw(payload)?;
         let message = convert(descriptor, value.get());
         inspect::message(descriptor, value, message.is_none())?;
         let message = message.ok_or_else(|| Mismatch::new(format!("is not a valid {}", descriptor.full_name())))?;
         // The path to the message is a counted list of indexes. The path [0] is abbreviated to an empty list.
-        if index > 0 {
-            write_count(1, output);
-        }
-        write_count(index, output);
+        let path = if path[..] == [0] { &[] } else { &path[..] };
+        write_count(path.len(), output);
+        path.iter().for_each(|index| write_count(*index, output));
         Ok(message.encode(output).map_err(|error| Mismatch::new(error.to_string()))?)
     }
 }

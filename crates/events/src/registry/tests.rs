@@ -145,6 +145,12 @@ fn protobuf_selects_the_named_message_and_hides_values() {
 }
 
 #[test]
+fn protobuf_selects_a_nested_message_by_its_full_name() {
+    let schema = r#"syntax = "proto3"; message shop { map<string, bool> m = 1; message A {} message B {} }"#;
+    assert_eq!(encode("PROTOBUF", schema, "{}"), Ok(vec![4, 0, 2]));
+}
+
+#[test]
 fn protobuf_rejects_what_would_be_lost_or_changed() {
     let schema = r#"syntax = "proto2"; message M { required int64 user_id = 1; map<string, M> by_name = 2;
         oneof choice { uint64 a = 3; bool b = 4; } }"#;
