@@ -107,9 +107,10 @@ fn check_reports_samples_and_breaking_changes() {
     replace(&directory.join("common/money.json"), "cents", "amount");
     fs::write(directory.join("samples/Unknown.v1.json"), "{}").unwrap();
     fs::write(directory.join("OrderPaid.json"), "{}").unwrap();
-    let output = assert_check(&directory, &against, (5, "[contract_unused] … OrderPaid.json"));
+    let output = assert_check(&directory, &against, (5, "OrderPaid.json"));
     let codes = output.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["code"].clone());
     let expected = [
+        "contract_unused",
         "contract_violated",
         "contract_missing",
         "contract_field_required",

@@ -187,7 +187,15 @@ fn rules_apply_to_dead_letters_that_are_older() {
     let show = |rig: &Rig| rig.call(&["dlq", "show", &open(rig, &[])[1]["id"].to_string()]).output;
     assert!(show(&rig).contains(MARKER));
     redact(&mut rig);
+    // An operator needs no key file to inspect dead letters.
+    let [key, hidden] = ["encryption.key", "hidden"].map(|name| rig.walpost.folder().join(name));
+    std::fs::rename(&key, &hidden).unwrap();
+    assert!(show(&rig).contains(r#""address":"***""#));
     assert_clean("dlq show", &show(&rig));
+    rig.call(&["run"]).assert_said(3, &["[config_file_unreadable]"]);
+    std::fs::rename(&hidden, &key).unwrap();
+    rig.call(&["dlq", "erase", "--key", "large", "--outbox", "outbx", "--yes"])
+        .assert_said(2, &["[outbox_not_configured]"]);
     // After a change of the table, a relay without rules would send the stored record.
     rig.sql("ALTER TABLE outbox DROP unpublished");
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "100000")]).unwrap();

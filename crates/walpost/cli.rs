@@ -30,7 +30,7 @@ use walpost_core::time::Timestamp;
 use crate::backends::setup::Extras;
 use crate::commands::{self, Outcome};
 use crate::config::raw::LogFormat;
-use crate::config::{self, Error, Loaded, Process, Settings};
+use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::{self, log};
 use crate::{debezium, output};
@@ -339,7 +339,7 @@ fn perform(command: Command) -> Exit {
                 Checkpoint::Forget(config) => (config, commands::Checkpoint::Forget),
                 Checkpoint::Copy(Copy { config, to }) => (config, commands::Checkpoint::Copy(to.0)),
             };
-            with_settings(&config, |settings| commands::checkpoint(settings, action))
+            inspecting(&config, |settings| commands::checkpoint(settings, action))
         }
         Command::Repair(repair) => with_options(repair.into_options(), commands::repair),
         Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
@@ -348,14 +348,20 @@ fn perform(command: Command) -> Exit {
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),
-        Command::Status(Status { config, watch: true, .. }) => with_settings(&config, commands::watch),
+        Command::Status(Status { config, watch: true, .. }) => inspecting(&config, commands::watch),
         Command::Status(Status { config, json, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
-            with_settings(&config, |settings| commands::status(settings, form))
+            inspecting(&config, |settings| commands::status(settings, form))
         }
         Command::Contract(contract) => finish(async { contract.perform() }),
-        Command::Dlq(dlq::Command::Action(dlq)) => with_options(dlq.into_action(), commands::dlq),
-        Command::Dlq(dlq::Command::Erase(erase)) => with_options(erase.into_options(), commands::erase),
+        Command::Dlq(dlq::Command::Action(dlq)) => {
+            let (config, action) = dlq.into_action();
+            inspecting(&config, |settings| commands::dlq(settings, action))
+        }
+        Command::Dlq(dlq::Command::Erase(erase)) => {
+            let (config, options) = erase.into_options();
+            inspecting(&config, |settings| commands::erase(settings, options))
+        }
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
@@ -382,7 +388,19 @@ fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) ->
 where
     F: Future<Output = Outcome>,
 {
-    let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
+    with_settings_for(Purpose::Routing, config, command)
+}
+
+/// Like [`with_settings`], for a command that neither routes nor archives rows.
+fn inspecting<F: Future<Output = Outcome>>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit {
+    with_settings_for(Purpose::Inspection, config, command)
+}
+
+fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    let Some(Loaded { settings, warnings }) = load(purpose, &config.path) else { return Exit::Configuration };
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
     }
@@ -407,7 +425,7 @@ fn with_log<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
-    let Some(Loaded { settings, warnings }) = load(&config.path) else { return Exit::Configuration };
+    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, &config.path) else { return Exit::Configuration };
     log::start(settings.log());
     // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
     let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
@@ -447,8 +465,8 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 }
 
 /// Loads the configuration, or prints its errors.
-fn load(path: &Path) -> Option<Loaded> {
-    match config::load(path, &Process) {
+fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
+    match config::load_for(purpose, path, &Process) {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
             let message = format!("{:#}; choose another file with -c or WALPOST_CONFIG", anyhow::Error::from(error));
@@ -463,7 +481,7 @@ fn load(path: &Path) -> Option<Loaded> {
 }
 
 fn check_config(path: &Path) -> Exit {
-    let Some(Loaded { settings, warnings }) = load(path) else { return Exit::Configuration };
+    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(path)));
     }

@@ -81,15 +81,29 @@ pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bo
 /// # Errors
 /// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
 pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
+    load_for(Purpose::Routing, path, env)
+}
+
+/// What a command does with the configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// It may route or archive rows.
+    Routing,
+    /// It does neither, so it works without the key files and contracts, which its user may be unable to read.
+    Inspection,
+}
+
+pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
     if is_replaced_by_variables(path, env) {
-        return parse("", false, env).map_err(|errors| Error::Faulty { path: VARIABLES.into(), faults: errors });
+        return parse_for(purpose, "", false, env)
+            .map_err(|errors| Error::Faulty { path: VARIABLES.into(), faults: errors });
     }
     let text = env.read_configuration(path).map_err(|source| {
         let path = if input::looks_like_content(path) { input::shown(path).into() } else { path.to_owned() };
         Error::Unreadable { path, source }
     })?;
     let is_public = env.is_readable_by_all(path);
-    parse(&text, is_public, env).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
+    parse_for(purpose, &text, is_public, env).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
 }
 
 /// Parses and validates the text of a configuration file.
@@ -99,6 +113,10 @@ pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
 /// # Errors
 /// Returns all errors in the text, in file order.
 pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+    parse_for(Purpose::Routing, text, is_public, env)
+}
+
+fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
     let (mut root, syntax_errors) = DeTable::parse_recoverable(text);
     if !syntax_errors.is_empty() {
         return Err(
@@ -114,7 +132,7 @@ pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loade
     if is_public {
         warn_about_secrets(&file, &mut findings);
     }
-    let settings = settings::from_file(&file, env, &mut findings);
+    let settings = settings::from_file(&file, purpose, env, &mut findings);
     let has_errors = findings.has_errors();
     let (errors, warnings) = findings.into_sorted();
     match settings {

@@ -53,7 +53,7 @@ exits! {
     Configuration = 3,
     /// PostgreSQL rejected a request, and an operator must fix the cause
     SourceRefused = 4,
-    /// `walpost check` found a problem that prevents the relay from running, or `reconcile` or `shadow` a difference
+    /// `walpost check` or `contract check` found a problem, or `reconcile` or `shadow` a difference
     Findings = 5,
     /// Kafka rejected a request, and an operator must fix the cause
     SinkRefused = 6,
@@ -67,7 +67,7 @@ exits! {
     Unwell = 10,
     /// The checkpoint store or the DLQ topic is inaccessible or holds unusable data, and an operator must fix it
     CheckpointRefused = 11,
-    /// A server is temporarily unreachable; try again (`walpost run` retries automatically)
+    /// A server, or for `dlq erase` the relay, is temporarily unreachable; try again (`walpost run` retries itself)
     Unreachable = 12,
     /// Start refused: neither the slot nor a checkpoint exists
     Fresh = 20,

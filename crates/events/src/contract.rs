@@ -5,6 +5,7 @@ mod compatibility;
 mod shape;
 #[cfg(test)]
 mod tests;
+mod typos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -137,6 +138,12 @@ impl Validation {
     pub fn new(contracts: Contracts) -> Self {
         let version_column = "schema_version".to_owned();
         Self { contracts, version_column, requires_version: false, allows_missing_schema: false }
+    }
+
+    /// Returns whether any schema has a field with this name.
+    #[must_use]
+    pub fn has_field(&self, name: &str) -> bool {
+        self.contracts.names.contains(name)
     }
 
     pub(crate) fn apply(

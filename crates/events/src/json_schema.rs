@@ -63,6 +63,10 @@ impl JsonSchema {
                 let target = uri.replace(BASE, "").replace("walpost:///", "../");
                 format!("a $ref or $schema names {target:?}, which is not among the schemas that walpost may read")
             }
+            _ if error.instance_path().as_str().ends_with("/type") => format!(
+                "at {}: the types are object, array, string, integer, number, boolean and null",
+                error.instance_path()
+            ),
             _ => {
                 let text: String = error.to_string().replace(BASE, "").chars().take(400).collect();
                 if error.instance_path().is_empty() { text } else { format!("at {}: {text}", error.instance_path()) }
@@ -142,7 +146,7 @@ fn describe(error: &ValidationError<'_>, payload: &Value, step_to: impl Fn(&str)
         }
     }
     match error.kind() {
-        Rule::Required { property: Value::String(name) } => path += &step_to(name),
+        Rule::Required { property: Value::String(name) } => path = path + &step_to(name) + " is missing, which",
         Rule::AdditionalProperties { unexpected } | Rule::UnevaluatedProperties { unexpected } => {
             path.extend(unexpected.first().map(|name| step_to(name)));
         }

@@ -1,5 +1,6 @@
 //! Runs the steps of one outbox around its router.
 
+use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::record::Record;
 use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
@@ -36,6 +37,14 @@ impl<S> Pipeline<S> {
     pub fn is_empty(&self) -> bool {
         self.validation.is_none() && self.redactor.is_none() && self.encoding.is_none() && self.cloudevents.is_none()
     }
+
+    /// A redacted value can fail to fit the schema although the row's own value fits.
+    fn with_redaction_hint(&self, mut error: RowError) -> RowError {
+        if self.redactor.is_some() && code::split(&error.reason).0 == Some("schema_mismatch") {
+            error.reason += ". A redacted value is a string, or is missing";
+        }
+        error
+    }
 }
 
 impl<S: Schemas> Transform for Pipeline<S> {
@@ -62,7 +71,8 @@ impl<S: Schemas> Transform for Pipeline<S> {
             }
             None => route(None)?,
         };
-        let encoding = self.encoding.as_ref().map(|encoding| encoding.apply(event, &mut record)).transpose()?;
+        let encoding = self.encoding.as_ref().map(|encoding| encoding.apply(event, &mut record)).transpose();
+        let encoding = encoding.map_err(|error| self.with_redaction_hint(error))?;
         if let Some(cloudevents) = &self.cloudevents {
             cloudevents.apply(event, encoding.flatten(), &mut record)?;
         }

@@ -242,7 +242,7 @@ impl<'a> Redaction<'a> {
         if kind == expected {
             return Ok(());
         }
-        Err(failed(&format!("step {} of the path {path} expects {expected}, but finds {kind}", at + 1)))
+        Err(failed(&format!("the path {path} expects {expected} at {}, but finds {kind}", path.start(at))))
     }
 
     /// Appends the text that replaces a value. It needs no escaping in JSON.

@@ -114,7 +114,7 @@ impl<S: Schemas> Encoding<S> {
         let encode = |committed| {
             let encoder = self.schemas.encoder(&subject, committed)?;
             let value = encoder.encode(payload, &name).map_err(|error| {
-                let context = format!("cannot encode the payload with schema {} of subject {subject:?}", encoder.id);
+                let context = format!("cannot encode the payload with schema ID {} of subject {subject:?}", encoder.id);
                 RowError::new(code::in_context(&context, &error.reason))
             })?;
             Ok((value, encoder.content_type()))

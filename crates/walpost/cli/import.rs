@@ -71,7 +71,7 @@ pub(super) fn run(options: ImportDebezium) -> Exit {
     let position = offsets.map(commands::Position::Offsets).or(slot);
     let into = match config {
         None => None,
-        Some(path) => match load(&path) {
+        Some(path) => match load(crate::config::Purpose::Inspection, &path) {
             Some(loaded) => Some(loaded.settings),
             None => return Exit::Configuration,
         },

@@ -28,14 +28,6 @@ pub(crate) fn check_contracts(directory: &Path, against: Option<&Path>, is_json:
     let contracts = Contracts::compile(&files);
     let problems = match &contracts {
         Ok(contracts) => {
-            for file in contracts.unreferenced_files() {
-                let message = format!(
-                    "[contract_unused] {}: no event uses this file; name a schema after its event type and version, as \
-                     in OrderCreated.v1.json",
-                    directory.join(file).display()
-                );
-                complain!("{}", output::labelled("warning", &printable(&message)));
-            }
             let changes = released.iter().flat_map(|released| contracts.check_against(released));
             contracts.check(&files).into_iter().chain(changes).collect()
         }

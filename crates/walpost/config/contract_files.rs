@@ -21,6 +21,12 @@ pub(crate) fn read(directory: &Path) -> Result<Files, String> {
         format!("[contract_unreadable] cannot read {}: {cause}", input::shown(path))
     };
     let root = directory.canonicalize().map_err(|error| unreadable(directory, &error))?;
+    if !root.is_dir() {
+        return Err(unreadable(
+            directory,
+            &io::Error::other("it is a file; name the directory that holds the schemas"),
+        ));
+    }
     let (mut files, mut directories, mut count) = (Files::new(), vec![String::new()], 0);
     while let Some(prefix) = directories.pop() {
         let parent = directory.join(&prefix);

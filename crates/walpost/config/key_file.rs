@@ -1,5 +1,6 @@
 //! Reads a secret key from a file.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use walpost_events::Key;
@@ -10,9 +11,13 @@ use crate::input;
 /// Reads a key, whose ID is the file's name without `.key`. The error never contains the key.
 pub(crate) fn read(path: &Path, env: &dyn Environment) -> Result<Key, String> {
     // A name without a directory or an extension may be the key itself.
-    let is_shown = path.to_string_lossy().contains(['/', '.']);
+    let is_shown = path.to_string_lossy().contains(['/', '.']) || path.exists();
     let shown = if is_shown { input::shown(path) } else { "the file".to_owned() };
-    let text = env.read(path).map_err(|cause| {
+    // A binary or oversized file is no key either.
+    let text = env
+        .read(path)
+        .or_else(|error| if error.kind() == ErrorKind::InvalidData { Ok(String::new()) } else { Err(error) });
+    let text = text.map_err(|cause| {
         format!(
             "[config_file_unreadable] cannot read {shown}: {cause}; check that it exists and that this user can read it"
         )

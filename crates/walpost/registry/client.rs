@@ -140,7 +140,7 @@ impl Client {
             }
             _ if status == StatusCode::NOT_FOUND || status.is_redirection() => Err(unavailable(&format!(
                 "HTTP {status}; check that the URL is that of the Confluent API, which Apicurio Registry serves under \
-                 /apis/ccompat/v7"
+                 /apis/ccompat/v7, or v6 in an old release"
             ))),
             _ => Err(unavailable(&format!("HTTP {status}"))),
         }

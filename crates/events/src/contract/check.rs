@@ -5,16 +5,24 @@ use serde_json::Value;
 
 use super::compatibility::breaking_changes;
 use super::shape::Node;
-use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema};
+use super::{Contracts, Files, Problem, SAMPLES, Schema, name_of_schema, typos};
 
 /// The keyword with which a schema declares that it breaks the previous version on purpose.
 const INTENDED: &str = "x-breaking";
 
 impl Contracts {
-    /// Validates the samples among `files`, and compares each version with the one before it.
+    /// Looks for typos, validates the samples among `files`, and compares each version with the one before it.
     #[must_use]
     pub fn check(&self, files: &Files) -> Vec<Problem> {
         let mut problems = Vec::new();
+        for (file, document) in self.documents.iter() {
+            let mut messages = Vec::new();
+            typos::find(document, &mut messages);
+            problems.extend(messages.into_iter().map(|message| Problem::new(file, message)));
+        }
+        let unused = "[contract_unused] no event uses this file; name a schema after its event type and version, as in \
+                      OrderCreated.v1.json";
+        problems.extend(self.unreferenced_files().into_iter().map(|file| Problem::new(file, unused.to_owned())));
         for (file, payload) in files.iter().filter(|(file, _)| file.starts_with(SAMPLES)) {
             let result = match self.schema_of_sample(&file[SAMPLES.len()..]) {
                 Some(schema) => self.validate(schema, payload, false).map_err(|error| error.reason),
@@ -54,8 +62,7 @@ impl Contracts {
     }
 
     /// Returns the files beside the schemas that have no version in their name, and that no other file mentions.
-    #[must_use]
-    pub fn unreferenced_files(&self) -> Vec<&str> {
+    fn unreferenced_files(&self) -> Vec<&str> {
         let texts: Vec<(&String, String)> =
             self.documents.iter().map(|(file, json)| (file, json.to_string())).collect();
         let is_used = |(file, document): &(&String, &Value)| {

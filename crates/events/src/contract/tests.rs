@@ -25,7 +25,11 @@ fn a_violation_has_the_path_and_the_rule_but_no_data() {
         (field(json!({"items": {"minimum": 1}})), json!({"a": [1, -7]}), r#"$.a[1] fails the rule "minimum" (1)"#),
         (field(json!({"type": "integer"})), json!({"a": "x"}), r#"$.a fails the rule "type" (integer)"#),
         (field(json!({"format": "email"})), json!({"a": "x"}), r#"$.a fails the rule "format" (email)"#),
-        (field(json!({"required": ["b-c"]})), json!({"a": {}}), r#"$.a.b-c fails the rule "required""#),
+        (
+            field(json!({"required": ["b-c"]})),
+            json!({"a": {}}),
+            r#"$.a.b-c is missing, which fails the rule "required""#,
+        ),
         (json!({"additionalProperties": {"enum": [1]}}), json!({"x@y.z": 2}), r#"$.* fails the rule "enum" ([1])"#),
         (json!({"additionalProperties": {"const": 1}}), json!({"5551234": 2}), r#"$.* fails the rule "const" (1)"#),
     ] {
@@ -86,7 +90,7 @@ fn references_resolve_by_path_or_id_within_the_directory_only() {
 }
 
 fn changes(old: Value, new: Value) -> Vec<String> {
-    let files = files(&[("A.v1.json", old), ("A.v3.json", new), ("id.json", json!({"type": "integer"}))]);
+    let files = files(&[("A.v1.json", old), ("A.v3.json", new), ("lib/id.json", json!({"type": "integer"}))]);
     let problems = Contracts::compile(&files).unwrap().check(&files);
     problems.iter().map(|problem| problem.message.split(' ').take(2).collect::<Vec<_>>().join(" ")).collect()
 }
@@ -94,7 +98,7 @@ fn changes(old: Value, new: Value) -> Vec<String> {
 #[test]
 fn breaking_changes_are_found_at_any_depth() {
     let nested = |schema: Value| json!({"properties": {"a": {"type": "array", "items": {"allOf": [schema]}}}});
-    let old = json!({"properties": {"id": {"$ref": "id.json"}, "x": {"type": "string"}}, "required": ["id"]});
+    let old = json!({"properties": {"id": {"$ref": "lib/id.json"}, "x": {"type": "string"}}, "required": ["id"]});
     let with = |pointer: &str, value: Value| {
         let mut new = old.clone();
         *new.pointer_mut(pointer).unwrap() = value;
@@ -103,7 +107,8 @@ fn breaking_changes_are_found_at_any_depth() {
     assert_eq!(with("/properties/x", json!(false)), ["[contract_field_removed] $.a[*].x"]);
     assert_eq!(with("/required", json!(["id", "x"])), ["[contract_field_required] $.a[*].x"]);
     assert_eq!(with("/required", json!([])), ["[contract_field_optional] $.a[*].id"]);
-    for retyped in [json!({"type": "number"}), json!({"anyOf": [{"$ref": "id.json"}, {"type": "null"}]}), json!({})] {
+    for retyped in [json!({"type": "number"}), json!({"anyOf": [{"$ref": "lib/id.json"}, {"type": "null"}]}), json!({})]
+    {
         assert_eq!(with("/properties/id", retyped), ["[contract_field_retyped] $.a[*].id"]);
     }
     assert_eq!(with("/properties/id", json!({"enum": [1, 2]})), [""; 0]);
@@ -164,4 +169,15 @@ fn definitions_that_all_refer_to_each_other_are_compared_once() {
         json!({"$ref": "#/$defs/0", "$defs": definitions})
     };
     assert_eq!(changes(schema("string"), schema("integer")), ["[contract_field_retyped] $.f19.*"]);
+}
+
+#[test]
+fn typos_are_reported_but_extensions_and_field_names_are_not() {
+    let check = |schema: Value| {
+        let files = files(&[("A.v1.json", json!({"properties": {"typ": {"items": schema}}}))]);
+        let problems = Contracts::compile(&files).unwrap().check(&files);
+        Vec::from_iter(problems.iter().map(|problem| problem.message.split('"').nth(3).unwrap().to_owned()))
+    };
+    assert_eq!(check(json!({"requierd": ["a"], "format": "emial"})), ["required", "email"]);
+    assert_eq!(check(json!({"format": "int64", "example": {"typ": 1}, "id": "a", "note": 1, "minItems": 1})), [""; 0]);
 }

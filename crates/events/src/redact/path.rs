@@ -18,6 +18,8 @@ pub(super) struct Step {
     pub(super) selector: Selector,
     /// Whether the step follows `..`, and so applies at every depth.
     pub(super) is_recursive: bool,
+    /// The length of the path's text from this step on.
+    remaining: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +27,21 @@ pub(super) enum Selector {
     Name(String),
     Index(usize),
     All,
+}
+
+impl Path {
+    /// Returns the member names that the path mentions.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.steps.iter().filter_map(|step| match &step.selector {
+            Selector::Name(name) => Some(name.as_str()),
+            Selector::Index(_) | Selector::All => None,
+        })
+    }
+
+    /// Returns the text before a step.
+    pub(super) fn start(&self, step: usize) -> &str {
+        &self.text[..self.text.len() - self.steps[step].remaining]
+    }
 }
 
 impl FromStr for Path {
@@ -55,7 +72,7 @@ fn step(text: &str) -> Option<(Step, &str)> {
         Some(rest) => (true, bracketed(rest).or_else(|| dotted(rest))?),
         None => (false, bracketed(text).or_else(|| dotted(text.strip_prefix('.')?))?),
     };
-    Some((Step { selector, is_recursive }, rest))
+    Some((Step { selector, is_recursive, remaining: text.len() }, rest))
 }
 
 fn dotted(text: &str) -> Option<(Selector, &str)> {

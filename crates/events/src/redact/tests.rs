@@ -59,6 +59,7 @@ fn a_payload_of_another_shape_fails_without_showing_it() {
         let reason = redact(&[("$.a.e", Action::Mask)], payload).unwrap_err();
         assert!(!reason.contains("secret"), "{reason}");
     }
+    assert!(redact(&[("$.a[0].e", Action::Mask)], r#"{"a":{}}"#).unwrap_err().contains("an array at $.a, but"));
     assert!(redact(&[("$..e", Action::Mask)], r#""{\"e\": 1}""#).is_err());
     assert!(redact(&[("$..e", Action::Mask)], r#"{"\ud800": {"e": 1}}"#).is_err());
     for payload in [r#"{"a":null}"#, "{}", "null"] {

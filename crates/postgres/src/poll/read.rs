@@ -116,14 +116,8 @@ impl Reader {
             _ => {}
         };
         session.visit(&statements, visit).await.and(outcome)?;
-        for Partial { rows, unrouted, .. } in partials.iter_mut().filter(|_| is_unchanged) {
-            for (index, row) in unrouted.drain(..) {
-                let label = Box::new(self.label(&row));
-                let Some(record) = self.route_when_ready(row, now).await else { return Ok(Some(Vec::new())) };
-                if let Some(found) = rows.rows.get_mut(index) {
-                    (found.label, found.record) = (record.is_err().then_some(label), Some(record));
-                }
-            }
+        for partial in partials.iter_mut().filter(|_| is_unchanged) {
+            self.route_pending(partial, now).await;
         }
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
@@ -135,11 +129,25 @@ impl Reader {
         Ok(is_unchanged.then(|| partials.into_iter().map(|partial| partial.rows).collect()))
     }
 
-    /// Returns why the last read returned no rows, if a row's schema is unavailable. Until the schema arrives, reads
+    /// Returns why reads are held, if a row's schema is unavailable. Until the schema arrives, reads
     /// do not reach the database, so they claim no further rows.
     #[must_use]
     pub fn hold_reason(&self) -> Option<&str> {
         self.held.as_ref().map(|(.., reason)| reason.as_str())
+    }
+
+    /// Routes the rows of a bucket whose schema was pending. Once reads are held, the bucket ends before such a row.
+    async fn route_pending(&mut self, Partial { rows, unrouted, .. }: &mut Partial, now: Timestamp) {
+        for (index, row) in unrouted.drain(..) {
+            let label = Box::new(self.label(&row));
+            let record = if self.held.is_none() { self.route_when_ready(row, now).await } else { None };
+            let Some((record, found)) = record.zip(rows.rows.get_mut(index)) else {
+                rows.rows.truncate(index);
+                rows.has_more = true;
+                return;
+            };
+            (found.label, found.record) = (record.is_err().then_some(label), Some(record));
+        }
     }
 
     /// Routes a row, and waits briefly for its schema. Returns `None` if reads are now held at that row.

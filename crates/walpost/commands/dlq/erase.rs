@@ -41,7 +41,10 @@ struct Matches(BTreeMap<(TableName, Option<String>), (u64, u64)>);
 /// Prints the key's dead letters, and deletes them if `--yes` was given.
 pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
     match Polled::of(&settings) {
-        Some(polled) => erase_rows(polled, &options).await?,
+        Some(polled) => {
+            reject_unknown_outbox(&settings, &options)?;
+            erase_rows(polled, &options).await?;
+        }
         None => erase_dead_letters(&settings, &options).await?,
     }
     Ok(Exit::Success)
@@ -57,6 +60,9 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         after_id = last.id;
         page.into_iter().for_each(|entry| matches.add(entry.outbox, entry.route, entry.ended_at.is_none()));
     }
+    if matches.0.is_empty() {
+        reject_unknown_outbox(settings, options)?;
+    }
     matches.print(options, "dead letter");
     say!("not erased: outbox rows, published records, archives and backups");
     if let DlqStoreKind::Kafka(_) = settings.dead_letter().store() {
@@ -71,8 +77,8 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     reject_incomplete(&admin)?;
     if open > 0 {
         let message = format!(
-            "[dlq_erase_incomplete] cannot erase {}: no relay dropped them within {:?}, or they arrived during that \
-             time; make sure that the relay is running, then run: {}",
+            "[dlq_erase_incomplete] {} remained after {:?}: only a running relay can drop an open one, and the marks \
+             stay until it does; make sure that the relay is running, then run: {}",
             counted(open, "open dead letter"),
             options.wait,
             options.command()
@@ -80,6 +86,19 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         return Err(CommandError::with_message(Exit::Unreachable, message));
     }
     Ok(())
+}
+
+/// A mistyped outbox must not look like a successful erasure.
+fn reject_unknown_outbox(settings: &Settings, options: &Erase) -> Result<(), CommandError> {
+    let is_configured = |table: &TableName| {
+        settings.pattern_of(table).is_some() || settings.all_outboxes().iter().any(|outbox| outbox.table == *table)
+    };
+    let Some(table) = options.outbox.as_ref().filter(|table| !is_configured(table)) else { return Ok(()) };
+    let message = format!(
+        "[outbox_not_configured] {table} is not a configured outbox, so nothing was erased; choose from: {}",
+        settings.outbox_names()
+    );
+    Err(CommandError::with_message(Exit::Usage, printable(&message)))
 }
 
 fn reject_incomplete(admin: &AnyDlqAdmin) -> Result<(), CommandError> {

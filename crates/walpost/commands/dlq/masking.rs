@@ -21,7 +21,10 @@ impl<'a> Masking<'a> {
     /// Returns a table's rules if it has any, and then prints a note that the output is masked.
     pub(super) fn announce(settings: &'a Settings, table: &TableName) -> Option<Self> {
         let (router, redactor) = settings.redaction(table)?;
-        complain!("note: this outbox has redaction rules, so {MASK} stands for whatever may be personal data");
+        complain!(
+            "note: this outbox has redaction rules, so the payload is the row's own, with {MASK} for whatever may be \
+             personal data; to see the original, query the outbox"
+        );
         Some(Self { router, redactor })
     }
 

@@ -25,7 +25,7 @@ use crate::config::finding::Findings;
 use crate::config::raw::{self, SinkKind};
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
-use crate::config::{log_filter, spelling};
+use crate::config::{Purpose, log_filter, spelling};
 
 /// The upper bound for durations: one year.
 const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
@@ -33,10 +33,11 @@ const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
 /// Validates and converts the file. Returns `None` only after recording at least one error.
 pub(in crate::config) fn from_file(
     file: &raw::File,
+    purpose: Purpose,
     env: &dyn Environment,
     findings: &mut Findings,
 ) -> Option<Settings> {
-    let mut conversion = Conversion { env, findings };
+    let mut conversion = Conversion { purpose, env, findings };
     let slot = conversion.slot(&file.source.slot);
     let name = conversion.name(&file.relay.name, &file.source.slot.value.value);
     let source = conversion.source(&file.source, slot, name.as_deref());
@@ -77,6 +78,7 @@ pub(in crate::config) fn from_file(
 
 /// The context shared by all checks. A check that records an error returns `None`.
 struct Conversion<'a> {
+    purpose: Purpose,
     env: &'a dyn Environment,
     findings: &'a mut Findings,
 }

@@ -90,3 +90,13 @@ fn rejects_invalid_steps_without_printing_secrets() {
         assert!(errors.len() == 1 && text.contains(part) && !text.contains("pearl"), "{sections}\n{text}");
     }
 }
+
+#[test]
+fn warns_about_a_redaction_path_that_no_contract_has() {
+    let warnings = |path: &str| {
+        let sections =
+            format!("contract.directory = 'examples/contracts'\nredact = [{{ path = '{path}', action = 'drop' }}]");
+        parse_fake(&with("", &sections)).unwrap().warnings
+    };
+    assert!(warnings("$.total.currency").is_empty() && warnings("$.total.curency")[0].reason.contains("\"curency\""));
+}

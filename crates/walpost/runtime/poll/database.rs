@@ -103,7 +103,7 @@ impl Worker {
                     let rows =
                         self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
                     let reader = self.reader.insert(reader);
-                    match reader.hold_reason() {
+                    match reader.hold_reason().filter(|_| rows.as_ref().is_ok_and(Vec::is_empty)) {
                         Some(reason) => Response::Held(reason.to_owned()),
                         None => Response::Read(rows.map(|rows| (rows, reader.take_lossy_values()))),
                     }

@@ -16,7 +16,7 @@ use crate::config::finding::Place;
 use crate::config::raw::events::{self as raw, Action, ContentMode, OnMissingContract, Steps};
 use crate::config::raw::{File, poll::Layout};
 use crate::config::value::Text;
-use crate::config::{contract_files, key_file};
+use crate::config::{Purpose, contract_files, key_file};
 use crate::registry::Registry;
 
 /// The keys that the configuration names.
@@ -50,7 +50,7 @@ impl Conversion<'_> {
     }
 
     fn key(&mut self, field: &Field<Option<Text>>) -> Option<Key> {
-        let path = Path::new(&field.value.as_ref()?.value);
+        let path = Path::new(&field.value.as_ref().filter(|_| self.purpose == Purpose::Routing)?.value);
         if self.env.is_readable_by_all(path) {
             let file = path.display();
             self.warn(field, format!("[config_secret_exposed] {file} is world-readable; run `chmod 600 {file}`"));
@@ -62,8 +62,10 @@ impl Conversion<'_> {
     pub(super) fn pipeline(&mut self, steps: &Steps, context: Context<'_>) -> Pipeline<Registry> {
         let default = if context.layout == Layout::Walpost { "event_type" } else { "type" };
         let mut pipeline = Pipeline::new(context.type_column.clone().unwrap_or_else(|| default.to_owned()));
-        pipeline.validation = steps.contract.as_ref().and_then(|section| self.validation(section, context.router));
-        pipeline.redactor = (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context));
+        let contract = steps.contract.as_ref().filter(|_| self.purpose == Purpose::Routing);
+        pipeline.validation = contract.and_then(|section| self.validation(section, context.router));
+        pipeline.redactor =
+            (!steps.redact.is_empty()).then(|| self.redactor(&steps.redact, &context, pipeline.validation.as_ref()));
         pipeline.encoding = steps.registry.as_ref().and_then(|section| self.encoding(section));
         if let Some(section) = steps.registry.as_ref().filter(|_| context.router.wraps_json()) {
             let reason = "[config_conflict] JsonConverter would quote or wrap the payload before it is encoded; remove \
@@ -111,13 +113,17 @@ impl Conversion<'_> {
         Some(validation)
     }
 
-    fn redactor(&mut self, rules: &[raw::Redact], context: &Context<'_>) -> Redactor {
+    fn redactor(&mut self, rules: &[raw::Redact], context: &Context<'_>, validation: Option<&Validation>) -> Redactor {
         let (mut paths, mut headers) = (Vec::new(), Vec::new());
         for rule in rules {
             let action = self.action(rule, context);
             match (&rule.path.value, &rule.header.value) {
                 (Some(path), None) => {
                     let path = path.value.parse().map_err(|reason: String| self.error(&rule.path, reason));
+                    let is_unknown = |name: &&str| validation.is_some_and(|validation| !validation.has_field(name));
+                    if let Some(name) = path.iter().flat_map(redact::Path::names).find(is_unknown) {
+                        self.warn(&rule.path, format!("no contract has a field named {name:?}; check the path"));
+                    }
                     paths.extend(path.ok().zip(action));
                 }
                 (None, Some(_)) => headers.extend(self.redacted_header(&rule.header, context.router).zip(action)),
@@ -141,7 +147,8 @@ impl Conversion<'_> {
         if !field.is_set() {
             self.error(&rule.action, format!("[config_missing_key] this action needs a key; set {}", field.key));
         }
-        key.clone().map(action)
+        // Without its key, a rule must still hide the value from `dlq show`.
+        Some(key.clone().map_or(redact::Action::Mask, action))
     }
 
     /// Rejects a header whose value is also published or logged elsewhere, and warns about one that no row can have.
