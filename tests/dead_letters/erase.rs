@@ -138,7 +138,9 @@ fn without_a_relay_erases_ended_entries_and_reports_the_open_ones() {
     let before = fixture.states();
     fixture.dlq(&["erase", "--yes"]).assert_said(2, &["--key"]);
     fixture.dlq(&["erase", "--key", "", "--yes"]).assert_said(2, &["--key"]);
-    fixture.dlq(&["erase", "--key", "a", "--outbox", "public.other", "--yes"]).assert_said(2, &["[outbox_not_configured]"]);
+    fixture
+        .dlq(&["erase", "--key", "a", "--outbox", "public.other", "--yes"])
+        .assert_said(2, &["[outbox_not_configured]"]);
     assert_eq!(fixture.states(), before);
 
     let erase = ["erase", "--key", "a", "--outbox", "public.outbox", "--wait", "0s", "--yes"];

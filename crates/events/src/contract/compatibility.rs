@@ -121,5 +121,8 @@ fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]
         });
         missing(shape, other) + missing(other, shape) + (&shape.required ^ &other.required).len() + retyped.count()
     };
-    candidates.iter().filter(may_match).map(|(other, _)| *other).min_by_key(differences)
+    match Vec::from_iter(candidates.iter().filter(may_match).map(|(other, _)| *other))[..] {
+        [only] => Some(only),
+        ref several => several.iter().copied().min_by_key(differences),
+    }
 }
