@@ -88,7 +88,8 @@ impl Client {
         let Version { id, schema, schema_type, references } = self.get(server, subject, version).await?;
         let unusable = |reason: String| {
             FetchError::Unusable(format!(
-                "[schema_unusable] cannot use schema {id} of subject {subject:?}: {reason}; register a corrected version"
+                "[schema_unusable] cannot use schema {id} of subject {subject:?}: {reason}; register a corrected \
+                 version"
             ))
         };
         let (mut wanted, mut found) = (references.unwrap_or_default(), Vec::<(String, String)>::new());

@@ -11,8 +11,8 @@ const APPLICATORS: &str = "allOf anyOf oneOf not if then else items prefixItems 
                            additionalProperties propertyNames unevaluatedProperties unevaluatedItems";
 
 /// The other keywords that constrain a value.
-const RULES: &str = "$ref type enum const required dependentRequired format pattern minLength maxLength minimum maximum \
-                     exclusiveMinimum exclusiveMaximum multipleOf minItems maxItems uniqueItems minContains \
+const RULES: &str = "$ref type enum const required dependentRequired format pattern minLength maxLength minimum \
+                     maximum exclusiveMinimum exclusiveMaximum multipleOf minItems maxItems uniqueItems minContains \
                      maxContains minProperties maxProperties";
 
 /// Adds a message for each name that is one edit away from a known one. Other unknown names may be extensions.

@@ -121,7 +121,8 @@ section! {
     /// The keys of the redaction rules. Each file holds 32 bytes as base64 or hex, and is read at startup.
     "[redaction]" Redaction {
         /// The key for `encrypt`. The file's name without `.key` is the key ID that records carry.
-        encryption_key_file: Option<Text> = None, "\"/run/secrets/keys/2026-12.key\"" | "\"/run/secrets/keys/2027-01.key\"";
+        encryption_key_file: Option<Text> = None,
+            "\"/run/secrets/keys/2026-12.key\"" | "\"/run/secrets/keys/2027-01.key\"";
         /// The key for `hash`. It must differ from every encryption key.
         hash_key_file: Option<Text> = None, "\"/run/secrets/hash.key\"" | "\"/run/secrets/keys/2027-01.key\"";
     }

@@ -18,7 +18,8 @@ section! {
         /// An existing directory. Rows are written there as compressed JSON Lines before they are removed.
         archive: Option<Text> = None, "\"/var/lib/walpost/archive\"" | "\"/srv/archive\"";
         /// A file with a key (32 bytes as base64 or hex) that encrypts new archives. See `docs/personal-data.md`.
-        archive_key_file: Option<Text> = None, "\"/run/secrets/keys/2026-12.key\"" | "\"/run/secrets/keys/2027-01.key\"";
+        archive_key_file: Option<Text> = None,
+            "\"/run/secrets/keys/2026-12.key\"" | "\"/run/secrets/keys/2027-01.key\"";
         /// The time between two rounds of pruning; at least 1000. Defaults to a tenth of `older_than`, within ten
         /// seconds and one hour. Without an index on the time column, each round reads the whole table.
         interval_ms: Option<Millis> = None, "60000" | "10000";
