@@ -100,6 +100,7 @@ fn replay_waits_for_the_registry() {
         let before = registry.requests();
         events.replay();
         eventually("the replay to retry", || registry.requests() >= before + 3);
+        wait_until_held(&relay, "registry_unavailable");
         events.assert_numbers(&[]);
         // A replay that had failed would need a second request.
         registry.restore().unwrap();
