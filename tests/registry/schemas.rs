@@ -97,3 +97,25 @@ fn envelope_is_encoded_when_json_converter_writes_it() {
     assert_eq!(events.records(1)[0].value, Some(framed(id, &[2, 2, b'A'])));
     stop(relay);
 }
+
+#[test]
+#[ignore = "slow: waits for a hold with each ordering, and for a claim to expire"]
+fn deleting_the_held_row_resumes_polling() {
+    for ordering in ["key", "none"] {
+        let (mut events, registry) = (Events::new("registry_delete", Mode::Poll), StubRegistry::start().unwrap());
+        events.use_registry(&registry.url(), BY_TYPE);
+        events.configure(|config| {
+            config.set("poll", "ordering", &format!("{ordering:?}")).set("poll", "lease_ms", "5000")
+        });
+        events.call(&["init"]).assert_success();
+        let id = registry.register("Known", &numbered());
+        events.insert_number("Mistyped", 1);
+        events.insert_number("Known", 2);
+        let relay = events.start();
+        wait_until_held(&relay, "schema_not_registered");
+        events.sql("DELETE FROM outbox WHERE event_type = 'Mistyped'");
+        events.assert_numbers(&[(id, 2)]);
+        wait_until_ready(&relay);
+        stop(relay);
+    }
+}

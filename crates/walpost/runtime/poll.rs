@@ -195,8 +195,7 @@ impl Driver {
         self.reporter.responded(&response, now);
         match response {
             Response::Leased(grant) => self.poller.leased(grant.ok()),
-            Response::Read(read) => self.poller.read(read.ok().map(|(rows, _)| rows), now),
-            Response::Held(_) => self.poller.read(None, now),
+            Response::Read(read, _) => self.poller.read(read.ok().map(|(rows, _)| rows), now),
             Response::Written(_, fenced) => self.poller.written(fenced.as_deref().ok(), now),
             Response::Swept(sweep) => self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now),
         }

@@ -36,7 +36,7 @@ const FIELDS: usize = 7;
 /// The number of due rows that one statement makes ready in a bucket.
 const PROMOTED_ROWS: usize = 5000;
 
-/// How long a read waits for a row's registered schema, and how often it checks.
+/// How long a read waits for registered schemas, and how often it checks.
 const SCHEMA_WAIT: Duration = Duration::from_secs(1);
 const SCHEMA_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -51,8 +51,7 @@ pub struct Reader {
     shape: String,
     /// For each value that a record did not preserve, the name of its column.
     lossy: Vec<Arc<str>>,
-    /// The row at which reads are held because its schema is unavailable, with its read time and the reason.
-    held: Option<(TextRow, Timestamp, String)>,
+    hold_reason: Option<String>,
 }
 
 /// The rows of one bucket that have arrived so far.
@@ -91,7 +90,7 @@ impl Reader {
             columns: read.iter().map(|column| column.name.clone()).collect(),
             shape: description.columns.iter().map(|column| shape_of(column, description)).collect(),
             lossy: Vec::new(),
-            held: None,
+            hold_reason: None,
             table,
         }
     }
@@ -102,11 +101,7 @@ impl Reader {
     /// # Errors
     /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
-        if let Some((row, read_at, _)) = self.held.take()
-            && self.route_when_ready(row, read_at).await.is_none()
-        {
-            return Ok(Some(Vec::new()));
-        }
+        self.hold_reason = None;
         // The table stays locked against ALTER TABLE until the second statement has run.
         let statements = format!("{}; {}", self.statement(read), self.shape_query());
         let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
@@ -116,8 +111,9 @@ impl Reader {
             _ => {}
         };
         session.visit(&statements, visit).await.and(outcome)?;
+        let until = Instant::now() + SCHEMA_WAIT;
         for partial in partials.iter_mut().filter(|_| is_unchanged) {
-            self.route_pending(partial, now).await;
+            self.route_pending(partial, now, until).await;
         }
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
@@ -129,40 +125,31 @@ impl Reader {
         Ok(is_unchanged.then(|| partials.into_iter().map(|partial| partial.rows).collect()))
     }
 
-    /// Returns why reads are held, if a row's schema is unavailable. Until the schema arrives, reads
-    /// do not reach the database, so they claim no further rows.
+    /// Returns why the last read ended a bucket early, if it did: a row's schema is unavailable.
     #[must_use]
     pub fn hold_reason(&self) -> Option<&str> {
-        self.held.as_ref().map(|(.., reason)| reason.as_str())
+        self.hold_reason.as_deref()
     }
 
-    /// Routes the rows of a bucket whose schema was pending. Once reads are held, the bucket ends before such a row.
-    async fn route_pending(&mut self, Partial { rows, unrouted, .. }: &mut Partial, now: Timestamp) {
+    /// Routes the rows of a bucket whose schema was pending. If one is still unavailable, the bucket ends before that
+    /// row, and the next read tries again.
+    async fn route_pending(&mut self, Partial { rows, unrouted, .. }: &mut Partial, now: Timestamp, until: Instant) {
         for (index, row) in unrouted.drain(..) {
-            let label = Box::new(self.label(&row));
-            let record = if self.held.is_none() { self.route_when_ready(row, now).await } else { None };
-            let Some((record, found)) = record.zip(rows.rows.get_mut(index)) else {
-                rows.rows.truncate(index);
-                rows.has_more = true;
-                return;
-            };
-            (found.label, found.record) = (record.is_err().then_some(label), Some(record));
-        }
-    }
-
-    /// Routes a row, and waits briefly for its schema. Returns `None` if reads are now held at that row.
-    async fn route_when_ready(&mut self, row: TextRow, read_at: Timestamp) -> Option<Result<Record, RowError>> {
-        let since = Instant::now();
-        loop {
-            let record = self.route(&row, (row.number(ID).unwrap_or(0), 0), read_at);
-            match record.as_ref().err().and_then(RowError::pending_reason) {
-                None => return Some(record),
-                Some(_) if since.elapsed() < SCHEMA_WAIT => sleep(SCHEMA_INTERVAL).await,
-                Some(reason) => {
-                    self.held = Some((row, read_at, reason.to_owned()));
-                    return None;
+            let Some(found) = rows.rows.get_mut(index) else { continue };
+            let record = loop {
+                let record = self.route(&row, (found.id, 0), now);
+                match record.as_ref().err().and_then(RowError::pending_reason) {
+                    None => break record,
+                    Some(_) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
+                    Some(reason) => {
+                        self.hold_reason.get_or_insert_with(|| reason.to_owned());
+                        rows.rows.truncate(index);
+                        rows.has_more = true;
+                        return;
+                    }
                 }
-            }
+            };
+            (found.label, found.record) = (record.is_err().then(|| Box::new(self.label(&row))), Some(record));
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
+use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -20,10 +21,9 @@ use crate::telemetry::server::wall_clock;
 /// The result of a request. An error is its message.
 pub(super) enum Response {
     Leased(Result<Grant, String>),
-    /// The rows, and the column of each value that their records do not preserve.
-    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>),
-    /// A read returned no rows, because a schema is unavailable for this reason.
-    Held(String),
+    /// The rows, and the column of each value that their records do not preserve. Also why a bucket waits for a
+    /// schema, if one does.
+    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>, Option<Failure>),
     /// The outcomes, and the buckets among them that another instance has taken.
     Written(Vec<Outcomes>, Result<Vec<u8>, String>),
     Swept(Result<Sweep, String>),
@@ -103,10 +103,8 @@ impl Worker {
                     let rows =
                         self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
                     let reader = self.reader.insert(reader);
-                    match reader.hold_reason().filter(|_| rows.as_ref().is_ok_and(Vec::is_empty)) {
-                        Some(reason) => Response::Held(reason.to_owned()),
-                        None => Response::Read(rows.map(|rows| (rows, reader.take_lossy_values()))),
-                    }
+                    let hold = reader.hold_reason().map(|reason| Failure::new(Class::Route, reason));
+                    Response::Read(rows.map(|rows| (rows, reader.take_lossy_values())), hold)
                 }
                 Request::Write(outcomes) => {
                     let fenced =

@@ -122,13 +122,9 @@ impl Reporter {
     pub(super) fn responded(&mut self, response: &Response, now: Moment) {
         let (statement, result) = match response {
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
-            Response::Read(read) => {
-                self.report.hold = None;
+            Response::Read(read, hold) => {
+                self.report.hold.clone_from(hold);
                 (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now)))
-            }
-            Response::Held(reason) => {
-                self.report.hold = Some(Failure::new(Class::Route, reason));
-                (Statement::Read, Ok(()))
             }
             Response::Written(outcomes, fenced) => {
                 (Statement::Write, fenced.as_ref().map(|fenced| self.written(outcomes, fenced)))

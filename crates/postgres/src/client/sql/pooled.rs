@@ -109,7 +109,6 @@ pub(super) fn only<T>(mut rows: Vec<T>) -> Result<T, Error> {
 }
 
 /// A result row whose values have the text form of their types, as in pgoutput.
-#[derive(Debug)]
 pub(crate) struct TextRow(SimpleQueryRow);
 
 impl TextRow {
