@@ -165,7 +165,7 @@ fn dlq_topic_gets_only_references_even_if_the_table_loses_its_key() {
         rig.sql("ALTER TABLE outbox REPLICA IDENTITY FULL");
     });
     rig.sql("ALTER TABLE outbox REPLICA IDENTITY DEFAULT");
-    let topic = format!("letters-{}", rig.database.name());
+    let topic = rig.dlq_topic();
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&topic]).unwrap();
     let records = consumer.read_to_end(LIMIT).unwrap();
     assert!(records.len() >= 4);

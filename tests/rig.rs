@@ -247,7 +247,7 @@ impl Rig {
 
     /// Stores the checkpoint and the dead letters in this test's own topics, so the relay uses Kafka transactions.
     pub(crate) fn keep_all_in_kafka(&mut self) {
-        let [checkpoints, dlq_topic] = ["checkpoint", "letters"].map(|name| format!("{name}-{}", self.database.name()));
+        let (checkpoints, dlq_topic) = (format!("checkpoint-{}", self.database.name()), self.dlq_topic());
         self.configure(|config| {
             config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &format!("{checkpoints:?}")).set(
                 "dead_letter",
@@ -255,6 +255,11 @@ impl Rig {
                 &format!("{dlq_topic:?}"),
             )
         });
+    }
+
+    /// Returns the name of this test's DLQ topic.
+    pub(crate) fn dlq_topic(&self) -> String {
+        format!("letters-{}", self.database.name())
     }
 
     /// Makes the relay connect to PostgreSQL on another local port.

@@ -44,9 +44,19 @@ Examples:
 
 For exit codes and JSON fields, run: walpost config cli";
 
+/// clap's default layout without two of its blank lines, so that all commands fit on one screen.
+const HELP: &str = "\
+{about}
+{usage-heading} {usage}
+
+Commands:
+{subcommands}
+Options:
+{options}{after-help}";
+
 /// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log or by polling.
 #[derive(Debug, Parser)]
-#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES)]
+#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES, help_template = HELP)]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -533,9 +543,7 @@ mod tests {
     fn short_help_fits_one_screen() {
         fn check(command: &mut clap::Command) {
             let help = command.render_help().to_string();
-            // The top level needs a line for each command.
-            let limit = if command.get_name() == "walpost" { 28 } else { 24 };
-            assert!(help.lines().count() <= limit, "{} lines:\n{help}", help.lines().count());
+            assert!(help.lines().count() <= 24, "{} lines:\n{help}", help.lines().count());
             command.get_subcommands_mut().for_each(check);
         }
         let mut command = Cli::command().term_width(120);

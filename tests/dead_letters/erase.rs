@@ -6,6 +6,7 @@ use walpost_kafka::{DlqTopic, Limits, Settings};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::producer::produce;
+use walpost_testkit::relay::Config;
 use walpost_testkit::servers::shared_kafka;
 
 use super::topic::small_topics_rig;
@@ -49,12 +50,8 @@ fn erase_beside_a_relay(rig: &Rig, stored: impl Fn() -> String) {
     stop(relay);
 }
 
-fn dlq_topic(rig: &Rig) -> String {
-    format!("letters-{}", rig.database.name())
-}
-
 fn dlq_records(rig: &Rig) -> Vec<Received> {
-    Consumer::of_topics(shared_kafka().bootstrap(), &[&dlq_topic(rig)]).unwrap().read_to_end(LIMIT).unwrap().to_vec()
+    Consumer::of_topics(shared_kafka().bootstrap(), &[&rig.dlq_topic()]).unwrap().read_to_end(LIMIT).unwrap().to_vec()
 }
 
 /// Returns the records that compaction would leave in the DLQ topic.
@@ -104,7 +101,7 @@ fn marks_the_first_entry_last_completes_an_interrupted_erasure_and_reports_unrea
     let limits = Limits { records: 10_000, bytes: 16 << 20 };
     let settings = Settings::from_properties([("bootstrap.servers", shared_kafka().bootstrap())], limits).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut store = DlqTopic::new(settings, rig.database.name(), &dlq_topic(&rig), DAY);
+    let mut store = DlqTopic::new(settings, rig.database.name(), &rig.dlq_topic(), DAY);
     let mut large = dead_letter(0, PERSON, row_error("too large"));
     large.row = row("event-0", Some(PERSON.as_bytes()), Some(&vec![b'x'; 2_000_000]));
     runtime.block_on(store.set_aside(&[large, dead_letter(1, PERSON, Cause::Parked)])).unwrap();
@@ -141,6 +138,9 @@ fn without_a_relay_erases_ended_entries_and_reports_the_open_ones() {
     fixture
         .dlq(&["erase", "--key", "a", "--outbox", "public.other", "--yes"])
         .assert_said(2, &["[outbox_not_configured]"]);
+    let config = Config::new(&fixture.database.url(), fixture.database.name()).stdout();
+    fixture.walpost.configure(&config.outbox("public.outbox", &[]).outbox("public.other", &[])).unwrap();
+    fixture.dlq(&["erase", "--key", "a", "--outbox", "public.other", "--yes"]).assert_said(0, &["erased 0"]);
     assert_eq!(fixture.states(), before);
 
     let erase = ["erase", "--key", "a", "--outbox", "public.outbox", "--wait", "0s", "--yes"];

@@ -114,13 +114,13 @@ pub enum Notice {
 pub struct Counters {
     /// Transactions that were received completely.
     pub transactions: u64,
-    /// Outbox rows accepted for delivery, including bad rows that are dead-lettered instead.
+    /// Outbox rows accepted for delivery, including the bad rows that go to the DLQ.
     pub events: u64,
     /// The rows among `events` that could not be routed.
     pub bad_rows: u64,
-    /// Rows that were dead-lettered because they failed.
+    /// Rows that failed and went to the DLQ.
     pub set_aside: u64,
-    /// Rows that were dead-lettered because their key was parked.
+    /// Rows that went to the DLQ because an earlier row with their key is there.
     pub parked: u64,
     /// Replays that succeeded.
     pub replayed: u64,

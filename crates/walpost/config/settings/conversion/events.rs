@@ -155,14 +155,14 @@ impl Conversion<'_> {
     fn redacted_header(&mut self, field: &Field<Option<Text>>, router: &Router) -> Option<String> {
         let (name, options) = (self.column(field)?, router.options());
         let identifying = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
-        let placements = options.table_fields_additional_placement.iter();
-        let mut sources = placements
-            .filter(|placed| matches!(&placed.target, Target::Header(header) if header.eq_ignore_ascii_case(&name)));
-        let source = sources.next().map(|placed| &placed.column);
+        let placements = &options.table_fields_additional_placement;
+        let is_header =
+            |target: &Target| matches!(target, Target::Header(header) if header.eq_ignore_ascii_case(&name));
+        let source = placements.iter().find(|placed| is_header(&placed.target)).map(|placed| &placed.column);
         let is_identifying = source.is_some_and(|column| identifying.contains(&column) || EventLabel::shows(column));
         // Another copy of the header's column would not be redacted.
         let is_copied = |column: &&String| {
-            let copies = options.table_fields_additional_placement.iter().filter(|placed| placed.column == **column);
+            let copies = placements.iter().filter(|placed| placed.column == **column);
             copies.count() > usize::from(source == Some(column))
         };
         let copied = source.into_iter().chain(&router.extensions().headers_column).find(is_copied);
