@@ -22,6 +22,7 @@ pub(crate) mod schema;
 pub mod settings;
 pub(crate) mod spelling;
 pub(crate) mod table_name;
+pub(crate) mod time_zone;
 mod value;
 
 #[cfg(test)]

@@ -162,13 +162,16 @@ pub struct Row {
     pub is_scheduled: bool,
     /// The label from its columns, if it could not be routed.
     pub label: Option<Box<EventLabel>>,
+    /// Unstable. Distinguishes the row, as it was read, from any other that has or will have its ID.
+    #[doc(hidden)]
+    pub version: Option<i64>,
 }
 
 impl Row {
     /// Creates a row.
     #[must_use]
     pub fn new(id: i64, key: Option<i64>, attempts: u32, record: Option<Result<Record, RowError>>) -> Self {
-        Self { id, key, attempts, record, is_scheduled: false, label: None }
+        Self { id, key, attempts, record, is_scheduled: false, label: None, version: None }
     }
 
     /// Returns the values that identify its event.
@@ -193,6 +196,12 @@ pub struct Outcomes {
     pub parked: Vec<i64>,
     /// The rows that failed.
     pub failed: Vec<Failed>,
+    /// Unstable. The version of each row in `sent`.
+    #[doc(hidden)]
+    pub sent_versions: Vec<Option<i64>>,
+    /// Unstable. The version of each row in `parked`.
+    #[doc(hidden)]
+    pub parked_versions: Vec<Option<i64>>,
 }
 
 impl Outcomes {
@@ -215,4 +224,7 @@ pub struct Failed {
     pub retry_after: Option<Duration>,
     /// The values that identify its event.
     pub label: EventLabel,
+    /// Unstable. The row's version.
+    #[doc(hidden)]
+    pub version: Option<i64>,
 }

@@ -21,6 +21,8 @@ mod converted;
 pub mod event;
 mod extensions;
 mod headers;
+#[doc(hidden)]
+pub mod internal;
 mod options;
 pub mod outbox;
 mod placement;
@@ -37,6 +39,7 @@ use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
 pub use self::extensions::{Extensions, Input};
+use self::internal::TimeZone;
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
 };
@@ -160,7 +163,8 @@ impl Router {
     /// Returns the columns that the router reads if they exist.
     pub fn optional_columns(&self) -> impl Iterator<Item = &str> {
         let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
-        placed.chain(self.options.table_field_event_schema_version.as_deref()).chain(self.transform_columns(false))
+        let version = self.options.table_field_event_schema_version.as_deref();
+        placed.chain(version).chain(self.extensions.due_column.as_deref()).chain(self.transform_columns(false))
     }
 
     /// Returns the topic if the options send every row to the same one.
@@ -233,9 +237,14 @@ impl Router {
                 "[row_width_mismatch] the row has {cells} values, but {table} has {width} columns"
             )));
         }
-        let Binding { body, timestamp, context, placed, version, key, route, topics, .. } = binding;
+        let Binding { body, timestamp, due, time_zone, context, placed, version, key, route, topics, .. } = binding;
         let body = body.as_mut().map_err(|error| error.clone())?;
-        let column_ms = column_ms(timestamp.as_ref(), event)?;
+        let mut column_ms = column_ms(timestamp.as_ref(), time_zone.as_ref(), event)?;
+        if let (Some(written_ms), Some(due)) = (column_ms, due) {
+            // A due time that is no valid timestamp, such as -infinity, means "at once".
+            let due_ms = due.timestamp_ms(time_zone.as_ref(), event).unwrap_or_default();
+            column_ms = due_ms.max(Some(written_ms));
+        }
         let mut placements = Placements { headers: context.iter().cloned().collect(), ..Placements::default() };
         for placed in placed {
             placements.add(placed, event)?;
@@ -278,9 +287,9 @@ fn present<T>(slot: &Slot<T>) -> Result<&T, RowError> {
 }
 
 /// Returns the value of the timestamp column, if one is configured and the row has a value in it.
-fn column_ms(slot: Option<&Slot<Column>>, event: &Event<'_>) -> Result<Option<i64>, RowError> {
+fn column_ms(slot: Option<&Slot<Column>>, zone: Option<&TimeZone>, event: &Event<'_>) -> Result<Option<i64>, RowError> {
     match slot {
-        Some(slot) => present(slot)?.timestamp_ms(event),
+        Some(slot) => present(slot)?.timestamp_ms(zone, event),
         None => Ok(None),
     }
 }

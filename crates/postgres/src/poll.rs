@@ -79,6 +79,9 @@ pub struct Options {
     pub statuses: Statuses,
     /// Whether published rows are deleted instead of marked as sent.
     pub deletes: bool,
+    /// Unstable. The column that keeps a scheduled row's due time once `next_attempt_at` is overwritten.
+    #[doc(hidden)]
+    pub due_column: Option<String>,
 }
 
 /// The names of the reference table.
@@ -95,7 +98,7 @@ impl Default for Options {
         };
         let [pending, processing, sent, dead] = ["pending", "processing", "sent", "dead"].map(str::to_owned);
         let statuses = Statuses { pending, processing, sent, dead };
-        Self { settings: Settings::default(), columns, statuses, deletes: false }
+        Self { settings: Settings::default(), columns, statuses, deletes: false, due_column: None }
     }
 }
 

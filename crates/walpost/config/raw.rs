@@ -243,6 +243,11 @@ section! {
         /// The timestamp column that holds a row's insert time, for pruning and reconciliation. Defaults to the
         /// router's `table.field.event.timestamp`, then to a column with a usual name such as `created_at`.
         time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
+        /// The IANA name of the zone in which the table's columns of type `timestamp` (without time zone) are written.
+        /// `DEFAULT now()` writes the writer's local time there. The zone applies to the record timestamp, to the age
+        /// of rows, and to the times of poll mode. Without it, these columns count as UTC, as in Debezium. Keys,
+        /// headers and envelope fields never change.
+        time_zone: Option<Text> = None, "\"Europe/Berlin\"" | "\"UTC\"";
         /// The column that holds an event's type, for contracts, registry subjects and CloudEvents. Defaults to `type`,
         /// or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";

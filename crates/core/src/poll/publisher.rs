@@ -228,11 +228,11 @@ impl Publisher {
 
     fn fail(&mut self, (batch, index): Position, reason: String, retry_after: Option<Duration>) {
         let batch = &mut self.batches[batch];
-        let Row { id, attempts, .. } = batch.entries[index].row;
+        let Row { id, attempts, version, .. } = batch.entries[index].row;
         let label = batch.entries[index].row.label();
         let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
         let attempts = attempts.saturating_add(1);
-        batch.failed(index, Failed { id, attempts, reason, retry_after, label }, blocks_key);
+        batch.failed(index, Failed { id, attempts, reason, retry_after, label, version }, blocks_key);
     }
 
     fn refused(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {

@@ -9,6 +9,7 @@ use super::checks::ValueChecks;
 use super::column::Column;
 use super::connector::Connector;
 use super::converted::ConvertedColumn;
+use super::internal::TimeZone;
 use super::options::{Missing, Options};
 use super::placement::Target;
 use super::topic::{Routes, TopicCache, uses_schema};
@@ -33,6 +34,9 @@ pub struct Binding {
     pub(super) width: usize,
     pub(super) body: Slot<Body>,
     pub(super) timestamp: Option<Slot<Column>>,
+    /// The column with a scheduled row's due time, if the relation has it.
+    pub(super) due: Option<Column>,
+    pub(super) time_zone: Option<TimeZone>,
     /// The `__debezium.context.*` headers, which are the same for every row.
     pub(super) context: Vec<Header>,
     /// The `id` header, then the additional columns in configured order.
@@ -95,6 +99,8 @@ impl Binding {
             width: relation.columns.len(),
             body: finder.body(options, fields),
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
+            due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
+            time_zone: extensions.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
             key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),
             route: finder.route(options, routes),

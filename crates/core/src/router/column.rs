@@ -12,6 +12,7 @@ use crate::diagnostics::code;
 use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
 use crate::router::event::Event;
+use crate::router::internal::TimeZone;
 
 /// Kafka and Connect use this value to mean "no timestamp" (`RecordBatch.NO_TIMESTAMP`).
 const NO_TIMESTAMP: i64 = -1;
@@ -50,9 +51,15 @@ impl Column {
     }
 
     /// Returns the record timestamp in milliseconds, or `None` for NULL and for Kafka's "no timestamp" value.
-    pub(super) fn timestamp_ms(&self, event: &Event<'_>) -> Result<Option<i64>, RowError> {
+    pub(super) fn timestamp_ms(&self, zone: Option<&TimeZone>, event: &Event<'_>) -> Result<Option<i64>, RowError> {
+        let in_zone = |point| match (point, zone) {
+            (PointInTime::UnixMicros(local), Some(zone)) => {
+                PointInTime::UnixMicros(zone.unix_micros(local, event.commit_time))
+            }
+            _ => point,
+        };
         let point = self.parse(event, |text| match self.kind {
-            Kind::Timestamp => parse_timestamp(text).map(millis_of),
+            Kind::Timestamp => parse_timestamp(text).map(in_zone).map(millis_of),
             Kind::Timestamptz => parse_timestamptz(text).map(millis_of),
             _ => parse_i64(text).map(Some),
         })?;

@@ -30,4 +30,10 @@ pub struct Extensions {
     /// Whether a dead letter must never fall back to the whole row. If the table has no key, the event ID is the
     /// [reference](crate::dlq::Keep::Reference).
     pub requires_reference: bool,
+    /// Unstable. The zone in which a `timestamp` column gives the record timestamp. Without one, it is UTC.
+    #[doc(hidden)]
+    pub time_zone: Option<super::internal::TimeZone>,
+    /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
+    #[doc(hidden)]
+    pub due_column: Option<String>,
 }

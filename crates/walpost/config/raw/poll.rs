@@ -6,7 +6,7 @@ use super::{Key, Section, key_name};
 use crate::config::field::Field;
 use crate::config::finding::Place;
 use crate::config::reader::TomlReader;
-use crate::config::value::{Millis, Properties, Value, choice};
+use crate::config::value::{Millis, Properties, Text, Value, choice};
 
 choice! {
     pub(in crate::config) enum Mode ("`\"wal\"` or `\"poll\"`") {
@@ -62,6 +62,10 @@ section! {
         /// The number of failed attempts that makes a row dead, when its topic is missing or denied; at most 10,000.
         /// `[retry]` sets the delays, which are at least two seconds here. A broker outage counts against no row.
         max_attempts: u64 = 20, "100" | "20";
+        /// A `timestamptz` column in which the relay keeps the due time of each scheduled row; `walpost init` adds it.
+        /// That time then replaces an earlier one from `table.field.event.timestamp` as the record timestamp, so that
+        /// Kafka's retention does not count the time that the row waited.
+        due_column: Option<Text> = None, "\"due_at\"" | "\"scheduled_for\"";
         /// The names of an existing table's state columns: `id`, `status`, `attempt_count`, `next_attempt_at`,
         /// `last_error`, `sent_at` and `claim_token`. Each defaults to its key, and `walpost init` adds the missing
         /// ones.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use walpost_core::router::internal::TimeZone;
 use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::router::{Input, Router};
 use walpost_core::table::TableName;
@@ -100,6 +101,14 @@ impl Settings {
     /// Returns an outbox's `time_column`.
     pub(crate) fn time_column(&self, table: &TableName) -> Option<&str> {
         self.outboxes.time_columns.iter().find(|(name, _)| name == table).map(|(_, column)| column.as_str())
+    }
+
+    /// Returns the `time_zone` of a table's own outbox, or else of the pattern that it matches. PostgreSQL's
+    /// `AT TIME ZONE` accepts the name.
+    pub(crate) fn time_zone(&self, table: &TableName) -> Option<&str> {
+        let own = self.all_outboxes().iter().find(|outbox| outbox.table == *table);
+        let outbox = own.or_else(|| self.pattern_of(table))?;
+        outbox.router.extensions().time_zone.as_ref().map(TimeZone::name)
     }
 
     /// Returns each configured outbox with its pipeline.

@@ -43,6 +43,18 @@ fn matching_tables_become_outboxes_unless_they_have_their_own() {
 }
 
 #[test]
+fn time_zone_is_validated_and_covers_the_tables_of_a_pattern() {
+    let text = with("", "[[outbox]]\ntable_pattern = '*.outbox'\ntime_zone = \"asia/kolkata\"");
+    let settings = parse_fake(&text).unwrap().settings;
+    let tables = ["public.outbox", "a.outbox", "a.orders"].map(|name| parse_table(name).unwrap());
+    for settings in [settings.with_matching(&tables), settings] {
+        assert_eq!(tables.each_ref().map(|table| settings.time_zone(table)), [None, Some("Asia/Kolkata"), None]);
+    }
+    let errors = parse_fake(&text.replace("asia/", "")).map(drop).unwrap_err();
+    assert!(errors.len() == 1 && errors[0].reason.contains("not a time zone"), "{errors:?}");
+}
+
+#[test]
 fn rejects_invalid_steps_without_printing_secrets() {
     let registry = |keys: &str| format!("[outbox.registry]\nurl = \"http://registry\"\n{keys}");
     let rule = |keys: &str| format!("[[outbox.redact]]\n{keys}");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use walpost_core::router::internal::TimeZone;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Extensions, Input, Options, Router};
 use walpost_core::table::TableName;
@@ -15,7 +16,7 @@ use crate::config::field::Field;
 use crate::config::raw::events::Steps;
 use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
-use crate::config::table_name;
+use crate::config::{table_name, time_zone};
 use crate::config::value::{Properties, Property, Text};
 
 type Key = Field<Option<Text>>;
@@ -56,7 +57,7 @@ impl Conversion<'_> {
                 self.error(&section.message_prefix, reason);
             }
             let requires_reference = self.requires_reference(file, steps, input);
-            let mut router = self.router(section, (input, layout), requires_reference);
+            let mut router = self.router(file, section, (input, layout), requires_reference);
             let selection = self.backfill(&section.backfill, input);
             let type_column = self.column(&section.type_column);
             let context = router.as_ref().map(|router| Context { file, keys, router, layout, type_column });
@@ -99,6 +100,7 @@ impl Conversion<'_> {
 
     fn router(
         &mut self,
+        file: &raw::File,
         section: &raw::Outbox,
         (input, layout): (Input, Layout),
         requires_reference: bool,
@@ -116,6 +118,10 @@ impl Conversion<'_> {
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.trace_column = self.column(&section.trace_column);
+        extensions.time_zone = self.time_zone(&section.time_zone);
+        if file.source.mode.value == Mode::Poll {
+            extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
+        }
         extensions.schema_header = self.column(&section.schema_header);
         if extensions.schema_header.as_deref() == Some("id") {
             self.error(
@@ -133,6 +139,18 @@ impl Conversion<'_> {
         }
         let extended = router?.with_extensions(extensions);
         extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
+    }
+
+    fn time_zone(&mut self, key: &Key) -> Option<TimeZone> {
+        let name = &key.value.as_ref()?.value;
+        let zone = time_zone::find(name);
+        if zone.is_none() {
+            let reason = format!(
+                "[time_zone_unknown] {name:?} is not a time zone; use an IANA name such as \"Europe/Berlin\" or \"UTC\""
+            );
+            self.error(key, reason);
+        }
+        zone
     }
 
     /// Returns the outbox's name and the kind of its input.

@@ -1,7 +1,7 @@
 //! Validates the `[poll]` section, and the keys that poll mode cannot honour.
 
 use walpost_core::port::Window;
-use walpost_postgres::poll::Options;
+use walpost_postgres::poll::{Columns, Options};
 
 use super::super::{DeadLetter, Limits, Retry};
 use super::Conversion;
@@ -44,6 +44,7 @@ impl Conversion<'_> {
             ("dead", &mut statuses.dead),
         ];
         self.map_names(&section.statuses, values);
+        options.due_column = self.due_column(file, &options);
         options.deletes = section.after_publish.value == AfterPublish::Delete;
         let (settings, (limits, retry, dead_letter)) = (&mut options.settings, shared?);
         settings.is_ordered = section.ordering.value == Ordering::Key;
@@ -59,6 +60,20 @@ impl Conversion<'_> {
         settings.on_bad_row = dead_letter.policy.on_bad_row;
         settings.on_closed_route = dead_letter.policy.on_closed_route;
         Some(options)
+    }
+
+    fn due_column(&mut self, file: &raw::File, options: &Options) -> Option<String> {
+        let key = &file.poll.due_column;
+        let name = self.column(key)?;
+        let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token, .. } =
+            &options.columns;
+        if [id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token].contains(&&name) {
+            self.error(key, format!("[config_conflict] {name:?} is one of poll.columns; name a new column"));
+        }
+        if name.len() > MAX_NAME_BYTES {
+            self.error(key, format!("the name has more than {MAX_NAME_BYTES} bytes; shorten it"));
+        }
+        Some(name)
     }
 
     fn count<T>(&mut self, field: &Field<T>, value: u64) -> Option<u16> {
