@@ -2,12 +2,21 @@
 //!
 //! Each release has a directory of fixtures under `tests/compat`. `docs/testing.md` explains how to record one.
 
+mod archives;
 mod interface;
+mod polling;
+mod progress;
 mod rust_paths;
 mod stored;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::rig::Rig;
 
 /// Names a directory into which the tests write the fixtures of the binary under test.
 const RECORD_VARIABLE: &str = "WALPOST_RECORD";
@@ -20,10 +29,41 @@ fn releases() -> Vec<PathBuf> {
     releases
 }
 
+/// The path of a fixture in each release that has it. Older releases lack some features.
+fn fixture_paths(file: &str) -> Vec<PathBuf> {
+    let paths = releases().into_iter().map(|release| release.join(file));
+    let paths: Vec<PathBuf> = paths.filter(|path| path.exists()).collect();
+    assert!(!paths.is_empty(), "no release has the fixture {file}");
+    paths
+}
+
+/// Reads a JSON fixture of each release that has it.
+fn fixtures<T: DeserializeOwned>(file: &str) -> Vec<T> {
+    let read = |path| serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
+    fixture_paths(file).into_iter().map(read).collect()
+}
+
+/// Returns the lines of a script that recreates the test's database.
+fn dump(rig: &Rig, options: &[&str]) -> Vec<String> {
+    let mut pg_dump = Command::new("pg_dump");
+    pg_dump.args(["--inserts", "--no-owner"]).args(options).arg(rig.database.url());
+    let dump = pg_dump.output().unwrap();
+    assert!(dump.status.success(), "{dump:?}");
+    let dump = String::from_utf8(dump.stdout).unwrap();
+    let statements = dump.lines().filter(|line| !line.is_empty() && !line.starts_with(['-', '\\']));
+    statements.map(str::to_owned).collect()
+}
+
+/// Saves a JSON fixture if recording was requested.
+fn save_json(file: &str, fixture: &impl Serialize) {
+    save(file, serde_json::to_string_pretty(fixture).unwrap() + "\n");
+}
+
 /// Saves a fixture if recording was requested.
-fn save(file: &str, content: &str) {
+fn save(file: &str, content: impl AsRef<[u8]>) {
     if let Some(directory) = std::env::var_os(RECORD_VARIABLE) {
-        fs::create_dir_all(&directory).unwrap();
-        fs::write(Path::new(&directory).join(file), content).unwrap();
+        let path = Path::new(&directory).join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
     }
 }

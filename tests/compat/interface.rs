@@ -114,7 +114,7 @@ fn every_released_name_still_exists() {
     add_configuration_keys(&mut names);
     add_metrics(&mut names);
     add_json_fields(&mut names);
-    save("interface.txt", &(Vec::from_iter(names.iter().cloned()).join("\n") + "\n"));
+    save("interface.txt", Vec::from_iter(names.iter().cloned()).join("\n") + "\n");
     for release in releases() {
         let released = fs::read_to_string(release.join("interface.txt")).unwrap();
         let missing: Vec<&str> = released.lines().filter(|name| !names.contains(*name)).collect();

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::Command;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,7 +10,7 @@ use walpost_testkit::producer::produce;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{releases, save};
+use super::{dump, fixtures, save_json};
 use crate::rig::{LIMIT, Rig};
 use crate::telemetry::wait_for_value;
 
@@ -140,15 +139,10 @@ fn record(stores: &Stores) -> Fixture {
     rig.sql(ROWS);
     wait_for_value(&relay, "walpost_dead_letters_open", &[], 3.0);
     relay.stop(LIMIT).unwrap().assert_success();
-    let options = ["--inserts", "--no-owner", "--no-publications", "--no-comments"];
-    let dump = Command::new("pg_dump").args(options).arg(rig.database.url()).output().unwrap();
-    assert!(dump.status.success(), "{dump:?}");
-    let dump = String::from_utf8(dump.stdout).unwrap();
-    let statements = dump.lines().filter(|line| !line.is_empty() && !line.starts_with(['-', '\\']));
     let topic = |store: &str, topic: &str| if store == "kafka" { read_topic(topic) } else { Vec::new() };
     Fixture {
         relay: name,
-        database: statements.map(str::to_owned).collect(),
+        database: dump(rig, &["--no-publications", "--no-comments"]),
         checkpoint_file: fs::read_to_string(&deployment.file).ok(),
         checkpoint_topic: topic(stores.checkpoint, &deployment.checkpoint_topic),
         dead_letter_topic: topic(stores.dead_letters, &deployment.dead_letter_topic),
@@ -176,7 +170,7 @@ fn restore(deployment: &Deployment, fixture: &Fixture) {
 
 /// Asserts that `actual` has every member of `expected`, except those in `volatile`. New members are allowed.
 #[track_caller]
-fn assert_includes(actual: &Value, expected: &Value, volatile: &[&str]) {
+pub(super) fn assert_includes(actual: &Value, expected: &Value, volatile: &[&str]) {
     for (name, value) in expected.as_object().unwrap().iter().filter(|(name, _)| !volatile.contains(&name.as_str())) {
         assert_eq!(&actual[name], value, "{name} of {actual}");
     }
@@ -221,9 +215,8 @@ fn assert_replays(rig: &Rig, topic: &str) {
 }
 
 fn assert_releases_open(stores: &Stores) {
-    for release in releases() {
-        let fixture = fs::read_to_string(release.join(format!("{}.json", stores.name))).unwrap();
-        assert_opens(stores, &serde_json::from_str(&fixture).unwrap());
+    for fixture in fixtures(&format!("{}.json", stores.name)) {
+        assert_opens(stores, &fixture);
     }
 }
 
@@ -248,7 +241,7 @@ fn fixtures_recorded_from_this_build_open() {
     for stores in [TABLES, TOPICS, FILE] {
         let file = format!("{}.json", stores.name);
         let fixture = record(&stores);
-        save(&file, &(serde_json::to_string_pretty(&fixture).unwrap() + "\n"));
+        save_json(&file, &fixture);
         assert_opens(&stores, &fixture);
     }
 }
