@@ -2,6 +2,8 @@
 //!
 //! Every row must arrive once and in order, even if the table has been altered or dropped by then, or the query fails.
 
+mod renames;
+
 use std::time::Duration;
 
 use walpost_core::table::description::{Description, TypeKind};

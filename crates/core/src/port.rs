@@ -23,6 +23,7 @@ use crate::position::{Checkpoint, Epoch};
 use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
 use crate::table::description::Description;
+use crate::wal::internal::{NameLookup, NameRequest};
 
 /// A started replication stream, owned by one driver.
 pub trait Source {
@@ -332,4 +333,10 @@ pub trait Describe {
     /// Fails if the catalogs cannot be read. The caller retries with backoff, and reconnects if the server stays
     /// silent.
     fn describe(&mut self, relation: u32) -> impl Future<Output = Result<Description, Self::Error>>;
+
+    /// Unstable. Looks up a table's current name, under the same rules as [`describe`](Self::describe).
+    #[doc(hidden)]
+    fn look_up_name(&mut self, _request: &NameRequest) -> impl Future<Output = Result<NameLookup, Self::Error>> {
+        std::future::ready(Ok(NameLookup::default()))
+    }
 }

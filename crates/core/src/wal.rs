@@ -3,6 +3,8 @@
 pub mod catalog;
 pub mod feedback;
 pub mod inserts;
+#[doc(hidden)]
+pub mod internal;
 pub mod preview;
 pub(crate) mod resume;
 pub mod session;

@@ -28,6 +28,7 @@ use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Source, Ticket, TransactionalSink};
 use walpost_core::protocol::frame::Frame;
+use walpost_core::wal::internal::FollowRenames as _;
 use walpost_core::wal::session::{Cause, End, Session};
 
 pub use crate::telemetry::clock::Clock;
@@ -83,6 +84,7 @@ where
     Stop: Future<Output = ()>,
     Gone: Future<Output = ()>,
 {
+    session.follow_renames();
     let Signals { stop, server_gone, recorder } = signals;
     let inputs = Inputs {
         stop: std::pin::pin!(stop),

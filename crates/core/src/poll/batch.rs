@@ -75,7 +75,7 @@ impl Batch {
             if *state == State::Waiting {
                 if row.record.is_none() {
                     self.outcomes.parked.push(row.id);
-self.outcomes.parked_versions.push(row.version);
+                    self.outcomes.parked_versions.push(row.version);
                 } else if !self.is_abandoned && row.key.is_none_or(|key| !self.blocked_keys.contains(&key)) {
                     return Some(self.cursor);
                 }
@@ -96,7 +96,7 @@ self.outcomes.parked_versions.push(row.version);
         let row = &mut self.entries[index].row;
         let record = row.record.take()?.ok();
         self.outcomes.sent.push(row.id);
-self.outcomes.sent_versions.push(row.version);
+        self.outcomes.sent_versions.push(row.version);
         self.unblocks |= row.attempts > 0;
         self.finish(index);
         record

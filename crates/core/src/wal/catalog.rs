@@ -10,12 +10,14 @@
 //!
 //! The WAL has the name that a table had when the row was written. An outbox is therefore matched by name, or else by
 //! its current OID. This includes the rows written before the table was renamed or moved to another schema. Patterns
-//! come last, so a table that has its own outbox never matches one.
+//! come last, so a table that has its own outbox never matches one. The name in the WAL can also be stale; see
+//! [`names`].
 //!
 //! Before a `Relation` message, the server sends a `Type` message for each column type that is not built in. For a
 //! domain, that message names the base type, which the catalog uses if the domain has been dropped since.
 
 mod messages;
+mod names;
 mod shape;
 
 use std::collections::BTreeMap;
@@ -23,6 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use messages::MessageRouter;
+use names::Names;
 use shape::Shape;
 
 use crate::connect::postgres_text::oid;
@@ -40,8 +43,9 @@ use crate::table::description::Description;
 #[derive(Debug)]
 pub struct Catalog {
     outboxes: Outboxes,
-    /// The current name of each outbox, by OID.
+    /// The name of each outbox at the start of the connection, by OID.
     names: BTreeMap<u32, TableName>,
+    current_names: Names,
     relations: BTreeMap<u32, Entry>,
     /// The base type of each domain, if it is a supported built-in type.
     bases: BTreeMap<u32, u32>,
@@ -94,6 +98,7 @@ impl Catalog {
             messages: of_messages.map(|(index, outbox)| (index, MessageRouter::new(outbox))).collect(),
             outboxes,
             names: BTreeMap::new(),
+            current_names: Names::default(),
             relations: BTreeMap::new(),
             bases: BTreeMap::new(),
             undescribed: None,
@@ -114,19 +119,23 @@ impl Catalog {
         debug_assert!(!self.is_awaiting(), "the stream must pause while a description is outstanding");
         // The server sends an empty name for `pg_catalog` (`logicalrep_write_namespace` in proto.c).
         let schema = if relation.namespace.is_empty() { "pg_catalog" } else { relation.namespace };
-        let is_named = |table: &TableName| table.schema == schema && table.table == relation.name;
+        let name = TableName { schema: schema.to_owned(), table: relation.name.to_owned() };
         let current_name = self.names.get(&relation.id);
         let by_oid = || self.outboxes.iter().position(|outbox| Some(&outbox.table) == current_name);
         let by_pattern = || self.outboxes.iter().position(|outbox| outbox.matches(schema, relation.name));
-        match self.outboxes.iter().position(|outbox| is_named(&outbox.table)).or_else(by_oid).or_else(by_pattern) {
+        let index = self.outboxes.iter().position(|outbox| outbox.table == name).or_else(by_oid).or_else(by_pattern);
+        // A table that is an outbox only by its current name repeats its earlier name after any other change.
+        let is_renamed = !self.current_names.was_sent_as(relation.id, &name);
+        self.watch(relation, name, index);
+        match index {
             Some(index) => {
                 self.relations.remove(&relation.id);
                 self.undescribed = Some(Undescribed { index, shape: Shape::of(relation), is_requested: false });
                 None
             }
             None => match self.relations.insert(relation.id, Entry::Other) {
-                Some(Entry::Outbox(_, _, head)) => Some(head.table.clone()),
-                Some(Entry::Other) | None => None,
+                Some(Entry::Outbox(_, _, head)) if is_renamed => Some(head.table.clone()),
+                Some(_) | None => None,
             },
         }
     }

@@ -41,7 +41,7 @@
 //! 7. Every COMMIT matches the preceding BEGIN.
 //! 8. No frame is accepted while an outbox awaits its description. So every row is read with its table's latest
 //!    `Relation` message and the description for that message.
-//!    Nor is one accepted while a row waits for its registered schema.
+//!    Nor is one accepted while a row waits for its registered schema, or for a lookup of its table's current name.
 //! 9. A dead-lettered row settles only after its dead letter is durable. In exactly-once mode, the dead letter and the
 //!    checkpoint after it become durable together. While a key has an open dead letter, no later row of that key is
 //!    published, unless the policy allows overtaking.
@@ -60,6 +60,7 @@ mod commit;
 mod decoder;
 mod divergence;
 mod outcomes;
+mod renames;
 mod schema_wait;
 mod shutdown;
 #[cfg(test)]
@@ -280,7 +281,7 @@ impl Session {
         self.apply_deferred();
     }
 
-    /// Applies the insert that waited for its table's description. A session that is ending leaves it to the next.
+    /// Applies the insert that waited for its table's description or name. An ending session leaves it to the next.
     fn apply_deferred(&mut self) {
         let Some(frame) = self.decoder.take_deferred().filter(|_| self.is_reading()) else { return };
         match self.decoder.apply(&frame, &mut self.dispatcher.ledger) {

@@ -21,6 +21,8 @@
 //! `array_out`. `typelem` alone is not enough, because `point`, `name` and `oidvector` have it too but use other text
 //! formats. A domain over an array has its base type's `typoutput`, but counts as a domain.
 
+mod names;
+
 use std::error::Error as StdError;
 use std::time::Duration;
 
@@ -28,6 +30,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 use walpost_core::port::Describe;
 use walpost_core::table::description::{ColumnDescription, Description, TypeDescription, TypeKind};
+use walpost_core::wal::internal::{NameLookup, NameRequest};
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
@@ -108,6 +111,14 @@ impl Describe for CatalogReader {
             self.session = None;
         }
         described
+    }
+
+    async fn look_up_name(&mut self, request: &NameRequest) -> Result<NameLookup, Error> {
+        let lookup = names::look_up(self.session().await?, request).await;
+        if lookup.is_err() {
+            self.session = None;
+        }
+        lookup
     }
 }
 

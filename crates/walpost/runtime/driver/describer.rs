@@ -1,4 +1,4 @@
-//! Reads table descriptions from the catalog in a background task, one at a time, retrying until it succeeds. The
+//! Reads table descriptions and names from the catalog in a background task, one at a time, until it succeeds. The
 //! stream pauses meanwhile, but status updates, deliveries and checkpoints continue.
 //!
 //! A server that returns an error is alive, so it is retried indefinitely. A silent server may be gone, and the session
@@ -8,17 +8,22 @@
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::port::Describe;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::util::backoff::Backoff;
+use walpost_core::wal::internal::{NameLookup, NameRequest};
 use walpost_postgres::wal::describe::CatalogReader;
 use walpost_postgres::{Endpoint, Error as PostgresError};
 
 use crate::config::Settings;
 use crate::telemetry::events;
+
+/// The shortest time between two rechecks of table names. One recheck covers all rows that have arrived meanwhile, so
+/// this limits the load on the server and adds at most this much latency.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A handle to the task that reads table descriptions.
 #[derive(Debug)]
@@ -30,17 +35,39 @@ pub struct Describer {
 }
 
 #[derive(Debug)]
-struct Request {
-    relation: u32,
-    /// The table's name, used only in log messages.
-    table: TableName,
+enum Request {
+    Description {
+        relation: u32,
+        /// The table's name, used only in log messages.
+        table: TableName,
+    },
+    Name(NameRequest),
 }
 
-/// A description of a relation.
+/// The result of a catalog query.
 #[derive(Debug)]
-pub(super) struct Response {
-    pub(super) relation: u32,
-    pub(super) description: Description,
+pub(super) enum Response {
+    Description { relation: u32, description: Description },
+    Name(NameLookup),
+}
+
+impl Request {
+    fn table(&self) -> &TableName {
+        match self {
+            Self::Description { table, .. } | Self::Name(NameRequest { table, .. }) => table,
+        }
+    }
+
+    async fn run<D: Describe>(&self, catalog: &mut D) -> Result<Response, D::Error> {
+        match self {
+            Self::Description { relation, table } => {
+                let description = catalog.describe(*relation).await?;
+                events::described(table, &description);
+                Ok(Response::Description { relation: *relation, description })
+            }
+            Self::Name(request) => catalog.look_up_name(request).await.map(Response::Name),
+        }
+    }
 }
 
 /// Why a description is unavailable. The next connection starts a new describer.
@@ -72,7 +99,14 @@ impl Describer {
         let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             let work = async {
+                let mut next_recheck_at = Instant::now();
                 while let Some(request) = incoming.recv().await {
+                    if matches!(&request, Request::Name(request) if request.is_recheck) {
+                        if Instant::now() < next_recheck_at {
+                            sleep_until(next_recheck_at).await;
+                        }
+                        next_recheck_at = Instant::now() + RECHECK_INTERVAL;
+                    }
                     let response = timeouts.describe_with_retries(&mut catalog, &request).await;
                     if outgoing.send(response).await.is_err() {
                         break;
@@ -89,10 +123,16 @@ impl Describer {
 
     /// Requests the description of a relation. The session requests the next one only after the result arrives.
     pub(super) fn request(&self, relation: u32, table: &TableName) -> Result<(), DescribeError> {
-        self.requests.try_send(Request { relation, table: table.clone() }).map_err(|_| DescribeError::Exited)
+        let request = Request::Description { relation, table: table.clone() };
+        self.requests.try_send(request).map_err(|_| DescribeError::Exited)
     }
 
-    /// Waits for the requested description. Cancel-safe.
+    /// Requests the current name of a table.
+    pub(super) fn request_name(&self, request: NameRequest) -> Result<(), DescribeError> {
+        self.requests.try_send(Request::Name(request)).map_err(|_| DescribeError::Exited)
+    }
+
+    /// Waits for the result of the request. Cancel-safe.
     pub(super) async fn response(&mut self) -> Result<Response, DescribeError> {
         match self.responses.recv().await {
             Some(response) => response,
@@ -106,15 +146,14 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
     async fn describe_with_retries<D: Describe<Error = E>>(
         &mut self,
         catalog: &mut D,
-        &Request { relation, ref table }: &Request,
+        request: &Request,
     ) -> Result<Response, DescribeError> {
         let mut heard_at = Instant::now();
         loop {
-            let error = match catalog.describe(relation).await {
-                Ok(description) => {
+            let error = match request.run(catalog).await {
+                Ok(response) => {
                     self.backoff.reset();
-                    events::described(table, &description);
-                    return Ok(Response { relation, description });
+                    return Ok(response);
                 }
                 Err(error) => error,
             };
@@ -122,7 +161,7 @@ impl<E: std::error::Error> DescribeTimeouts<E> {
                 heard_at = Instant::now();
             }
             let wait = self.backoff.next_wait();
-            events::undescribed(table, &chain(&error), self.backoff.tries(), wait);
+            events::undescribed(request.table(), &chain(&error), self.backoff.tries(), wait);
             if heard_at.elapsed() >= self.silence {
                 return Err(DescribeError::Silent);
             }

@@ -10,6 +10,7 @@ use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::time::Moment;
+use walpost_core::wal::internal::{FollowRenames as _, Rename};
 use walpost_core::wal::session::Action;
 
 use super::Driver;
@@ -27,6 +28,7 @@ impl<S: Source> Driver<'_, S> {
             {
                 self.session.receive(&frame, now);
             }
+            self.request_name();
             if let Some(operation) = self.perform_all(sink.as_deref_mut(), now) {
                 return Some(operation);
             }
@@ -34,6 +36,16 @@ impl<S: Source> Driver<'_, S> {
                 return None;
             }
         }
+    }
+
+    /// Starts the lookup of a table name that the stream waits for, and logs the renames that earlier ones found.
+    fn request_name(&mut self) {
+        if let Some(request) = self.session.take_name_request()
+            && let Err(reason) = self.describer.request_name(request)
+        {
+            self.on_describe_failed(reason);
+        }
+        self.session.take_renames().iter().for_each(log_rename);
     }
 
     /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
@@ -151,5 +163,23 @@ impl<S: Source> Driver<'_, S> {
         {
             self.lose_source(Some(error));
         }
+    }
+}
+
+fn log_rename(rename: &Rename) {
+    match rename {
+        Rename::Unconfigured { before, now } => tracing::warn!(
+            code = "outbox_renamed",
+            table = %before,
+            "the outbox is now {now}, which is not configured; its rows are published under the old name, but only \
+             until the relay reconnects or the table is altered. To keep publishing them, configure the new name"
+        ),
+        Rename::Untraceable { before } => tracing::warn!(
+            code = "skipped_table_renamed",
+            table = %before,
+            "skipping rows of a table that is not an outbox, but that was dropped or whose schema was changed before \
+             the relay read them; PostgreSQL 14 and 15 do not report a schema's earlier names. If the schema had an \
+             outbox's name for a while, the rows from that time were not published, so insert them into an outbox again"
+        ),
     }
 }

@@ -4,6 +4,7 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source, Ticket};
 use walpost_core::time::Timestamp;
+use walpost_core::wal::internal::FollowRenames as _;
 
 use super::checkpointer::StoreFailure;
 use super::describer::{self, DescribeError};
@@ -39,9 +40,10 @@ impl<S: Source> Driver<'_, S> {
                 }
             }
             Report::Checkpoint(outcome) => self.on_checkpoint(outcome),
-            Report::Description(Ok(describer::Response { relation, description })) => {
+            Report::Description(Ok(describer::Response::Description { relation, description })) => {
                 self.session.described(relation, &description);
             }
+            Report::Description(Ok(describer::Response::Name(lookup))) => self.session.name_looked_up(lookup),
             Report::Description(Err(reason)) => self.on_describe_failed(reason),
             Report::Dlq(response) => self.on_dlq_response(response),
             Report::Deadline => {}

@@ -1,6 +1,7 @@
 //! An owned copy of a `Relation` message, kept while the relation awaits its description.
 
 use crate::protocol::pgoutput::{Column, Relation};
+use crate::table::TableName;
 
 /// A [`Relation`] that does not borrow from its frame.
 #[derive(Debug)]
@@ -35,6 +36,15 @@ impl Shape {
             replica_identity: relation.replica_identity,
             columns: relation.columns.iter().map(column).collect(),
         }
+    }
+
+    pub(super) fn table_name(&self) -> TableName {
+        TableName { schema: self.namespace.clone(), table: self.name.clone() }
+    }
+
+    /// Returns a copy with another name.
+    pub(super) fn renamed(&self, name: TableName) -> Self {
+        Self { namespace: name.schema, name: name.table, ..Self::of(&self.as_relation()) }
     }
 
     /// Returns the message as the server sent it.

@@ -33,7 +33,7 @@ const MAX_SETTLED_AHEAD: usize = 200_000;
 /// Decodes and routes the rows of one connection, and skips the rows that are already settled.
 #[derive(Debug)]
 pub(super) struct Decoder {
-    catalog: Catalog,
+    pub(super) catalog: Catalog,
     timeline: Timeline,
     start: Lsn,
     /// Set until the stream has reached the start position and passed the check.
@@ -55,7 +55,7 @@ pub(super) struct Decoder {
     traffic: Traffic,
     notices: VecDeque<Notice>,
     has_reported_removal: bool,
-    /// An insert with an unknown enum label. It is applied again when its table has been described.
+    /// An insert with an unknown enum label or a table name that may be stale. It is applied again after the query.
     deferred: Option<XLogData>,
     /// A frame that is applied again when its row's schema is available.
     pub(super) schema_wait: Option<Box<SchemaWait>>,
@@ -72,6 +72,7 @@ pub type LossyValues = BTreeMap<(TableName, Arc<str>), u64>;
 /// A source transaction whose COMMIT has not arrived.
 #[derive(Debug)]
 struct Transaction {
+    xid: u32,
     commit_lsn: Lsn,
     commit_time: Timestamp,
     /// The ordinal of the next insert.
@@ -174,9 +175,9 @@ impl Decoder {
         self.settled_ahead.len()
     }
 
-    /// Returns whether the stream is paused for the description of an outbox.
+    /// Returns whether the stream is paused for the description of an outbox, or for a table's current name.
     pub(super) fn is_awaiting_description(&self) -> bool {
-        self.catalog.is_awaiting()
+        self.catalog.is_awaiting() || self.catalog.is_awaiting_name()
     }
 
     /// Returns whether a description must be requested. Returns `true` only once for each request.
@@ -193,9 +194,9 @@ impl Decoder {
         self.catalog.described(relation, description);
     }
 
-    /// Returns the deferred insert, once its description has arrived.
+    /// Returns the deferred insert, once its query is answered.
     pub(super) fn take_deferred(&mut self) -> Option<XLogData> {
-        self.deferred.take_if(|_| !self.catalog.is_awaiting())
+        if self.is_awaiting_description() { None } else { self.deferred.take() }
     }
 
     pub(super) fn take_lossy_values(&mut self) -> LossyValues {
@@ -280,6 +281,7 @@ impl Decoder {
         // position (`SnapBuildXactNeedsSkip` in snapbuild.c).
         let is_skipped = begin.final_lsn < self.start;
         self.open = Some(Transaction {
+            xid: begin.xid,
             commit_lsn: begin.final_lsn,
             commit_time: begin.commit_time,
             ordinal: 0,
@@ -322,7 +324,9 @@ impl Decoder {
     /// Handles an insert. The ordinal advances only on success, so a row that ends the session is the next session's
     /// first pending row.
     fn on_insert(&mut self, insert: &Insert<'_>, frame: &XLogData) -> Result<Option<Item>, SessionError> {
-        if self.has_new_label(insert, frame) && self.catalog.describe_again(insert.relation) {
+        let must_wait = self.awaits_name(insert.relation)
+            || (self.has_new_label(insert, frame) && self.catalog.describe_again(insert.relation));
+        if must_wait {
             self.deferred = Some(frame.clone());
             return Ok(None);
         }
@@ -331,6 +335,12 @@ impl Decoder {
             open.ordinal += 1;
         }
         Ok(item)
+    }
+
+    /// Returns whether a row of the open transaction must wait, because its table may have been renamed.
+    fn awaits_name(&mut self, relation: u32) -> bool {
+        let Some(open) = self.open.as_ref().filter(|open| !open.is_skipped) else { return false };
+        !self.catalog.check_name(relation, open.xid, open.commit_lsn)
     }
 
     /// Whether the row has an enum label that is missing from its schema and has not been looked up yet.

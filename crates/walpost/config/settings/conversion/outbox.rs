@@ -16,8 +16,8 @@ use crate::config::field::Field;
 use crate::config::raw::events::Steps;
 use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
-use crate::config::{table_name, time_zone};
 use crate::config::value::{Properties, Property, Text};
+use crate::config::{table_name, time_zone};
 
 type Key = Field<Option<Text>>;
 
