@@ -53,7 +53,8 @@ fn added_partitions_are_used_without_a_restart() {
     let more = 2 * PARTITIONS;
     shared_kafka().widen_topic(&format!("{}.order", rig.topic("0")), more).unwrap();
     // Nothing is written during the change, as `docs/limits.md` advises.
-    relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
+    let warning = relay.wait_for_log("[topic_partitions_changed]", LIMIT).unwrap();
+    assert!(warning.contains("WARN"), "{warning}");
     insert("after");
     rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
     let mut consumer = rig.consumer();

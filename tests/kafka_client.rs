@@ -1,5 +1,7 @@
 //! The relay as a Kafka client: it leaves topics alone, reports an outage, and follows changed TLS files.
 
+mod old_records;
+
 use std::fs;
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
+use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually, sleep_for};
 use crate::security::{guarded_kafka, log_in};
 use crate::telemetry::{assert_reported, value, wait_for_value, wait_until_ready, wait_until_unready};
 
@@ -114,4 +116,22 @@ fn row_may_name_a_partition_that_was_just_added() {
         // The relay trusts a partition count for a second.
         sleep_for(Duration::from_secs(1));
     }
+}
+
+#[test]
+fn added_partitions_are_reported_after_the_client_was_replaced() {
+    let rig = Rig::ready("widened_reset", &["public.outbox"]);
+    rig.limit_records(1_000);
+    let relay = rig.start_streaming();
+    rig.insert("key", 0, 1);
+    rig.assert_delivered(Repeats::Forbidden);
+    shared_kafka().widen_topic(&rig.topic("0.order"), 2 * PARTITIONS).unwrap();
+    // The broker rejects this row, which makes the relay replace its client.
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+         SELECT gen_random_uuid(), 'order', 'large', 'Changed', jsonb_agg(random()), 0 FROM generate_series(1, 500)",
+    );
+    eventually("a dead letter", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
+    rig.insert("key", 1, 1);
+    relay.wait_for_log("[topic_partitions_changed] … before=3 partitions=6", LIMIT).unwrap();
 }

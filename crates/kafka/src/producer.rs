@@ -16,6 +16,7 @@ mod partition_counts;
 pub(crate) mod partitioner;
 pub(crate) mod probe;
 pub(crate) mod record;
+mod retention;
 mod sending;
 mod size_limit;
 
@@ -26,6 +27,7 @@ use partition_counts::PartitionCounts;
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use rdkafka::types::RDKafkaErrorCode as Code;
 pub(crate) use record::is_legal_topic;
+use retention::RetentionWatch;
 use sending::send_is_due;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -84,13 +86,14 @@ pub struct Producer {
     collect_at: Option<Instant>,
     /// Whether the client has accepted a record since the last flush.
     is_unflushed: bool,
-    /// The latest flush, while it may be running.
+    /// Completes when all flushes so far have ended.
     flush: Option<JoinHandle<bool>>,
     /// When a stalled partition was last logged.
     stall_logged_at: Option<Instant>,
     probe: Box<Probe>,
     reload: Box<Reload>,
     size_limit: Box<size_limit::SizeLimit>,
+    retention: Box<RetentionWatch>,
     /// The ticket and timestamp of the last accepted record, for the error message of a record that is sent alone.
     last: Option<(Ticket, i64)>,
     /// Whether all records have been purged after a fatal login error or a changed TLS file.
@@ -131,6 +134,7 @@ impl Producer {
             probe: Box::new(Probe::new(settings.servers())),
             reload: Box::new(Reload::new(&settings)),
             size_limit: Box::default(),
+            retention: Box::default(),
             settings,
             client,
             topics: Box::default(),
@@ -172,6 +176,7 @@ impl Producer {
         if timeout_at(deadline + 2 * CLOSE_GRACE, ended).await.is_err() {
             warn!(code = "kafka_close_failed", "the Kafka client did not shut down in time; abandoning it");
         }
+        self.retention.finish().await;
         deliveries
     }
 
@@ -300,7 +305,7 @@ impl Producer {
         self.is_purged = false;
         self.is_fatal_signaled = false;
         self.probe.reset();
-        *self.counts = PartitionCounts::new(&self.settings);
+        self.counts.reset(&self.settings);
         *self.batcher = batcher(&self.settings);
         self.reload.cancel();
         tokio::task::spawn_blocking(move || drop(old));

@@ -81,7 +81,7 @@ const BATCHING: &[(&str, &str)] = &[
     (KILOBYTES, "2147483647"),
 ];
 
-/// More bytes than a request needs besides its records.
+/// More bytes than a request needs besides its records, the client ID and the transactional ID.
 const REQUEST_OVERHEAD: usize = 500;
 
 const TIMEOUT: &str = "transaction.timeout.ms";
@@ -213,10 +213,8 @@ impl Settings {
     /// Returns the limits of a batch that librdkafka sends as one request.
     pub(crate) fn max_batch(&self) -> Window {
         let bytes = number(&self.properties, "batch.size").min(self.max_record_bytes());
-        Window {
-            records: number(&self.properties, "batch.num.messages"),
-            bytes: bytes.saturating_sub(REQUEST_OVERHEAD),
-        }
+        let overhead = REQUEST_OVERHEAD + self.get("client.id").len() + self.get("transactional.id").len();
+        Window { records: number(&self.properties, "batch.num.messages"), bytes: bytes.saturating_sub(overhead) }
     }
 
     /// Returns `message.max.bytes` as a number.

@@ -8,6 +8,9 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::time::Timestamp;
 
+/// The code for a record that librdkafka reported as delivered, although no broker acknowledged it.
+pub(crate) const UNACKNOWLEDGED: Code = Code::NoOffset;
+
 /// The facts about an undelivered record that its error message needs. Excludes the record's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Undelivered<'a> {
@@ -166,6 +169,7 @@ fn stable_code(class: Class, code: Code) -> &'static str {
         (_, Code::MessageSizeTooLarge | Code::MessageBatchTooLarge | Code::InvalidMessageSize) => "record_too_large",
         (_, Code::UnsupportedForMessageFormat | Code::UnsupportedCompressionType) => "compression_unsupported",
         (_, Code::PolicyViolation) => "kafka_throttled",
+        (_, UNACKNOWLEDGED) => "record_unacknowledged",
         (_, Code::InvalidTimestamp) => "record_timestamp_refused",
         (Class::Row, Code::UnknownPartition) => "record_partition_missing",
         (_, Code::TopicAuthorizationFailed) => "topic_not_authorized",
@@ -196,6 +200,10 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
         (_, Code::PolicyViolation) => format!(
             "{summary}: the broker is throttling the producer or enforcing a quota; retrying. If this continues, check \
              the cluster's throughput and storage limits"
+        ),
+        (_, UNACKNOWLEDGED) => format!(
+            "{summary}: the broker acknowledged later records of the partition, but not this one; sending it again. \
+             Those records may have overtaken it, so check the order of the topic's keys at this time"
         ),
         (_, Code::InvalidTimestamp) => format!("{summary}: {}", timestamp_advice(record, now_ms())),
         (Class::Row, Code::UnknownPartition) => {
@@ -278,7 +286,7 @@ fn format_timestamp(ms: i64) -> String {
     time.map_or_else(|| format!("{ms} ms"), Timestamp::to_rfc3339)
 }
 
-fn now_ms() -> i64 {
+pub(crate) fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -6,6 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use rdkafka::bindings::RD_KAFKA_OFFSET_INVALID;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::KafkaError;
@@ -268,18 +269,25 @@ impl ProducerContext for Context {
         let Tag { slot, asks_for_partition, is_dated_by_row } = Tag::from_opaque(token.number);
         let (Ok(message) | Err((_, message))) = result;
         let partition = message.partition();
-        let outcome = match result {
-            Ok(_) => {
+        let error = match result {
+            // librdkafka infers the success of a failed request from that of a later one (`rd_kafka_dr_implicit_ack`),
+            // and then has no offset. The inference is wrong if the broker had forgotten the producer.
+            Ok(_) if message.offset() == i64::from(RD_KAFKA_OFFSET_INVALID) => Some(classify::UNACKNOWLEDGED),
+            Ok(_) => None,
+            Err((error, _)) => Some(error.rdkafka_error_code().unwrap_or(Code::Unknown)),
+        };
+        let outcome = match error {
+            None => {
                 if !self.is_healthy.load(Ordering::Relaxed) {
                     self.connectivity().has_delivered = true;
                     self.on_answer();
                 }
                 Ok(partition)
             }
-            Err((error, _)) => {
+            Some(code) => {
                 self.is_shut.store(true, Ordering::Relaxed);
                 Err(Box::new(DeliveryError {
-                    code: error.rdkafka_error_code().unwrap_or(Code::Unknown),
+                    code,
                     topic: message.topic().to_owned(),
                     size: message.key_len() + message.payload_len(),
                     partition: asks_for_partition.then_some(partition),
@@ -365,7 +373,49 @@ impl ClientContext for Context {
 
 #[cfg(test)]
 mod tests {
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::producer::Producer as _;
+    use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
+
     use super::*;
+    use crate::client::inbox::Slot;
+    use crate::client::{Client, message, raw};
+    use crate::settings::Limits;
+
+    /// Bypasses the batcher, so that a broker that does not know the producer gets two requests at once.
+    #[tokio::test]
+    async fn implicit_acknowledgement_is_a_failure() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("orders", 1, 1).unwrap();
+        cluster.broker_round_trip_time(1, std::time::Duration::from_millis(100)).unwrap();
+        cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS]);
+        let servers = cluster.bootstrap_servers();
+        let properties = [("bootstrap.servers", servers.as_str()), ("batch.num.messages", "1")];
+        let settings = Settings::from_properties(properties, Limits { records: 10, bytes: 1 << 20 }).unwrap();
+        let client = Client::new(&settings, Context::new(&settings)).unwrap();
+        let topic = raw::Topic::new(client.raw(), "orders").unwrap();
+        let record = message::Message {
+            key: None,
+            value: None,
+            headers: smallvec::SmallVec::new(),
+            timestamp_ms: 1,
+            is_dated_by_row: false,
+            partition: None,
+        };
+        for position in 0..2 {
+            let tag = Tag { slot: Slot { queue: 0, position }, asks_for_partition: false, is_dated_by_row: false };
+            topic.produce(&record, Some(0), tag.to_opaque()).unwrap();
+        }
+        let mut reports = Vec::new();
+        while reports.len() < 2 {
+            client.context().inbox().arrived().await;
+            client.context().inbox().take(&mut reports);
+        }
+        let error = reports[0].outcome.as_ref().unwrap_err();
+        let failure = client.context().failure(error.code, &error.record());
+        assert!(failure.class == Class::Sink && failure.reason.starts_with("[record_unacknowledged]"), "{failure}");
+        assert!(reports[1].outcome.is_ok() && client.context().is_shut());
+    }
 
     fn after(errors: &[(Code, &str)]) -> (Connectivity, Vec<ErrorKind>) {
         let mut connectivity = Connectivity::default();

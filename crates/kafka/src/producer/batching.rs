@@ -11,7 +11,7 @@
 //! 3. At most [`MAX_BATCHES`] are in flight. An overdue batch does not count, so partitions without a leader leave
 //!    room for the others.
 //!
-//! A partition's first batch is a single record; [`queue`] explains why.
+//! A batch must reach the broker as one request; [`queue`] explains why.
 
 mod pacing;
 mod queue;
@@ -43,10 +43,6 @@ const OVERDUE: Duration = Duration::from_millis(200);
 
 /// A partition is stalled once its batch has been in flight this long, and a newer batch was acknowledged.
 const STALLED: Duration = Duration::from_secs(1);
-
-/// librdkafka sends all parts of a batch with this many records at once (`RD_KAFKA_IDEMP_MAX_INFLIGHT`). Such a batch
-/// may therefore be split: it can exceed the size of one request, and can be sent during a flush.
-const SMALL_BATCH: usize = 5;
 
 /// The settings that batching depends on.
 #[derive(Debug, Clone, Copy)]
@@ -231,15 +227,15 @@ impl<T> Batcher<T> {
     /// Returns the next batch that is due, and counts it as in flight.
     ///
     /// While the client `is_flushing`, it sends records as fast as they are passed in, which would split a batch. A
-    /// large batch therefore waits for the flush to end.
+    /// batch of several records therefore waits for the flush to end.
     pub(crate) fn next_batch(&mut self, now: Instant, is_flushing: bool) -> Option<Batch<T>> {
         self.next_due_at(is_flushing).filter(|due_at| now >= *due_at)?;
         let Reverse((_, index)) = self.ready.pop()?;
         let queue = &mut self.queues[index];
         let is_first_write = !self.options.is_transactional && !queue.is_open(now);
         let (entries, bytes) = match is_first_write || queue.partition().is_none() {
-            true => queue.take(1, Window { records: 1, bytes: 0 }),
-            false => queue.take(SMALL_BATCH, self.options.max_batch),
+            true => queue.take(Window { records: 1, bytes: 0 }),
+            false => queue.take(self.options.max_batch),
         };
         let (topic, partition) = (queue.topic(), queue.partition());
         self.waiting.records -= entries.len();
@@ -273,7 +269,7 @@ impl<T> Batcher<T> {
         let mut withdrawn = Vec::new();
         if std::mem::take(&mut self.waiting).records > 0 {
             for queue in &mut self.queues {
-                withdrawn.extend(queue.take(0, Window::UNLIMITED).0.iter().map(|entry| (queue.topic(), entry.ticket)));
+                withdrawn.extend(queue.take(Window::UNLIMITED).0.iter().map(|entry| (queue.topic(), entry.ticket)));
             }
         }
         withdrawn
@@ -309,7 +305,7 @@ impl<T> Batcher<T> {
         let Window { records, bytes } = self.pacing.waiting_limit();
         let is_full = self.waiting.records >= records || self.waiting.bytes >= bytes;
         let due_at = if self.is_urgent || is_full { since } else { self.pacing.due_at(since) };
-        (!is_flushing || queue.len() <= SMALL_BATCH).then_some(due_at)
+        (!is_flushing || queue.len() == 1).then_some(due_at)
     }
 
     fn is_saturated(&self) -> bool {

@@ -4,6 +4,7 @@
 //! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
 //! operators add partitions to topics whose order matters. A lookup also creates a missing topic, if so configured.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
-use tracing::info;
+use tracing::warn;
 
 use crate::client::Client;
 use crate::settings::Settings;
@@ -58,6 +59,8 @@ pub(super) struct PartitionCounts {
     refresh_at: Option<Instant>,
     /// The settings, if missing topics are created.
     creator: Option<Arc<Settings>>,
+    /// The last count of each topic, including those that earlier clients saw.
+    last_seen: HashMap<Arc<str>, usize>,
 }
 
 impl PartitionCounts {
@@ -75,7 +78,13 @@ impl PartitionCounts {
             refresh_interval,
             refresh_at,
             creator: settings.topic_creation().map(|_| Arc::new(settings.clone())),
+            last_seen: HashMap::new(),
         }
+    }
+
+    /// Forgets the topics and lookups of a client that was replaced.
+    pub(super) fn reset(&mut self, settings: &Settings) {
+        *self = Self { last_seen: std::mem::take(&mut self.last_seen), ..Self::new(settings) };
     }
 
     /// Registers a topic and queues its lookup. Topics are numbered from 0.
@@ -87,6 +96,10 @@ impl PartitionCounts {
 
     pub(super) fn name(&self, topic: usize) -> &str {
         &self.topics[topic].name
+    }
+
+    pub(super) fn shared_name(&self, topic: usize) -> Arc<str> {
+        Arc::clone(&self.topics[topic].name)
     }
 
     /// Queues a lookup, unless one is pending for this topic.
@@ -156,13 +169,26 @@ impl PartitionCounts {
         self.running_for_new -= usize::from(topic.count.is_none());
         topic.answered_at = Some(Instant::now());
         (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
+        if let Some(partitions) = count
+            && let Some(before) = self.last_seen.insert(Arc::clone(&topic.name), partitions)
+            && before != partitions
+        {
+            warn!(
+                code = "topic_partitions_changed",
+                topic = %topic.name,
+                before,
+                partitions,
+                "the topic's partition count has changed, so keys now map to different partitions; a consumer that \
+                 has not caught up can read a key's new events before its old ones"
+            );
+        }
         (index, count)
     }
 }
 
 /// Looks up one topic after another, until the receiver is dropped.
 fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Answer>) {
-    for Topic { index, name: topic, count: known, .. } in topics {
+    for Topic { index, name: topic, .. } in topics {
         let count = match (fetch_count(client, &topic), creator) {
             (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
                 await_count(client, &topic)
@@ -171,16 +197,6 @@ fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answ
         };
         if answers.send((index, count)).is_err() {
             return;
-        }
-        // Log after sending, so that the message is already true for the next record.
-        if let Some((before, partitions)) = known.zip(count).filter(|(known, count)| known != count) {
-            info!(
-                code = "topic_partitions_changed",
-                %topic,
-                before,
-                partitions,
-                "the topic's partition count has changed, so keys now map to different partitions"
-            );
         }
     }
 }

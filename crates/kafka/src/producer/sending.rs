@@ -108,9 +108,21 @@ impl Producer {
         }
         self.counts.start_lookups(&self.client, now);
         if std::mem::take(&mut self.is_unflushed) {
-            let client = self.client.clone();
-            self.flush = Some(tokio::task::spawn_blocking(move || client.raw().flush(FLUSH_LIMIT)));
+            self.start_flush();
         }
+    }
+
+    fn start_flush(&mut self) {
+        let client = self.client.clone();
+        let flush = tokio::task::spawn_blocking(move || client.raw().flush(FLUSH_LIMIT));
+        self.flush = Some(match self.flush.take() {
+            // An earlier flush may end later, and would split a batch that is passed in meanwhile.
+            Some(earlier) => tokio::spawn(async move {
+                let _ = earlier.await;
+                flush.await.unwrap_or(false)
+            }),
+            None => flush,
+        });
     }
 
     /// Returns when [`send_due`](Self::send_due) has work again, unless another event comes first.
@@ -132,7 +144,14 @@ impl Producer {
     pub(super) fn collect(&mut self) {
         let now = Instant::now();
         self.client.context().inbox().take(&mut self.collected);
+        let now_ms = classify::now_ms();
         for Report { slot, outcome } in self.collected.drain(..) {
+            if slot.position == 0
+                && outcome.is_ok()
+                && let Some((topic, age)) = self.retention.old_batch(slot.queue, now_ms)
+            {
+                self.retention.check(&self.settings, self.counts.shared_name(topic), age);
+            }
             let ticket = self.batcher.on_report(slot, outcome.as_ref().ok().copied(), now);
             self.reports.extend(ticket.map(|ticket| Reported { ticket, outcome: outcome.map(drop) }));
         }
@@ -161,6 +180,7 @@ impl Producer {
         let handle = self.topics.get_mut(topic).ok_or(Code::UnknownTopic)?;
         handle.produce(message, partition.or(message.partition), tag.to_opaque())?;
         self.is_unflushed = true;
+        self.retention.on_sent(slot, topic, message.timestamp_ms);
         if partition.is_none() {
             self.counts.request(topic);
         }

@@ -1,22 +1,22 @@
 //! The records of one partition: those that wait, and the batch in flight.
 //!
-//! # First writes
+//! # One request at a time
 //!
 //! A broker orders a producer's batches by per-partition sequence numbers. If it has no state for the producer on a
-//! partition, it accepts any sequence number as the first (KIP-360; `ProducerAppendInfo.checkSequence`). librdkafka may
-//! split a batch into several requests, and a broker that rejects the first of them may then accept the second:
+//! partition, it accepts any sequence number as the first (KIP-360; `ProducerAppendInfo.checkSequence`). It can lose
+//! that state right after an acknowledgement, because it measures `producer.id.expiration.ms` from the timestamp of the
+//! last record. If two requests are in flight, it may then reject the first and accept the second:
 //!
 //! - After a permanent error, a row has overtaken an earlier row.
 //! - After a transient error, such as too few in-sync replicas, the first request is lost. librdkafka reports it as
 //!   delivered because a later one was (`rd_kafka_dr_implicit_ack`).
 //!
-//! A partition's first batch is therefore a single record. Once the broker has accepted it, the broker checks every
-//! later batch, and the partition is *open*. librdkafka requests a new producer id only after a failure that makes
-//! walpost replace the client. If librdkafka bumps the epoch itself, a broker that knew the old epoch accepts only
-//! sequence number 0.
+//! A partition therefore has one batch in flight, which fits in one request and is not passed in during a flush.
 //!
-//! Transactions need no first write. A permanent error aborts the whole transaction, and brokers guard against the
-//! transient case since Kafka 3.6 (KIP-890).
+//! librdkafka takes a batch record by record, so it can still split one if a thread is suspended at that moment. Two
+//! safeguards cover this. The delivery callback treats an implicit acknowledgement as a failure, so nothing is lost.
+//! And where the broker is known to lack the state, the *first write* is a single record, which *opens* the partition.
+//! Transactions need no first write, because any failure aborts them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -139,12 +139,12 @@ impl<T> Queue<T> {
         Some(entry)
     }
 
-    /// Removes as many records as fit in `limit`, but at least `minimum`, and returns them with their size. An emptied
+    /// Removes as many records as fit in `limit`, but at least one, and returns them with their size. An emptied
     /// queue keeps no memory, because there may be thousands.
-    pub(super) fn take(&mut self, minimum: usize, limit: Window) -> (VecDeque<Entry<T>>, usize) {
+    pub(super) fn take(&mut self, limit: Window) -> (VecDeque<Entry<T>>, usize) {
         let (mut records, mut bytes) = (0, 0);
         for entry in &self.waiting {
-            if records >= minimum && (records >= limit.records || bytes + entry.bytes > limit.bytes) {
+            if records > 0 && (records >= limit.records || bytes + entry.bytes > limit.bytes) {
                 break;
             }
             (records, bytes) = (records + 1, bytes + entry.bytes);

@@ -1,7 +1,9 @@
 //! Runs the batcher against a simulated client and cluster, with a seeded random schedule.
 //!
-//! The client splits batches at random, as librdkafka may. The brokers stall, fail, and accept any first request of a
-//! producer, as real ones do. After a failure, the caller starts a new batcher and resends what was not acknowledged.
+//! The brokers stall, fail, and accept any request of a producer that they do not know, as real ones do. Either they
+//! forget the producer at random, or the client splits batches at random (see [`Hazard`]).
+//!
+//! After a failure, the caller starts a new batcher and resends what was not acknowledged.
 //! Every record must arrive, and the first copies must be in order in each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +35,17 @@ struct Event {
     bytes: usize,
 }
 
+/// What can let a request overtake a rejected one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hazard {
+    /// The client splits any batch, but the brokers remember the producer.
+    Splitting,
+    /// The brokers forget the producer, but the client splits only the batches that it gets during a flush.
+    Forgetting,
+}
+
 struct World {
+    hazard: Hazard,
     random: Random,
     now: Instant,
     options: Options,
@@ -56,7 +68,7 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, needs_first_write: bool) -> Self {
+    fn new(seed: u64, hazard: Hazard, needs_first_write: bool) -> Self {
         let (mut random, now) = (Random(seed), Instant::now());
         let counts: Vec<usize> = (0..=random.below(3)).map(|_| 1 + random.below(5)).collect();
         let mut event = |_| {
@@ -76,6 +88,7 @@ impl World {
             is_transactional: !needs_first_write,
         };
         let mut world = Self {
+            hazard,
             random,
             now,
             options,
@@ -147,7 +160,7 @@ impl World {
         self.batcher.tick(self.now);
         while let Some(batch) = self.batcher.next_batch(self.now, is_flushing) {
             assert!(self.rejected.is_empty(), "a batch follows a failure");
-            self.accept(&batch);
+            self.accept(&batch, is_flushing || self.hazard == Hazard::Splitting);
         }
         let deadline = self.batcher.deadline(is_flushing);
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "the producer would spin");
@@ -157,9 +170,9 @@ impl World {
     }
 
     /// Takes a batch as the client does, and splits it into requests.
-    fn accept(&mut self, Batch { queue, topic, partition, entries }: &Batch<()>) {
+    fn accept(&mut self, Batch { queue, topic, partition, entries }: &Batch<()>, may_split: bool) {
         let (bytes, limit) = (entries.iter().map(|entry| entry.bytes).sum::<usize>(), self.options.max_batch);
-        assert!(entries.len() <= SMALL_BATCH || (entries.len() <= limit.records && bytes <= limit.bytes));
+        assert!(entries.len() == 1 || (entries.len() <= limit.records && bytes <= limit.bytes));
         let count = i32::try_from(self.counts[*topic]).unwrap();
         let partition_of = |destination| match destination {
             Destination::Partition(partition) => Some(partition),
@@ -172,7 +185,7 @@ impl World {
         assert!(requests.is_empty(), "a partition has two batches in flight");
         for (position, entry) in entries.iter().enumerate() {
             assert!(partition_of(entry.destination).is_none_or(|expected| expected == partition));
-            if position == 0 || self.random.below(3) == 0 {
+            if position == 0 || (may_split && self.random.below(3) == 0) {
                 requests.push_back(Vec::new());
             }
             requests.back_mut().unwrap().push((Slot { queue: *queue, position }, entry.ticket));
@@ -191,6 +204,9 @@ impl World {
             return;
         }
         let request = self.requests.get_mut(&partition).unwrap().pop_front().unwrap();
+        if self.hazard == Hazard::Forgetting && self.random.below(2) == 0 {
+            self.known.remove(&partition);
+        }
         let is_out_of_sequence = self.rejected.contains(&partition) && self.known.contains(&partition);
         let is_written = !is_out_of_sequence && self.random.below(25) > 0;
         if is_written {
@@ -228,11 +244,18 @@ impl World {
 #[test]
 fn every_record_arrives_in_order() {
     for seed in 0..SEEDS {
-        assert!(World::new(seed, true).run(), "seed {seed}");
+        assert!(World::new(seed, Hazard::Splitting, true).run(), "seed {seed}");
+    }
+}
+
+#[test]
+fn order_does_not_depend_on_the_broker_remembering_the_producer() {
+    for seed in 0..SEEDS {
+        assert!(World::new(seed, Hazard::Forgetting, seed % 2 == 0).run(), "seed {seed}");
     }
 }
 
 #[test]
 fn simulation_detects_reordering_without_first_writes() {
-    assert!((0..SEEDS).any(|seed| !World::new(seed, false).run()));
+    assert!((0..SEEDS).any(|seed| !World::new(seed, Hazard::Splitting, false).run()));
 }

@@ -157,19 +157,21 @@ fn fixed_linger_replaces_the_adaptive_one() {
 }
 
 #[test]
-fn large_records_share_a_round_trip() {
-    let mut fixture = Fixture::opened(Options { max_batch: Window { records: 3_000, bytes: 150 }, ..options() }, 1);
-    fixture.push_to([0; 8]);
-    assert_eq!(shapes(&fixture.due()), [(Some(0), SMALL_BATCH)]);
+fn batch_fits_in_one_request() {
+    for (records, bytes, expected) in [(3_000, 50, 1), (3_000, 250, 2), (3, 1_000, 3)] {
+        let mut fixture = Fixture::opened(Options { max_batch: Window { records, bytes }, ..options() }, 1);
+        fixture.push_to([0; 8]);
+        assert_eq!(shapes(&fixture.due()), [(Some(0), expected)]);
+    }
 }
 
 #[test]
-fn only_small_batches_are_sent_during_a_flush() {
+fn only_single_records_are_sent_during_a_flush() {
     let mut fixture = Fixture::opened(options(), 2);
-    fixture.push_to([0; SMALL_BATCH].into_iter().chain([1; SMALL_BATCH + 1]));
+    fixture.push_to([0, 1, 1]);
     assert_eq!(fixture.batcher.next_batch(fixture.now, true).unwrap().partition, Some(0));
     assert!(fixture.batcher.next_batch(fixture.now, true).is_none());
-    assert_eq!(shapes(&fixture.due()), [(Some(1), SMALL_BATCH + 1)]);
+    assert_eq!(shapes(&fixture.due()), [(Some(1), 2)]);
 }
 
 #[test]

@@ -1,0 +1,115 @@
+//! Records with old timestamps: a broker forgets their producer early, and a topic's retention deletes them.
+
+use std::time::Duration;
+
+use walpost_testkit::relay::{Ended, Says};
+use walpost_testkit::servers::{Kafka, KafkaEndpoint, Operation, Resource, shared_kafka, shared_postgres};
+
+use crate::rig::{LIMIT, Rig, eventually, sleep_for};
+use crate::security::{guarded_kafka, log_in};
+
+const WEEK: (&str, &str) = ("retention.ms", "604800000");
+
+/// Creates a table `events` whose rows name their topics and carry their own timestamps.
+fn dated_rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
+    let mut rig = Rig::empty_on(shared_postgres(), kafka, label);
+    rig.sql(
+        "CREATE TABLE events \
+         (id serial PRIMARY KEY, aggregatetype text, aggregateid text, payload text, created_at timestamptz)",
+    );
+    let route = rig.topic("${routedByValue}");
+    let router = [("route.topic.replacement", route.as_str()), ("table.field.event.timestamp", "created_at")];
+    rig.configure(|config| config.outbox("public.events", &router));
+    rig
+}
+
+/// Inserts one row for each size, in one transaction. The payloads do not compress.
+fn insert(rig: &Rig, topic: &str, age: &str, sizes: &[u32]) {
+    rig.sql(&format!(
+        "INSERT INTO events (aggregatetype, aggregateid, payload, created_at) \
+         SELECT '{topic}', 'key', (SELECT string_agg(md5(random()::text), '') FROM generate_series(1, size / 32)), \
+         now() - interval '{age}' FROM unnest(ARRAY{sizes:?}) AS size"
+    ));
+}
+
+#[track_caller]
+fn catch_up(rig: &Rig) -> Ended {
+    let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
+    ended.assert_success();
+    ended
+}
+
+#[test]
+fn short_run_warns_once_about_each_topic_that_will_delete_its_records() {
+    let rig = dated_rig(shared_kafka(), "expiring");
+    rig.init();
+    let topics = [
+        ("expired", "30 days", WEEK, true),
+        ("nearly", "160 hours", WEEK, true),
+        ("recent", "1 day", WEEK, false),
+        ("unlimited", "30 days", ("retention.ms", "-1"), false),
+        ("compacted", "30 days", ("cleanup.policy", "compact"), false),
+        ("appended", "30 days", ("message.timestamp.type", "LogAppendTime"), false),
+    ];
+    for (topic, age, setting, _) in topics {
+        shared_kafka().create_topic_with(&rig.topic(topic), 1, &[setting]).unwrap();
+        insert(&rig, topic, age, &[32; 20]);
+    }
+    let log = catch_up(&rig).log;
+    for (topic, _, _, is_expiring) in topics {
+        let warning = format!("[records_expiring] … retention.ms = 604800000 … {} … LogAppendTime", rig.topic(topic));
+        assert_eq!(log.count_lines(&warning), usize::from(is_expiring), "{topic}: {log}");
+    }
+    assert!(!log.says("[topic_retention_unknown]"), "{log}");
+}
+
+#[test]
+fn exactly_once_backfill_warns_about_expired_records() {
+    let mut rig = dated_rig(shared_kafka(), "expiring_backfill");
+    rig.keep_all_in_kafka();
+    rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
+    shared_kafka().create_topic_with(&rig.topic("old"), 1, &[WEEK]).unwrap();
+    insert(&rig, "old", "30 days", &[32; 20]);
+    rig.init();
+    catch_up(&rig).assert_said(0, &[&format!("[records_expiring] … {}", rig.topic("old"))]);
+}
+
+#[test]
+#[ignore = "slow: starts a broker with ACLs"]
+fn old_records_cause_a_warning_if_the_retention_is_unreadable() {
+    let kafka = guarded_kafka();
+    let mut rig = dated_rig(kafka.endpoint(), "retention_denied");
+    kafka.endpoint().create_topic(&rig.topic("old"), 1).unwrap();
+    rig.init();
+    let name = rig.database.name().to_owned();
+    let user = kafka.add_user(&name, "pearl").unwrap();
+    user.allow(true, Resource::Topics(&rig.topic("")), &[Operation::Write, Operation::Describe]).unwrap();
+    log_in(&mut rig, &name, "SCRAM-SHA-512", "pearl");
+    insert(&rig, "old", "30 days", &[32]);
+    catch_up(&rig).assert_said(0, &["[topic_retention_unknown] … DescribeConfigs"]);
+}
+
+#[test]
+#[ignore = "slow: starts its own broker"]
+fn rejected_record_is_not_overtaken_after_the_broker_has_forgotten_the_producer() {
+    let kafka = Kafka::builder().property("producer.id.expiration.check.interval.ms", "100").start().unwrap();
+    let mut rig = dated_rig(kafka.endpoint(), "forgotten");
+    kafka.endpoint().create_topic_with(&rig.topic("small"), 1, &[("max.message.bytes", "500000")]).unwrap();
+    // The linger lets both large rows wait together, as they do in a backlog.
+    rig.configure(|config| {
+        config.set("sink.kafka", "linger.ms", r#""500""#).set("sink.kafka", "compression.type", r#""none""#)
+    });
+    rig.init();
+    let relay = rig.start_streaming();
+    let mut consumer = rig.consumer();
+    // This row is older than `producer.id.expiration.ms`, so the broker's next check forgets the producer.
+    insert(&rig, "small", "2 days", &[32]);
+    consumer.read_count(1, LIMIT).unwrap();
+    sleep_for(Duration::from_secs(1));
+    insert(&rig, "small", "2 days", &[600_000, 450_000]);
+    let dead_letters = || rig.sql("SELECT event_id FROM walpost.dead_letter ORDER BY id").concat();
+    eventually("a dead letter", || !dead_letters().is_empty());
+    relay.stop(LIMIT).unwrap().assert_success();
+    assert_eq!(consumer.read_to_end(LIMIT).unwrap().len(), 1);
+    assert_eq!(dead_letters(), ["2", "3"]);
+}
