@@ -5,8 +5,13 @@ mod delivery;
 mod enqueue;
 mod erase;
 mod failures;
+mod hazards;
+mod identity;
 mod instances;
+mod local_time;
+mod locks;
 mod monitoring;
+mod scheduled;
 mod switching;
 mod tables;
 
@@ -68,6 +73,25 @@ impl Polling {
     #[track_caller]
     fn wait_until_all_sent(&self) {
         self.wait_for_count("status <> 'sent'", 0);
+    }
+
+    /// Makes each mark fail until [`allow_marks`](Self::allow_marks), so that a test can act between a read and its mark.
+    fn prevent_marks(&self) {
+        self.sql(
+            "CREATE TABLE gate (); INSERT INTO gate DEFAULT VALUES; \
+             CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS \
+                 'BEGIN IF EXISTS (TABLE public.gate) THEN RAISE ''not yet''; END IF; RETURN NULL; END'; \
+             CREATE TRIGGER gate AFTER UPDATE OF sent_at, last_error OR DELETE ON outbox FOR EACH ROW \
+                 WHEN (current_setting('application_name') <> 'psql') EXECUTE FUNCTION gate()",
+        );
+    }
+
+    fn allow_marks(&self) {
+        self.sql("DELETE FROM gate");
+    }
+
+    fn numbers(&self) -> Vec<i64> {
+        self.records().iter().map(number_of).collect()
     }
 
     fn records(&self) -> Vec<Received> {

@@ -1,5 +1,6 @@
 //! Several instances, and their leases.
 
+use walpost_testkit::relay::Config;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Polling, metric};
@@ -59,4 +60,73 @@ fn lease_tables_of_format_1_open() {
     rig.wait_until_all_sent();
     assert_eq!(rig.assert_in_order(2..=4), 0);
     assert_eq!(rig.value("SELECT token FROM walpost.lease WHERE bucket = 3"), "8");
+}
+
+#[test]
+fn instance_with_another_sink_key_or_ordering_is_refused_until_the_others_stop() {
+    let mut rig = Polling::ready("poll_join");
+    let original = current_config(&mut rig);
+    let first = rig.start_polling();
+    let others = [
+        ("sink.type", original.clone().stdout()),
+        ("poll.ordering", original.clone().set("poll", "ordering", r#""none""#)),
+        ("table.field.event.key", original.clone().outbox("public.outbox", &[("table.field.event.key", "event_type")])),
+    ];
+    for (setting, config) in others {
+        rig.configure(|_| config);
+        rig.call(&["check"]).assert_said(0, &["[poll_settings_differ]", setting]);
+        rig.start().wait(LIMIT).unwrap().assert_said(4, &["[poll_settings_differ]", setting, "stop all instances"]);
+    }
+    rig.configure(|_| original.clone().set("poll", "batch_rows", "7").set("poll", "lease_ms", "1000"));
+    let second = rig.start_polling();
+    first.stop(LIMIT).unwrap().assert_success();
+    // A crashed instance only delays the change.
+    second.kill9().unwrap();
+    rig.configure(|_| original.set("poll", "ordering", r#""none""#));
+    let _third = rig.start_polling();
+    rig.write(1, 3, 1);
+    rig.wait_until_all_sent();
+}
+
+fn current_config(rig: &mut Polling) -> Config {
+    let mut current = Config::default();
+    rig.configure(|config| {
+        current = config.clone();
+        config
+    });
+    current
+}
+
+#[test]
+fn instance_that_was_expired_waits_while_one_with_other_settings_runs() {
+    let mut rig = Polling::ready("poll_rejoin");
+    rig.set("poll", "ordering", r#""none""#);
+    rig.set("poll", "lease_ms", "1000");
+    let frozen = rig.start_polling();
+    frozen.sigstop().unwrap();
+    rig.set("poll", "ordering", r#""key""#);
+    let other = rig.start_polling();
+    frozen.sigcont().unwrap();
+    eventually("the conflict", || frozen.get("/readyz", LIMIT).unwrap().body.contains("poll.ordering"));
+    rig.write(1, 50, 5);
+    rig.wait_for_count("status = 'sent' AND claim_token IS NULL", 50);
+    other.stop(LIMIT).unwrap().assert_success();
+    rig.write(51, 60, 5);
+    rig.wait_for_count("status = 'sent' AND claim_token IS NOT NULL", 10);
+}
+
+#[test]
+fn settings_are_compared_once_init_has_added_their_column() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_upgrade", &[]);
+    rig.sql(include_str!("../formats/polling-1.sql"));
+    rig.call(&["check"]).assert_said(0, &["[poll_settings_unrecorded]"]);
+    let relay = rig.start_polling();
+    rig.init();
+    // This is how an instance without the feature registers.
+    rig.sql("INSERT INTO walpost.poller VALUES ('public.outbox', 'older', now() + interval '1 hour')");
+    eventually("the settings", || rig.value("SELECT count(settings) FROM walpost.poller") == "1");
+    relay.stop(LIMIT).unwrap().assert_success();
+    rig.start_polling().stop(LIMIT).unwrap().assert_success();
+    rig.sql(include_str!("../formats/polling-settings-1.sql"));
+    rig.call(&["check"]).assert_said(0, &["[poll_settings_differ] … recorded-1 … sink.type"]);
 }

@@ -17,16 +17,24 @@
 //! The sessions must be [stateless](crate::ConnectionSettings::stateless).
 
 mod admin;
+mod hazards;
+#[doc(hidden)]
+pub mod internal;
+mod join;
 mod lease;
+mod prune;
 mod read;
 pub mod setup;
 mod sql;
+mod time;
 mod write;
 
-pub use admin::{Blocking, Pruning, Summary};
+pub use admin::{Blocking, Summary};
 pub use lease::Instance;
+pub use prune::Pruning;
 pub use read::Reader;
 use sql::Sql;
+use time::TimeColumn;
 use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
 pub use write::Sweep;
@@ -108,8 +116,8 @@ pub struct PolledTable {
     outbox: Outbox,
     options: Options,
     shape: Table,
-    /// The column that holds a row's insert time, quoted.
-    time: Option<String>,
+    /// The column that holds a row's insert time.
+    time: Option<TimeColumn>,
     sql: Sql,
 }
 
@@ -118,7 +126,8 @@ impl PolledTable {
     #[must_use]
     pub fn new(outbox: Outbox, options: Options, shape: Table, time: Option<&str>) -> Self {
         let sql = Sql::new(&outbox, &options, Some(&shape));
-        Self { outbox, options, shape, time: time.map(crate::client::identifier::quote_identifier), sql }
+        let time = time.map(|name| TimeColumn::new(name, &outbox, Some(&shape)));
+        Self { outbox, options, shape, time, sql }
     }
 
     /// Returns the outbox.

@@ -8,9 +8,11 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
+use walpost_postgres::poll::internal::{Conflict, SharedSettings, hazards, records_settings};
 use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
 
+use crate::backends::schema_check::local_time;
 use crate::backends::setup::SetupError;
 use crate::backends::{schema_check, tables};
 use crate::config::Settings;
@@ -18,6 +20,8 @@ use crate::exit::{CommandError, Exit};
 
 /// The timeout for each statement of a relay, and of the commands that read only unsent rows.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+const STOP_ALL: &str = "to change this setting, stop all instances first";
 
 /// The settings of a relay in poll mode.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +55,15 @@ impl<'a> Polled<'a> {
 
     /// Returns everything that `walpost check` reports about the database.
     pub(crate) async fn findings(self, sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
-        let mut findings = self.plan_findings(&self.plan(sql, false).await?, self.settings.source().may_create());
+        let plan = self.plan(sql, false).await?;
+        let mut findings = self.plan_findings(&plan, self.settings.source().may_create());
+        if let Some(shape) = &plan.table {
+            findings.extend(local_time::of_table(sql, self.settings, self.outbox, shape).await?);
+        }
+        let is_usable = refuse_errors(&findings).is_ok();
+        if let Some(shape) = plan.table.filter(|_| is_usable) {
+            findings.extend(self.hazards(sql, shape).await?);
+        }
         let (slot, database) = (self.settings.source().slot(), self.settings.source().connection().database());
         let is_left = |state: &walpost_core::wal::startup::SlotState| {
             state.active_pid.is_none() && state.database.as_deref() == Some(database)
@@ -67,10 +79,28 @@ impl<'a> Polled<'a> {
         Ok(findings)
     }
 
+    /// Returns the warnings about a table that is set up.
+    async fn hazards(self, sql: &sql::Session, shape: inspect::Table) -> Result<Vec<Finding>, PostgresError> {
+        let time = tables::time_column(self.settings, self.outbox, &shape, None).unwrap_or_default().map(str::to_owned);
+        let table = PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref());
+        let mut findings = hazards(sql, &table).await?;
+        if records_settings(sql).await?
+            && let Some(conflict) = self.shared_settings(&table).conflict(sql, &table).await?
+        {
+            findings.push(Finding::warning(format!("outbox {}", self.outbox.table), describe(&conflict), STOP_ALL));
+        }
+        Ok(findings)
+    }
+
+    pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {
+        SharedSettings::new(table, self.settings.sink().word())
+    }
+
     /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.
     pub(crate) async fn open(self, sql: &sql::Session, by: Option<&str>) -> Result<PolledTable, SetupError> {
         let plan = self.plan(sql, false).await?;
         refuse_errors(&self.plan_findings(&plan, false))?;
+        refuse_errors(local_time::unknown_zone(sql, self.settings, self.outbox).await?.as_slice())?;
         let shape =
             plan.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
         let time = tables::time_column(self.settings, self.outbox, &shape, by).map(|time| time.map(str::to_owned));
@@ -99,6 +129,15 @@ impl<'a> Polled<'a> {
         }
         findings
     }
+}
+
+fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {
+    format!("[poll_settings_differ] the running instance {instance} polls the same rows with {difference}")
+}
+
+/// Returns the error of an instance that must not join the running ones.
+pub(crate) fn refuse_to_join(conflict: &Conflict) -> CommandError {
+    CommandError::with_message(Exit::SourceRefused, format!("{}; {STOP_ALL}", describe(conflict)))
 }
 
 /// Fails if any finding is an error.

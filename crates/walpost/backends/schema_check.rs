@@ -7,6 +7,8 @@
 //! Schema changes during streaming are not checked here. Each row is then validated against the schema that it arrives
 //! with.
 
+pub(crate) mod local_time;
+
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;

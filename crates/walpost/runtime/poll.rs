@@ -4,16 +4,20 @@
 //! `/readyz` reports it.
 
 mod backlog;
+mod changed;
 mod database;
+mod hazards;
+mod membership;
 mod report;
 
 use std::pin::pin;
 use std::time::Duration;
 
 use database::{Database, Response};
+use membership::Membership;
 use report::Reporter;
 use tokio::time::{sleep, sleep_until, timeout};
-use walpost_core::poll::{Fatal, Poller};
+use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
@@ -41,15 +45,16 @@ pub(crate) async fn run(
     mut recorder: Recorder,
     on_start: impl FnOnce(),
 ) -> Outcome {
-    let table = tokio::select! {
-        table = open(polled, &mut recorder) => table?,
+    let (table, membership) = tokio::select! {
+        opened = open(polled, &mut recorder) => opened?,
         () = stop.asked() => return Ok(Exit::Success),
     };
     let clock = recorder.status().clock();
     if polled.settings.http().listen().is_some() || polled.settings.guard().max.is_some() {
         tokio::task::spawn_local(backlog::count(polled.settings.clone(), table.clone(), recorder.status().clone()));
     }
-    let database = Database::start(polled.settings, table);
+    tokio::task::spawn_local(hazards::watch(polled.settings.clone(), table.clone()));
+    let database = Database::start(polled.settings, table, membership);
     tracing::info!(code = "polling", instance = instance(), table = %polled.outbox.table, "polling");
     on_start();
     let mut driver = Driver {
@@ -69,8 +74,8 @@ pub(crate) async fn run(
     outcome
 }
 
-/// Opens the table, and retries while the database is unreachable.
-async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<PolledTable, CommandError> {
+/// Opens the table and joins its instances. Retries while the database is unreachable.
+async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTable, Membership), CommandError> {
     let retry = polled.settings.retry();
     let mut backoff = Backoff::new(retry.initial(), retry.max(), seed());
     loop {
@@ -79,7 +84,9 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<PolledTable
             if polled.settings.source().may_create() {
                 polled.create(&sql).await?;
             }
-            polled.open(&sql, None).await
+            let table = polled.open(&sql, None).await?;
+            let membership = Membership::start(polled, &sql, &table).await?;
+            Ok((table, membership))
         };
         let reason = match attempt.await {
             Err(SetupError::Postgres(error)) if error.class().is_retried() => postgres_error(&error).to_string(),
@@ -167,7 +174,10 @@ impl Driver {
     /// Starts the database requests that are due. Returns `false` if the relay must exit.
     fn advance(&mut self) -> bool {
         let now = self.clock.now();
-        while let Some(request) = self.poller.next_request(now) {
+        while let Some(mut request) = self.poller.next_request(now) {
+            if let Request::Read(read) = &mut request {
+                read.buckets.retain(|bucket| !self.reporter.changed_rows.is_paused(*bucket, now));
+            }
             self.reporter.requested(&request, now);
             self.database.send(request);
         }
@@ -196,7 +206,9 @@ impl Driver {
         match response {
             Response::Leased(grant) => self.poller.leased(grant.ok()),
             Response::Read(read, _) => self.poller.read(read.ok().map(|(rows, _)| rows), now),
-            Response::Written(_, fenced) => self.poller.written(fenced.as_deref().ok(), now),
+            Response::Written(_, written) => {
+                self.poller.written(written.as_ref().ok().map(|written| &*written.fenced), now);
+            }
             Response::Swept(sweep) => self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now),
         }
     }

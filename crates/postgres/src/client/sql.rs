@@ -169,7 +169,7 @@ impl Session {
             Some(_) => self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?,
             None => self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?,
         };
-        Ok(Results(Box::pin(rows)))
+        Ok(Results::Streamed(Box::pin(rows)))
     }
 
     /// Runs a statement that returns exactly one row.
@@ -263,12 +263,24 @@ impl Session {
 }
 
 /// The unread rows of a statement.
-pub(crate) struct Results(Pin<Box<RowStream>>);
+pub(crate) enum Results {
+    Streamed(Pin<Box<RowStream>>),
+    Buffered(std::vec::IntoIter<Row>),
+}
 
 impl Results {
+    pub(crate) fn buffered(rows: Vec<Row>) -> Self {
+        Self::Buffered(rows.into_iter())
+    }
+
     pub(crate) async fn next(&mut self) -> Result<Option<Row>, Error> {
-        let row = poll_fn(|context| self.0.as_mut().poll_next(context)).await;
-        row.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
+        match self {
+            Self::Streamed(rows) => {
+                let row = poll_fn(|context| rows.as_mut().poll_next(context)).await;
+                row.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
+            }
+            Self::Buffered(rows) => Ok(rows.next()),
+        }
     }
 }
 

@@ -1,16 +1,15 @@
-//! The statements behind `walpost status`, `dlq`, `prune` and `reconcile` in poll mode.
+//! The statements behind `walpost status`, `dlq` and `reconcile` in poll mode.
 
 use std::time::Duration;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
-use walpost_core::time::Timestamp;
 
-use super::sql::{Sql, array};
+use super::sql::{Sql, array, change_rows};
+use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, TextRow};
-use crate::retention::Removed;
 
 /// Matches the messages that report a closed topic.
 const ROUTE_CODES: &str = r"'^\[(topic_missing|topic_not_authorized)\]'";
@@ -59,15 +58,6 @@ pub struct Blocking {
     pub age: Option<Duration>,
 }
 
-/// The progress of a prune, which removes sent rows in ID order.
-#[derive(Debug)]
-pub struct Pruning<'a> {
-    session: &'a Session,
-    sql: &'a Sql,
-    is_prunable: String,
-    after_id: Option<i64>,
-}
-
 impl PolledTable {
     /// Counts the unsent rows, and lists the instances.
     ///
@@ -75,7 +65,9 @@ impl PolledTable {
     /// A statement failed.
     pub async fn summary(&self, session: &Session) -> Result<Summary, Error> {
         let Sql { table, name, is_ready, is_timed, may_block, is_parked, columns, statuses, .. } = &self.sql;
-        let (Columns { status, attempt_count, next_attempt_at: next, .. }, dead) = (columns, &statuses.dead);
+        let Columns { status, attempt_count, .. } = columns;
+        let dead = &statuses.dead;
+        let is_due = self.sql.is_due("now()");
         let count = |condition: String| format!("(SELECT count(*) FROM {table} WHERE {condition})");
         let is_new = format!("{is_timed} AND coalesce({attempt_count}, 0) <= 0");
         let is_claimed = match self.options.statuses.processing == self.options.statuses.pending {
@@ -83,16 +75,12 @@ impl PolledTable {
             false => format!("{status} = {}", statuses.processing),
         };
         let counts = [
-            format!(
-                "{} + {}",
-                count(is_ready.clone()),
-                count(format!("{is_new} AND ({next} <= now() OR {is_claimed})"))
-            ),
-            count(format!("{is_new} AND {next} > now() AND NOT {is_claimed}")),
+            format!("{} + {}", count(is_ready.clone()), count(format!("{is_new} AND ({is_due} OR {is_claimed})"))),
+            count(format!("{is_new} AND NOT ({is_due}) AND NOT {is_claimed}")),
             count(format!("{is_timed} AND {attempt_count} > 0")),
             count(format!("({may_block}) AND {is_parked}")),
             count(format!("({may_block}) AND {status} = {dead}")),
-            self.sql.oldest_ready_age(self.time.as_deref()),
+            self.sql.oldest_ready_age(self.time.as_ref()),
         ];
         let row = session.text_row(&format!("SELECT {}", counts.join(", "))).await?;
         let instances = format!(
@@ -117,10 +105,11 @@ impl PolledTable {
     /// The statement failed.
     pub async fn count_pending(&self, session: &Session) -> Result<u64, Error> {
         let Sql { table, is_ready, is_timed, columns, statuses, .. } = &self.sql;
-        let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
+        let Columns { status, attempt_count, .. } = columns;
+        let is_due = self.sql.is_due("now()");
         let count = format!(
             "SELECT (SELECT count(*) FROM {table} WHERE {is_ready}) + (SELECT count(*) FROM {table} \
-             WHERE {is_timed} AND ({next} <= now() OR {attempt_count} > 0 OR {status} <> {}))",
+             WHERE {is_timed} AND ({is_due} OR {attempt_count} > 0 OR {status} <> {}))",
             statuses.pending
         );
         session.text_row(&count).await?.number(0)
@@ -144,7 +133,7 @@ impl PolledTable {
             Some(_) => format!("left({}::text, 100)", quote_identifier(name)),
             None => "NULL".to_owned(),
         };
-        let age = self.time.as_ref().map_or("NULL".to_owned(), |time| {
+        let age = self.time.as_ref().map(TimeColumn::instant).map_or("NULL".to_owned(), |time| {
             format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
         });
         let statement = format!(
@@ -225,22 +214,13 @@ impl PolledTable {
         changed(session, &format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter))).await
     }
 
-    /// Prepares the removal of the sent rows that are older than `cutoff`, or of all sent rows. Without a time column,
-    /// the age counts from when a row was sent.
-    #[must_use]
-    pub fn pruning<'a>(&'a self, session: &'a Session, cutoff: Option<Timestamp>) -> Pruning<'a> {
-        let Sql { columns: Columns { status, sent_at, .. }, statuses, .. } = &self.sql;
-        let time = self.time.as_ref().unwrap_or(sent_at);
-        let is_old = cutoff.map(|cutoff| format!(" AND {time} < timestamptz '{}'", cutoff.to_rfc3339()));
-        let is_prunable = format!("{status} = {}{}", statuses.sent, is_old.unwrap_or_default());
-        Pruning { session, sql: &self.sql, is_prunable, after_id: None }
-    }
-
     async fn make_ready(&self, session: &Session, condition: &str) -> Result<u64, Error> {
         let Sql { table, columns: Columns { status, attempt_count, next_attempt_at, .. }, statuses, .. } = &self.sql;
         let pending = &statuses.pending;
+        let keep_due_time = self.sql.keep_due_time();
         let update = format!(
-            "UPDATE {table} SET {status} = {pending}, {attempt_count} = 0, {next_attempt_at} = NULL WHERE {condition}"
+            "UPDATE {table} SET {status} = {pending}, {attempt_count} = 0, {next_attempt_at} = NULL{keep_due_time} \
+             WHERE {condition}"
         );
         changed(session, &update).await
     }
@@ -250,16 +230,25 @@ impl PolledTable {
         format!("CASE WHEN {is_parked} THEN 'parked' WHEN {last_error} ~ {ROUTE_CODES} THEN 'route' ELSE 'row' END")
     }
 
-    /// Returns a condition that still holds only for blocking rows if a relay changes one of them concurrently.
+    /// Returns a condition for the rows of a filter. It repeats the filter, because a relay may change a row
+    /// concurrently, and a row in another partition may have the same ID.
     fn is_selected(&self, filter: &Filter) -> String {
-        let Sql { may_block, columns: Columns { id, .. }, .. } = &self.sql;
-        format!("{id} = ANY (ARRAY(SELECT {id} {})) AND ({may_block}) IS TRUE", self.selected(filter))
+        let id = &self.sql.columns.id;
+        format!("{id} = ANY (ARRAY(SELECT {id} {})) AND ({}) IS TRUE", self.selected(filter), self.matches(filter))
     }
 
     /// Returns the clauses that select the rows of a filter.
     fn selected(&self, filter: &Filter) -> String {
-        let Sql { table, may_block, is_parked, columns: Columns { id, last_error, .. }, .. } = &self.sql;
-        let Filter { ids, outbox, topic: _, key, reason, causes, states, since, until, limit } = filter;
+        let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
+        let limit = filter.limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
+        // Sorting by an expression keeps the planner from walking the primary key through the sent rows.
+        format!("FROM {table} WHERE {} ORDER BY {id} + 0{limit}", self.matches(filter))
+    }
+
+    /// Returns the condition of a filter, without its limit.
+    fn matches(&self, filter: &Filter) -> String {
+        let Sql { may_block, is_parked, columns: Columns { id, last_error, .. }, .. } = &self.sql;
+        let Filter { ids, outbox, topic: _, key, reason, causes, states, since, until, limit: _ } = filter;
         let mut conditions = vec![format!("({may_block})")];
         let is_open = states.is_empty() || states.contains(&State::Waiting);
         let is_possible = is_open && outbox.as_ref().is_none_or(|name| *name == self.outbox.table);
@@ -273,62 +262,20 @@ impl PolledTable {
         let causes: Vec<String> = causes.iter().map(|cause| quote_literal(CauseKind::word(*cause))).collect();
         conditions.extend((!causes.is_empty()).then(|| format!("{} IN ({})", self.cause(), causes.join(", "))));
         for (bound, operator) in [(since, ">="), (until, "<")] {
-            let time = self.time.as_deref().unwrap_or("NULL");
+            let time = self.time.as_ref().map_or("NULL".to_owned(), TimeColumn::instant);
             conditions.extend(bound.map(|bound| match bound {
                 TimeBound::At(at) => format!("{time} {operator} timestamptz '{}'", at.to_rfc3339()),
                 TimeBound::Ago(age) => format!("{time} {operator} now() - interval '1 second' * {}", age.as_secs_f64()),
             }));
         }
-        let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
-        // Sorting by an expression keeps the planner from walking the primary key through the sent rows.
-        format!("FROM {table} WHERE {} ORDER BY {id} + 0{limit}", conditions.join(" AND "))
-    }
-}
-
-impl Pruning<'_> {
-    /// Counts the rows to remove.
-    ///
-    /// # Errors
-    /// The statement failed.
-    pub async fn count(&self) -> Result<i64, Error> {
-        let count = format!("SELECT count(*) FROM {} WHERE {}", self.sql.table, self.is_prunable);
-        crate::client::sql::field(&self.session.query_one(&count, &[]).await?, 0)
-    }
-
-    /// Deletes the next `limit` rows, in a transaction that stays open until [`commit`](Self::commit). Returns `None` if
-    /// no rows are left.
-    ///
-    /// # Errors
-    /// The rows cannot be deleted. The session must not be used again.
-    pub async fn delete(&mut self, limit: u64, as_json: bool) -> Result<Option<Removed>, Error> {
-        let Sql { table, columns: Columns { id, .. }, .. } = self.sql;
-        let after = self.after_id.map(|after| format!(" AND {id} > {after}")).unwrap_or_default();
-        let rows = format!("FROM {table} AS walpost_row WHERE {}{after}", self.is_prunable);
-        let find = format!("SELECT max({id}) FROM (SELECT {id} {rows} ORDER BY {id} LIMIT {limit}) AS batch");
-        let Ok(last) = self.session.text_row(&find).await?.number(0) else { return Ok(None) };
-        self.after_id = Some(last);
-        let returned = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
-        self.session.begin().await?;
-        self.session.execute_batch("SET LOCAL lock_timeout = '10s'").await?;
-        let deleted = self.session.stream(&format!("DELETE {rows} AND {id} <= {last} RETURNING {returned}"), &[]).await;
-        deleted.map(|rows| Some(Removed(rows)))
-    }
-
-    /// Commits a [deletion](Self::delete), all of whose rows must have been read.
-    ///
-    /// # Errors
-    /// The session has ended.
-    pub async fn commit(&self) -> Result<(), Error> {
-        self.session.execute_batch("COMMIT").await
+        conditions.join(" AND ")
     }
 }
 
 /// Runs an UPDATE or a DELETE, and returns the number of its rows.
 async fn changed(session: &Session, statement: &str) -> Result<u64, Error> {
-    session
-        .text_row(&format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed"))
-        .await?
-        .number(0)
+    let count = format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed");
+    change_rows(session, &count).await?.first().map_or(Ok(0), |row| row.number(0))
 }
 
 fn seconds(row: &TextRow, index: usize) -> Option<Duration> {

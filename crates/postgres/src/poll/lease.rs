@@ -10,7 +10,7 @@ use crate::client::sql::Session;
 
 /// A running relay process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Instance(String);
+pub struct Instance(pub(super) String);
 
 impl Instance {
     /// Creates an instance. No other process may ever have the same name.

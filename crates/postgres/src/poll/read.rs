@@ -17,7 +17,7 @@ use walpost_core::router::{Binding, Routed};
 use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
 use walpost_core::time::Timestamp;
 
-use super::sql::{Sql, after, buckets};
+use super::sql::{Sql, buckets, change_rows, version};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
@@ -31,7 +31,11 @@ const ID: usize = 3;
 const KEY: usize = 4;
 const ATTEMPTS: usize = 5;
 const IS_TIMED: usize = 6;
-const FIELDS: usize = 7;
+const VERSION: usize = 7;
+const FIELDS: usize = 8;
+
+/// The number of fields in the result of [`Reader::shape_query`].
+const SHAPE_FIELDS: usize = 2;
 
 /// The number of due rows that one statement makes ready in a bucket.
 const PROMOTED_ROWS: usize = 5000;
@@ -52,6 +56,7 @@ pub struct Reader {
     /// For each value that a record did not preserve, the name of its column.
     lossy: Vec<Arc<str>>,
     hold_reason: Option<String>,
+    table_oid: Option<u32>,
 }
 
 /// The rows of one bucket that have arrived so far.
@@ -91,6 +96,7 @@ impl Reader {
             shape: description.columns.iter().map(|column| shape_of(column, description)).collect(),
             lossy: Vec::new(),
             hold_reason: None,
+            table_oid: None,
             table,
         }
     }
@@ -106,7 +112,10 @@ impl Reader {
         let statements = format!("{}; {}", self.statement(read), self.shape_query());
         let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
         let visit = |row: TextRow| match row.len() {
-            1 => is_unchanged = row.text(0) == Some(&self.shape),
+            SHAPE_FIELDS => {
+                is_unchanged = row.text(0) == Some(&self.shape);
+                self.table_oid = row.number(1).ok();
+            }
             _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
             _ => {}
         };
@@ -118,7 +127,7 @@ impl Reader {
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
         for Partial { rows, .. } in partials.iter_mut().filter(|partial| partial.timed > read.limit.records) {
-            session.visit(&self.promote(rows.bucket), drop).await?;
+            change_rows(session, &self.promote(rows.bucket)).await?;
             *rows = Rows::new(rows.bucket);
             rows.has_more = true;
         }
@@ -129,6 +138,13 @@ impl Reader {
     #[must_use]
     pub fn hold_reason(&self) -> Option<&str> {
         self.hold_reason.as_deref()
+    }
+
+    /// Unstable. Returns the OID of the table that had the outbox's name at the last read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn table_oid(&self) -> Option<u32> {
+        self.table_oid
     }
 
     /// Routes the rows of a bucket whose schema was pending. If one is still unavailable, the bucket ends before that
@@ -174,6 +190,7 @@ impl Reader {
         let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(&row, (id, bytes), now));
         let is_pending = matches!(&record, Some(Err(error)) if error.pending_reason().is_some());
         let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
+        found.version = Some(row.number(VERSION)?);
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
         found.label = matches!(found.record, Some(Err(_))).then(|| Box::new(self.label(&row)));
         rows.rows.push(found);
@@ -212,30 +229,59 @@ impl Reader {
         Ok(record)
     }
 
-    /// Returns the statement for a read.
-    fn statement(&self, Read { buckets: wanted, limit, .. }: &Read) -> String {
-        let sql @ Sql { table, bucket, key, may_block, columns, .. } = &self.table.sql;
+    /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
+    fn cells(&self, due_time: Option<&str>) -> String {
+        let cell = |(index, name): (usize, &String)| match due_time {
+            Some(time) if self.table.options.due_column.as_ref() == Some(name) => format!("{time} AS walpost_{index}"),
+            _ => format!("{} AS walpost_{index}", quote_identifier(name)),
+        };
+        self.columns.iter().enumerate().map(cell).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the statement for a read that claims its rows.
+    fn claim(&self, read: &Read) -> String {
+        let sql @ Sql { table, bucket, is_open, columns, statuses, .. } = &self.table.sql;
         let Columns { id, status, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
-        let (wanted, ready, due, count) =
-            (buckets(wanted.iter().copied()), sql.ready_rows(), sql.due_rows(), limit.records);
-        let cell = |(index, name): (usize, &String)| format!("{} AS walpost_{index}", quote_identifier(name));
-        let cells: Vec<_> = self.columns.iter().enumerate().map(cell).collect();
-        let cells = cells.join(", ");
+        let wanted = buckets(read.buckets.iter().copied());
+        let ready = sql.ready_rows();
+        let due = sql.due_rows();
+        let count = read.limit.records;
+        let processing = &statuses.processing;
+        let expiry = sql.next_attempt_at.after(self.table.options.settings.lease);
+        let keep_due_time = sql.keep_due_time();
+        // A row in another partition may have the same ID.
+        let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
+        // RETURNING cannot read `xmin` of a row that moves to another partition.
+        let version = version("pg_current_xact_id()::xid");
+        let cells = self.cells(None);
+        format!(
+            "WITH claimed AS (
+                 UPDATE {table} SET {status} = {processing}, {next} = {expiry},
+                     {claim_token} = pg_current_xact_id()::text::int8{keep_due_time}
+                 WHERE {is_available} AND {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
+                     SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+                     UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
+                     LIMIT {count}) AS picked))
+                 RETURNING {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, {cells}
+             ) SELECT * FROM claimed ORDER BY 1, 4"
+        )
+    }
+
+    /// Returns the statement for a read.
+    fn statement(&self, read: &Read) -> String {
         if !self.table.options.settings.is_ordered {
-            let (processing, expiry) = (&sql.statuses.processing, after(self.table.options.settings.lease));
-            return format!(
-                "WITH claimed AS (
-                     UPDATE {table} SET {status} = {processing}, {next} = {expiry},
-                         {claim_token} = pg_current_xact_id()::text::int8
-                     WHERE {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
-                         SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
-                         UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
-                         LIMIT {count}) AS picked))
-                     RETURNING {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {cells}
-                 ) SELECT * FROM claimed ORDER BY 1, 4"
-            );
+            return self.claim(read);
         }
-        let fields = format!("{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {cells}");
+        let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
+        let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
+        let wanted = buckets(read.buckets.iter().copied());
+        let ready = sql.ready_rows();
+        let due = sql.due_rows();
+        let count = read.limit.records;
+        let cells = self.cells(sql.due_time().as_deref());
+        let fields = format!(
+            "{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
+        );
         let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
         format!(
             "SELECT walpost_bucket,
@@ -249,21 +295,24 @@ impl Reader {
     }
 
     fn promote(&self, bucket: u8) -> String {
-        let sql @ Sql { table, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
+        let sql @ Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
+        let keep_due_time = sql.keep_due_time();
+        let is_due = sql.is_due("clock_timestamp()");
         format!(
-            "UPDATE {table} SET {next_attempt_at} = NULL WHERE {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
+            "UPDATE {table} SET {next_attempt_at} = NULL{keep_due_time}
+             WHERE ({is_open} AND {is_due}) IS TRUE AND {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
                  SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE) AS due))",
             buckets([bucket]),
             sql.due_rows()
         )
     }
 
-    /// Returns a query for a text that changes with the name, type or enum labels of any column.
+    /// Returns a query for a text that changes with the name, type or enum labels of any column, and the table's OID.
     fn shape_query(&self) -> String {
         format!(
             "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, \
-                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum) \
-             FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped",
+                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum), attrelid \
+             FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped GROUP BY attrelid",
             quote_literal(&quote_table(&self.table.outbox.table))
         )
     }

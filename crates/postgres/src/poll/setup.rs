@@ -1,20 +1,27 @@
 //! Finds what a database lacks for poll mode, and creates it.
 
 mod enqueue;
+mod indexes;
+mod locking;
 mod table;
 
 pub use enqueue::{enqueue_step, has_enqueue};
+use locking::Lock;
 pub use table::{REFERENCE_COLUMNS, reference_table};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 
 use super::Options;
+use super::join::records_settings;
+use super::sql::oid_of;
 use crate::admin::inspect::{self, OutboxSubject, Table};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 
 const LEASE_TABLES: &str = include_str!("../../../../migrations/0010_leases.sql");
+const POLLER_SETTINGS: &str = include_str!("../../../../migrations/0020_poller_settings.sql");
 
 /// This statement needs the CREATE privilege on the database even if the schema exists.
 const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
@@ -43,21 +50,8 @@ pub struct Step {
     pub reason: String,
     /// Its statements.
     pub sql: String,
-}
-
-impl Step {
-    /// Runs the step.
-    ///
-    /// # Errors
-    /// The role lacks a privilege, or an open transaction keeps the table locked.
-    pub async fn apply(&self, session: &Session) -> Result<(), Error> {
-        if self.target == Target::Index {
-            return session.execute_batch(&self.sql).await;
-        }
-        // Instances that start together take turns. A statement that waits for a lock blocks the application's writes.
-        let start = "SELECT pg_advisory_xact_lock(hashtext('walpost setup')); SET LOCAL lock_timeout = '5s'";
-        session.execute_batch(&format!("{}; {start}; {}", session.local_settings(), self.sql)).await
-    }
+    /// The existing table that it locks first.
+    lock: Option<(TableName, Lock)>,
 }
 
 /// The changes that a database needs, in order.
@@ -101,7 +95,7 @@ impl Plan {
         }
         let access = [inspect::may_write(session, "lease").await?, inspect::may_write(session, "poller").await?];
         if access.contains(&None) {
-            let sql = in_own_schema(session, LEASE_TABLES).await?;
+            let sql = in_own_schema(session, LEASE_TABLES).await? + "\n" + POLLER_SETTINGS;
             plan.step(
                 Target::Own,
                 "creates walpost.lease and walpost.poller, through which instances share the work",
@@ -112,6 +106,9 @@ impl Plan {
             let message = "[lease_table_denied] the role cannot read and write walpost.lease and walpost.poller";
             let remedy = format!("as their owner, run: {}", lease_grants(&role).join("; "));
             plan.missing_privileges.push(Finding::error("walpost.lease", message, remedy));
+        }
+        if !access.contains(&None) && !records_settings(session).await? {
+            plan.add_poller_settings(session).await?;
         }
         plan.table = inspected.found;
         Ok(plan)
@@ -138,8 +135,32 @@ impl Plan {
         Ok(())
     }
 
+    /// Plans the column in which instances record their settings. They publish without it.
+    async fn add_poller_settings(&mut self, session: &Session) -> Result<(), Error> {
+        let message = "[poll_settings_unrecorded] walpost.poller has no column for the settings of the instances, so \
+                       they cannot detect one with another sink type, key or ordering";
+        self.findings.push(Finding::warning("walpost.poller", message, "as the table's owner, run: walpost init"));
+        let table = TableName { schema: "walpost".to_owned(), table: "poller".to_owned() };
+        let is_owned = format!("SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = {}", oid_of(&table));
+        if session.text_row(&is_owned).await?.is_true(0) {
+            self.steps.push(Step {
+                target: Target::Optional,
+                reason: "adds a column to walpost.poller, in which instances compare their settings".to_owned(),
+                sql: POLLER_SETTINGS.to_owned(),
+                lock: Some((table, Lock::All)),
+            });
+        }
+        Ok(())
+    }
+
     fn step(&mut self, target: Target, reason: &str, sql: String) {
-        self.steps.push(Step { target, reason: reason.to_owned(), sql });
+        self.steps.push(Step { target, reason: reason.to_owned(), sql, lock: None });
+    }
+
+    /// Adds a step that locks the outbox table.
+    fn alter(&mut self, table: &TableName, lock: Lock, reason: &str, sql: String) {
+        let lock = Some((table.clone(), lock));
+        self.steps.push(Step { target: Target::Table, reason: reason.to_owned(), sql, lock });
     }
 
     fn error(&mut self, outbox: &Outbox, message: &str, remedy: &str) {

@@ -7,10 +7,27 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::poll::BUCKETS;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 
+use super::time::TimeColumn;
 use super::{Columns, Options, Statuses};
 use crate::admin::inspect::Table;
+use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::{Session, TextRow};
+
+/// A number that changes whenever the server may have lost commits, and may therefore use their transaction IDs again.
+///
+/// A promotion and a crash recovery both end at a new replay position, and another server has another start time. The
+/// timeline would miss a crash, and two standbys that were promoted to the same number. Aurora, whose storage a failover
+/// does not rewind, rejects the functions for WAL positions.
+const SERVER_HISTORY: &str = "(SELECT hashtextextended(concat(pg_postmaster_start_time(), \
+     CASE WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END), 0))";
+
+const LOCK_NOT_AVAILABLE: &str = "55P03";
+
+/// How often a change waits a second for a lock before it fails.
+const LOCK_ATTEMPTS: u32 = 30;
 
 #[derive(Debug, Clone)]
 pub(super) struct Sql {
@@ -34,6 +51,14 @@ pub(super) struct Sql {
     pub(super) is_parked: String,
     /// The part of `may_block` that blocks under the configured policy.
     pub(super) blocks: String,
+    /// Whether the relay has neither tried nor claimed a row, so that a time in it is its writer's.
+    pub(super) is_new: String,
+    /// A row's [`version`].
+    pub(super) version: String,
+    pub(super) next_attempt_at: TimeColumn,
+    pub(super) sent_at: TimeColumn,
+    /// The quoted name of the column for due times.
+    pub(super) due_column: Option<String>,
 }
 
 impl Sql {
@@ -60,6 +85,10 @@ impl Sql {
             OnBadRow::DeadLetter => format!("({may_block}) AND {status} <> {dead}"),
             _ => format!("({may_block})"),
         };
+        let mut is_new = format!("coalesce({attempt_count}, 0) <= 0");
+        if !options.settings.is_ordered {
+            is_new = format!("({is_new} AND {} IS NULL)", columns.claim_token);
+        }
         let only = if shape.is_some_and(|shape| shape.kind == 'p') { "" } else { "ONLY " };
         Self {
             table: format!("{only}{}", quote_table(&outbox.table)),
@@ -72,6 +101,11 @@ impl Sql {
             may_block,
             is_parked,
             blocks,
+            is_new,
+            version: version("xmin"),
+            next_attempt_at: TimeColumn::new(&options.columns.next_attempt_at, outbox, shape),
+            sent_at: TimeColumn::new(&options.columns.sent_at, outbox, shape),
+            due_column: options.due_column.as_deref().map(quote_identifier),
             columns,
             statuses,
         }
@@ -95,10 +129,34 @@ impl Sql {
     /// `now()` could seem not due yet, and its successor would overtake it.
     pub(super) fn due_rows(&self) -> String {
         let Self { table, bucket, is_timed, columns: Columns { next_attempt_at: next, .. }, .. } = self;
-        format!(
-            "FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {next} <= (SELECT clock_timestamp()) \
-             ORDER BY {next}"
-        )
+        let is_due = self.is_due("clock_timestamp()");
+        format!("FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {is_due} ORDER BY {next}")
+    }
+
+    /// Returns the condition that a row's time has come by `clock`.
+    pub(super) fn is_due(&self, clock: &str) -> String {
+        self.next_attempt_at.is_due(clock, &self.is_new)
+    }
+
+    /// Returns the time for which a row's writer scheduled it, if the table has a column to keep that time.
+    pub(super) fn due_time(&self) -> Option<String> {
+        let Self { is_new, columns: Columns { next_attempt_at: next, .. }, .. } = self;
+        let kept = self.due_column.as_ref()?;
+        let scheduled = self.next_attempt_at.instant();
+        Some(format!("CASE WHEN {is_new} AND {next} < 'infinity' THEN {scheduled} ELSE {kept} END"))
+    }
+
+    /// Returns the assignment, with a leading comma, that saves a row's due time before an update overwrites it.
+    pub(super) fn keep_due_time(&self) -> String {
+        match (&self.due_column, self.due_time()) {
+            (Some(column), Some(time)) => format!(", {column} = {time}"),
+            _ => String::new(),
+        }
+    }
+
+    /// Returns the condition that a query lists a row's ID and version. `IS TRUE` keeps the planner from a join.
+    pub(super) fn is_among(&self, query: &str) -> String {
+        format!("(({}::int8, {}) IN ({query})) IS TRUE", self.columns.id, self.version)
     }
 
     /// Returns the clauses that select blocking rows by key and ID. `condition` narrows them down.
@@ -108,15 +166,64 @@ impl Sql {
     }
 
     /// Returns the seconds since the insert of the oldest row that is first in its bucket, or NULL.
-    pub(super) fn oldest_ready_age(&self, time: Option<&str>) -> String {
-        let Some(time) = time else { return "NULL".to_owned() };
+    pub(super) fn oldest_ready_age(&self, time: Option<&TimeColumn>) -> String {
+        let Some(time) = time.map(TimeColumn::instant) else { return "NULL".to_owned() };
         format!(
             "(SELECT extract(epoch FROM now() - min(walpost_time)) FROM {}, \
-             LATERAL (SELECT {time}::timestamptz AS walpost_time {} LIMIT 1) AS first WHERE isfinite(walpost_time))",
+             LATERAL (SELECT {time} AS walpost_time {} LIMIT 1) AS first WHERE isfinite(walpost_time))",
             buckets(0..BUCKETS),
             self.ready_rows()
         )
     }
+}
+
+/// Returns a number that distinguishes a row from every other that had or will have its ID. `writer` is the transaction
+/// that wrote the row.
+///
+/// An ID can be used again after a delete, in another partition, after `TRUNCATE`, in a recreated table and after a
+/// failover. The transaction, the table's file and the server's history cover these cases. They also change with an
+/// update, `VACUUM FULL` and a restart, which only causes duplicates.
+pub(super) fn version(writer: &str) -> String {
+    let file = "coalesce(pg_relation_filenode(tableoid), 0)::int8";
+    format!("((({file} << 32) | {writer}::text::int8) # {SERVER_HISTORY})")
+}
+
+/// Returns a subquery for a table's OID. Unlike a cast to `regclass`, it needs no privilege.
+pub(super) fn oid_of(table: &TableName) -> String {
+    format!(
+        "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+         WHERE nspname = {}::name AND relname = {}::name)",
+        quote_literal(&table.schema),
+        quote_literal(&table.table)
+    )
+}
+
+/// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.
+pub(super) fn with_partitions(table: &TableName) -> String {
+    format!(
+        "WITH RECURSIVE tree (oid) AS (
+             SELECT {}
+             UNION ALL
+             SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid
+             JOIN pg_class AS child ON child.oid = inhrelid WHERE child.relispartition)
+         TABLE tree",
+        oid_of(table)
+    )
+}
+
+/// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
+/// application does not wait for them.
+pub(super) async fn change_rows(session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
+    let statements = format!("SET LOCAL lock_timeout = '1s'; {statement}");
+    for _ in 1..LOCK_ATTEMPTS {
+        match session.text_rows(&statements).await {
+            Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {
+                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            }
+            result => return result,
+        }
+    }
+    session.text_rows(&statements).await
 }
 
 /// Returns an array literal of type `int8[]`.

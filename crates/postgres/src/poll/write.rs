@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
-use super::sql::{Sql, after, array};
+use super::sql::{Sql, array, change_rows};
+use super::time::TimeColumn;
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -15,6 +17,22 @@ const RELEASED_ROWS: usize = 5000;
 
 /// The most characters that `last_error` gets.
 const REASON_CHARACTERS: usize = 2000;
+
+/// A setting that does not exist. Reading it is how a statement fails, and rolls back, when a trigger undid a mark.
+const MARK_UNDONE: &str = "walpost.a_trigger_undid_the_mark";
+const UNDEFINED_OBJECT: &str = "42704";
+
+/// The result of a [write](walpost_core::poll::Request::Write).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Written {
+    /// The buckets whose lease has another token by now.
+    pub fenced: Vec<u8>,
+    /// The IDs of the published rows that stay unsent, because they are no longer the rows that were read.
+    pub changed: Vec<i64>,
+}
+
+/// The ID and the version of a row that was read.
+type ReadRow = (i64, Option<i64>);
 
 /// The result of a [sweep](walpost_core::poll::Request::Sweep).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,20 +62,50 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Vec<u8>>, Error> {
-        let rows = session.text_rows(&self.write_statement(outcomes)).await?;
-        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
-        let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
-        let sent = || outcomes.iter().filter(|of| valid.contains(&of.bucket)).flat_map(|of| of.sent.iter().copied());
-        // The count is also short after a repeated write, and for rows that an operator has deleted.
-        if marked < sent().count() {
-            let (Sql { table, columns: Columns { id, .. }, .. }, is_ours) = (&self.sql, self.is_ours(outcomes));
-            let remains =
-                format!("SELECT EXISTS (SELECT FROM {table} WHERE {is_ours} AND {id} = ANY ({}))", array(sent()));
-            if session.text_row(&remains).await?.is_true(0) {
+        Ok(self.write_and_report(session, outcomes).await?.map(|written| written.fenced))
+    }
+
+    /// Unstable. Like [`write`](Self::write), but also reports the rows that have changed since their read.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn write_and_report(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Written>, Error> {
+        let rows = match change_rows(session, &self.write_statement(outcomes)).await {
+            Err(error) if error.sqlstate() == Some(UNDEFINED_OBJECT) && chain(&error).contains(MARK_UNDONE) => {
                 return Ok(None);
             }
+            result => result?,
+        };
+        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
+        let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
+        let fenced = outcomes.iter().map(|of| of.bucket).filter(|bucket| !valid.contains(bucket)).collect();
+        let sent: Vec<ReadRow> = outcomes.iter().filter(|of| valid.contains(&of.bucket)).flat_map(sent_rows).collect();
+        let mut changed = Vec::new();
+        // The count is also short after a repeated write, and for rows that an operator has deleted.
+        if marked < sent.len() {
+            let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
+            let (ids, versions) = arrays(&sent);
+            let is_unchanged = self.is_unchanged(&sent, &format!("SELECT unnest({ids}), unnest({versions})"));
+            let is_ours = self.is_ours(outcomes);
+            let remaining = format!("SELECT {id}, {is_unchanged} FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})");
+            for row in session.text_rows(&remaining).await? {
+                if row.is_true(1) {
+                    return Ok(None);
+                }
+                changed.push(row.number(0)?);
+            }
         }
-        Ok(Some(outcomes.iter().map(|outcomes| outcomes.bucket).filter(|bucket| !valid.contains(bucket)).collect()))
+        Ok(Some(Written { fenced, changed }))
+    }
+
+    /// Returns the condition that a row is one of `rows`, which `query` lists. Only rows that a [`Reader`](super::Reader)
+    /// did not read have no version.
+    fn is_unchanged(&self, rows: &[ReadRow], query: &str) -> String {
+        match rows.iter().all(|(_, version)| version.is_some()) {
+            true => self.sql.is_among(query),
+            false => "true".to_owned(),
+        }
     }
 
     /// Returns the condition that a row still awaits these outcomes. `IS TRUE` keeps the planner from an index on the
@@ -73,7 +121,7 @@ impl PolledTable {
     }
 
     fn write_statement(&self, outcomes: &[Outcomes]) -> String {
-        let Sql { table, name, is_open, columns, statuses: Statuses { pending, sent, dead, .. }, .. } = &self.sql;
+        let Sql { table, name, columns, statuses: Statuses { pending, sent, dead, .. }, .. } = &self.sql;
         let Columns { id, status, attempt_count, next_attempt_at: next, last_error, sent_at, .. } = columns;
         let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
         // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
@@ -83,44 +131,73 @@ impl PolledTable {
             ),
             false => format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
         };
-        let is_ours = self.is_ours(outcomes);
-        let mut changes = Vec::new();
-        let mut change = |statement: String, ids: &dyn Fn(&Outcomes) -> Vec<i64>, join_condition: &str| {
-            let lists = outcomes.iter().map(|of| (of.bucket, ids(of))).filter(|(_, ids)| !ids.is_empty());
-            let lists = join(lists.map(|(bucket, ids)| format!("({bucket}, {})", array(ids))));
-            changes.extend((!lists.is_empty()).then(|| {
-                format!(
-                    ", change_{} AS ({statement} WHERE {join_condition}{is_ours} AND {id} = ANY (ARRAY(
-                         SELECT unnest(column2) FROM (VALUES {lists}) AS ids WHERE column1 IN (TABLE fence)))
-                     RETURNING {is_open} AS is_open)",
-                    changes.len()
-                )
-            }));
-        };
+        let keep_due_time = self.sql.keep_due_time();
+        let now = self.sql.sent_at.value("now()");
         let mark = match self.options.deletes {
-            true => format!("DELETE FROM {table}"),
-            false => format!("UPDATE {table} SET {status} = {sent}, {sent_at} = now()"),
+            true => format!("DELETE FROM {table} WHERE"),
+            false => format!("UPDATE {table} SET {status} = {sent}, {sent_at} = {now}{keep_due_time} WHERE"),
         };
-        change(mark, &|of| of.sent.clone(), "");
-        change(format!("UPDATE {table} SET {next} = 'infinity'"), &|of| of.parked.clone(), "");
-        for (new_status, is_dead) in [(dead, true), (pending, false)] {
+        let mut changes = self.change("marked", &mark, outcomes, sent_rows);
+        let park = format!("UPDATE {table} SET {next} = 'infinity'{keep_due_time} WHERE");
+        changes += &self.change("parked", &park, outcomes, |of| with_versions(&of.parked, &of.parked_versions));
+        for (change, new_status, is_dead) in [("dead", dead, true), ("retrying", pending, false)] {
             let is_wanted = |failed: &&Failed| failed.retry_after.is_none() == is_dead;
             let failures =
                 join(outcomes.iter().flat_map(|of| &of.failed).filter(is_wanted).map(|failed| self.values(failed)));
             let update = format!(
                 "UPDATE {table} SET {status} = {new_status}, {attempt_count} = walpost_attempts, \
-                 {last_error} = walpost_reason, {next} = walpost_next \
-                 FROM (VALUES {failures}) AS walpost_failed (walpost_id, walpost_attempts, walpost_reason, walpost_next)"
+                 {last_error} = walpost_reason, {next} = walpost_next{keep_due_time} \
+                 FROM (VALUES {failures}) AS walpost_failed (walpost_id, walpost_attempts, walpost_reason, walpost_next) \
+                 WHERE {id} = walpost_id AND"
             );
-            let ids = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|failed| failed.id).collect();
-            change(update, &ids, &format!("{id} = walpost_id AND "));
+            let rows = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|row| (row.id, row.version)).collect();
+            changes += &self.change(change, &update, outcomes, rows);
         }
+        // A trigger that undoes a mark still gives the row a new version, which would be published again and again.
         let marked = match (outcomes.iter().all(|of| of.sent.is_empty()), self.options.deletes) {
-            (true, _) => "0",
-            (false, true) => "SELECT count(*) FROM change_0",
-            (false, false) => "SELECT count(*) FROM change_0 WHERE NOT is_open",
+            (true, _) => "0".to_owned(),
+            (false, true) => "SELECT count(*) FROM marked".to_owned(),
+            (false, false) => format!(
+                "SELECT CASE WHEN bool_or(is_open) THEN current_setting('{MARK_UNDONE}')::int8 ELSE count(*) END \
+                 FROM marked"
+            ),
         };
-        format!("WITH fence AS ({fence}){} SELECT bucket, ({marked}) FROM fence", changes.concat())
+        format!("WITH fence AS ({fence}){changes} SELECT bucket, ({marked}) FROM fence")
+    }
+
+    /// Returns the common table expressions that apply `statement` to some rows of each bucket that passed the fence,
+    /// or nothing if there are no such rows. `statement` ends where a condition can follow.
+    fn change(
+        &self,
+        name: &str,
+        statement: &str,
+        outcomes: &[Outcomes],
+        rows_of: impl Fn(&Outcomes) -> Vec<ReadRow>,
+    ) -> String {
+        let mut all = Vec::new();
+        let mut lists = Vec::new();
+        for of in outcomes {
+            let rows = rows_of(of);
+            let (ids, versions) = arrays(&rows);
+            lists.push(format!("({}, {ids}, {versions})", of.bucket));
+            all.extend(rows);
+        }
+        if all.is_empty() {
+            return String::new();
+        }
+        let Sql { is_open, columns: Columns { id, .. }, .. } = &self.sql;
+        let lists = lists.join(", ");
+        let is_ours = self.is_ours(outcomes);
+        let is_unchanged = self.is_unchanged(&all, &format!("TABLE {name}_rows"));
+        format!(
+            ", {name}_rows AS MATERIALIZED (
+                 SELECT unnest(column2) AS walpost_read_id, unnest(column3) AS walpost_version
+                 FROM (VALUES {lists}) AS lists WHERE column1 IN (TABLE fence)
+             ), {name} AS (
+                 {statement} {is_ours} AND {id} = ANY (ARRAY(SELECT walpost_read_id FROM {name}_rows))
+                     AND {is_unchanged}
+                 RETURNING {is_open} AS is_open)"
+        )
     }
 
     /// Formats a failure so that any column of the right type and any database encoding can store it.
@@ -137,7 +214,8 @@ impl PolledTable {
             }
         }
         reason.truncate(length);
-        let next = failed.retry_after.map_or("NULL::timestamptz".to_owned(), after);
+        let next =
+            failed.retry_after.map_or("NULL::timestamptz".to_owned(), |delay| self.sql.next_attempt_at.after(delay));
         format!("({}, {}, {}, {next})", failed.id, failed.attempts.min(i16::MAX as u32), quote_literal(&reason))
     }
 
@@ -150,7 +228,7 @@ impl PolledTable {
     /// The statement failed.
     pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
         let sql @ Sql { table, key, may_block, is_parked, is_timed, columns, statuses, .. } = &self.sql;
-        let time = format!("{}::timestamptz", self.time.as_deref().unwrap_or("NULL"));
+        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
         let (Columns { id, status, next_attempt_at, .. }, dead) = (columns, &statuses.dead);
         let head = |condition: &str| {
             format!(
@@ -163,7 +241,7 @@ impl PolledTable {
         let statement = format!(
             "WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next),
              released AS (
-                 UPDATE {table} SET {next_attempt_at} = NULL WHERE {id} = ANY (ARRAY(
+                 UPDATE {table} SET {next_attempt_at} = NULL WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY(
                      SELECT walpost_id FROM head,
                          LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
                              FOR UPDATE SKIP LOCKED) AS parked
@@ -175,7 +253,7 @@ impl PolledTable {
                  count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
                  extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
              FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
-            sql.oldest_ready_age(self.time.as_deref())
+            sql.oldest_ready_age(self.time.as_ref())
         );
         let row = session.text_row(&statement).await?;
         let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
@@ -190,6 +268,21 @@ impl PolledTable {
             oldest_retrying: age(6),
         })
     }
+}
+
+fn sent_rows(outcomes: &Outcomes) -> Vec<ReadRow> {
+    with_versions(&outcomes.sent, &outcomes.sent_versions)
+}
+
+fn with_versions(ids: &[i64], versions: &[Option<i64>]) -> Vec<ReadRow> {
+    ids.iter().enumerate().map(|(index, id)| (*id, versions.get(index).copied().flatten())).collect()
+}
+
+/// Returns the array literals of the IDs and of the versions.
+fn arrays(rows: &[ReadRow]) -> (String, String) {
+    let ids = array(rows.iter().map(|(id, _)| *id));
+    let versions = array(rows.iter().filter_map(|(_, version)| *version));
+    (ids, versions)
 }
 
 fn join(items: impl Iterator<Item = String>) -> String {

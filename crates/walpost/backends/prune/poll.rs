@@ -5,12 +5,14 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::PolledTable;
+use walpost_postgres::poll::internal::cascade_to_events;
 
 use super::archive::Archive;
 use super::{Request, consume};
 use crate::backends::polled::Polled;
 use crate::backends::setup::SetupError;
 use crate::config::settings::Retention;
+use crate::exit::{CommandError, Exit};
 
 /// A polled table that may be pruned.
 #[derive(Debug)]
@@ -27,6 +29,14 @@ impl PolledTarget {
         let sql = polled.connect(sql::BULK_TIMEOUT).await?;
         let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
         super::require_delete(&sql, polled.outbox).await?;
+        if let Some(other) = cascade_to_events(&sql, &table).await? {
+            let message = format!(
+                "[prune_cascade] cannot prune {}: ON DELETE CASCADE would also delete rows of {other}, which may be \
+                 unpublished; drop that foreign key, or make it ON DELETE SET NULL",
+                polled.outbox.table
+            );
+            return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+        }
         let open = |directory| Archive::open(directory, &polled.outbox.table, now, polled.settings.archive_key());
         let archive = request.archive.map(open).transpose()?;
         let cutoff = Some(now.before(request.older_than)).filter(|_| !request.older_than.is_zero());
@@ -42,8 +52,8 @@ impl PolledTarget {
     pub(crate) async fn prune(self, retention: &Retention, mut report: impl FnMut(u64)) -> Result<u64, SetupError> {
         let (mut pruning, mut rows) = (self.table.pruning(&self.sql, self.cutoff), 0);
         while let Some(removed) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {
-            rows += consume(removed, self.archive.as_ref()).await?;
-            pruning.commit().await?;
+            consume(removed, self.archive.as_ref()).await?;
+            rows += pruning.commit_and_count().await?;
             report(rows);
             sleep(retention.pause).await;
         }

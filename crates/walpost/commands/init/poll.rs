@@ -1,5 +1,7 @@
 //! `walpost init` in poll mode, and the function `walpost.enqueue` in both modes.
 
+mod steps;
+
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
@@ -8,7 +10,7 @@ use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_ste
 
 use super::Init;
 use crate::backends::polled::{Polled, refuse_errors, require_wal};
-use crate::backends::setup::{Extras, SetupError, postgres_error};
+use crate::backends::setup::{Extras, SetupError};
 use crate::commands::hint;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -20,6 +22,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     // Building an index can take hours.
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
     let mut plan = polled.plan(&sql, options.with_outbox).await?;
+    let planned = plan.steps.len();
     if let Some(role) = &extras.grant_to {
         plan.grant(&sql, polled.outbox, role).await?;
     }
@@ -42,9 +45,10 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         "{}",
         if plan.steps.is_empty() { "the database is already set up" } else { "setting up the database; this command:" }
     );
-    for step in &plan.steps {
-        say!("  - {}", step.reason);
-        apply(step, &sql).await?;
+    let requested = plan.steps.split_off(planned);
+    steps::apply_plan(polled, &sql, plan.steps, options.with_outbox).await?;
+    for step in &requested {
+        steps::apply(step, &sql).await?;
     }
     let mut remaining = polled.findings(&sql).await?;
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
@@ -64,8 +68,7 @@ pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result
         print_sql(&step);
         return Ok(());
     }
-    say!("  - {}", step.reason);
-    apply(&step, &sql).await
+    steps::apply(&step, &sql).await
 }
 
 /// Plans the function for the first outbox table, as it will be after the setup.
@@ -88,22 +91,6 @@ async fn enqueue(sql: &sql::Session, settings: &Settings) -> Result<Step, SetupE
     new_columns.extend((table.is_none() || settings.is_polling()).then_some(schedule));
     let step = enqueue_step(sql, outbox, (table.as_ref(), &new_columns), schedule).await?;
     Ok(step.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?)
-}
-
-async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
-    let Err(error) = step.apply(sql).await else { return Ok(()) };
-    let remedy = match error.sqlstate() {
-        Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
-        Some("55P03") => "an open transaction is using the table, so run this command again",
-        Some("23505" | "23502") if step.target != Target::Own => {
-            "set id under [poll.columns] to a unique or new column"
-        }
-        Some("42P07") => "another table has an index with that name, so rename that index",
-        Some("42P17") => "set table.field.event.key to a column of a text, integer or uuid type",
-        _ => return Err(postgres_error(&error).into()),
-    };
-    let cause = walpost_core::diagnostics::failure::chain(&error);
-    Err(CommandError::with_message(Exit::SourceRefused, format!("{cause}; {remedy}")).into())
 }
 
 fn print_sql(step: &Step) {

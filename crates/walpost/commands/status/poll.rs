@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_postgres::poll::Summary;
+use walpost_postgres::poll::internal::hazards;
 
 use super::relay::{self, Readiness};
 use super::{StatusFormat, guard_warning, report};
@@ -42,11 +44,16 @@ struct Table<'a> {
 pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
     let query = async {
         let sql = polled.connect(STATEMENT_TIMEOUT).await?;
-        Ok::<_, SetupError>(polled.open(&sql, None).await?.summary(&sql).await?)
+        let table = polled.open(&sql, None).await?;
+        Ok::<_, SetupError>((table.summary(&sql).await?, hazards(&sql, &table).await?))
     };
     let (summary, relay) = tokio::join!(query, relay::query(polled.settings));
+    let mut notes = Vec::new();
     let (summary, mut findings) = match summary {
-        Ok(summary) => (Some(summary), Vec::new()),
+        Ok((summary, hazards)) => {
+            notes.extend(hazards.iter().map(Finding::without_severity));
+            (Some(summary), Vec::new())
+        }
         Err(error) => (None, CommandError::from(error).coded_messages()),
     };
     findings.extend(relay.reasons());
@@ -60,13 +67,19 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
     let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying + summary.parked + summary.dead);
     findings.extend(guard_warning(pending.and_then(|rows| Assessment::of_rows(polled.settings.guard(), rows)), &relay));
     match format {
-        StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings),
-        StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings),
+        StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings, &notes),
+        StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings, &notes),
     }
     if findings.is_empty() { Exit::Success } else { Exit::Unwell }
 }
 
-fn print_table(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, findings: &[String]) {
+fn print_table(
+    polled: Polled<'_>,
+    summary: Option<&Summary>,
+    relay: &Readiness,
+    findings: &[String],
+    notes: &[String],
+) {
     say!("relay:      {}, polling {}", polled.settings.name(), printable(&polled.outbox.table.to_string()));
     say!("endpoint:   {}", report::endpoint(relay));
     if let Some(Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. }) = summary {
@@ -85,6 +98,7 @@ fn print_table(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness,
         }
     }
     findings.iter().for_each(|finding| say!("problem:    {}", printable(finding)));
+    notes.iter().for_each(|note| say!("note:       {}", printable(note)));
     let health = if findings.is_empty() { "healthy" } else { "unhealthy" };
     match summary.is_some_and(|summary| summary.dead + summary.retrying > 0) {
         true => say!("status:     {health}; some rows have failed, so run: {}", command("dlq list")),
@@ -92,7 +106,7 @@ fn print_table(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness,
     }
 }
 
-fn print_json(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, findings: &[String]) {
+fn print_json(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, findings: &[String], notes: &[String]) {
     let poll = summary.map(|summary| Table {
         pending: summary.pending,
         scheduled: summary.scheduled,
@@ -104,7 +118,7 @@ fn print_json(polled: Polled<'_>, summary: Option<&Summary>, relay: &Readiness, 
     });
     let endpoint = if let Readiness::Responded { response, .. } = relay { Some(response) } else { None };
     let report =
-        Report { relay: polled.settings.name(), healthy: findings.is_empty(), findings, notes: &[], endpoint, poll };
+        Report { relay: polled.settings.name(), healthy: findings.is_empty(), findings, notes, endpoint, poll };
     // Converting to a `Value` sorts the keys.
     say!("{}", serde_json::to_value(report).expect("all keys are strings"));
 }

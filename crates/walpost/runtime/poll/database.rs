@@ -9,13 +9,14 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::{Instance, PolledTable, Reader, Sweep};
+use walpost_postgres::poll::internal::Written;
+use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
+use super::membership::Membership;
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::telemetry::log;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.
@@ -24,15 +25,15 @@ pub(super) enum Response {
     /// The rows, and the column of each value that their records do not preserve. Also why a bucket waits for a
     /// schema, if one does.
     Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>, Option<Failure>),
-    /// The outcomes, and the buckets among them that another instance has taken.
-    Written(Vec<Outcomes>, Result<Vec<u8>, String>),
+    /// The outcomes, and which of them were not stored.
+    Written(Vec<Outcomes>, Result<Written, String>),
     Swept(Result<Sweep, String>),
 }
 
 struct Shared {
     settings: Settings,
     table: PolledTable,
-    instance: Instance,
+    membership: Membership,
 }
 
 pub(super) struct Database {
@@ -43,12 +44,12 @@ pub(super) struct Database {
 }
 
 impl Database {
-    pub(super) fn start(settings: &Settings, table: PolledTable) -> Self {
-        let shared = Rc::new(Shared { settings: settings.clone(), table, instance: Instance::new(log::instance()) });
+    pub(super) fn start(settings: &Settings, table: PolledTable, membership: Membership) -> Self {
+        let shared = Rc::new(Shared { settings: settings.clone(), table, membership });
         let (sender, responses) = unbounded_channel();
         let workers = [(); 3].map(|()| {
             let (requests, receiver) = unbounded_channel();
-            let worker = Worker { shared: Rc::clone(&shared), session: None, reader: None };
+            let worker = Worker { shared: Rc::clone(&shared), session: None, reader: None, table_oid: None };
             (requests, tokio::task::spawn_local(worker.run(receiver, sender.clone())))
         });
         Self { shared, workers, responses }
@@ -78,7 +79,7 @@ impl Database {
         let [(requests, task), ..] = self.workers;
         drop(requests);
         let Ok(Worker { session: Some(session), .. }) = task.await else { return Ok(()) };
-        self.shared.instance.leave(&session, &self.shared.table).await
+        self.shared.membership.instance.leave(&session, &self.shared.table).await
     }
 }
 
@@ -87,29 +88,36 @@ struct Worker {
     shared: Rc<Shared>,
     session: Option<Session>,
     reader: Option<Reader>,
+    /// The table that the last read found under the outbox's name.
+    table_oid: Option<u32>,
 }
 
 impl Worker {
     async fn run(mut self, mut requests: UnboundedReceiver<Request>, responses: UnboundedSender<Response>) -> Self {
         let shared = Rc::clone(&self.shared);
-        let Shared { table, instance, .. } = &*shared;
+        let Shared { table, membership, .. } = &*shared;
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
-                    Response::Leased(self.attempt(async |sql| Ok(instance.lease(sql, table, &released).await?)).await)
+                    Response::Leased(self.attempt(async |sql| membership.lease(sql, table, &released).await).await)
                 }
                 Request::Read(read) => {
                     let mut reader = self.reader.take().unwrap_or_else(|| Reader::new(table.clone()));
-                    let rows =
-                        self.attempt(async |sql| read_rows(sql, &mut reader, &read, &shared.settings).await).await;
+                    let work = async |sql: &Session| {
+                        membership.require()?;
+                        read_rows(sql, &mut reader, &read, &shared.settings).await
+                    };
+                    let rows = self.attempt(work).await;
+                    self.notice_replacement(reader.table_oid());
                     let reader = self.reader.insert(reader);
                     let hold = reader.hold_reason().map(|reason| Failure::new(Class::Route, reason));
                     Response::Read(rows.map(|rows| (rows, reader.take_lossy_values())), hold)
                 }
                 Request::Write(outcomes) => {
-                    let fenced =
-                        self.attempt(async |sql| table.write(sql, &outcomes).await?.ok_or_else(mark_skipped)).await;
-                    Response::Written(outcomes, fenced)
+                    let work =
+                        async |sql: &Session| table.write_and_report(sql, &outcomes).await?.ok_or_else(mark_skipped);
+                    let written = self.attempt(work).await;
+                    Response::Written(outcomes, written)
                 }
                 _ => Response::Swept(self.attempt(async |sql| Ok(table.sweep(sql).await?)).await),
             };
@@ -117,6 +125,20 @@ impl Worker {
             let _ = responses.send(response);
         }
         self
+    }
+
+    /// Warns if another table has taken the outbox's name, because nothing publishes the rows of the former one.
+    fn notice_replacement(&mut self, oid: Option<u32>) {
+        let Some(oid) = oid else { return };
+        if let Some(former_oid) = self.table_oid.replace(oid).filter(|former| *former != oid) {
+            tracing::warn!(
+                code = "poll_table_replaced",
+                table = %self.shared.table.outbox().table,
+                former_oid,
+                "another table now has the outbox's name, and the relay polls that one; if the former table still \
+                 exists, copy its unsent rows to the new one"
+            );
+        }
     }
 
     async fn attempt<T>(&mut self, work: impl AsyncFnOnce(&Session) -> Result<T, SetupError>) -> Result<T, String> {

@@ -11,7 +11,9 @@ use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
+use walpost_postgres::poll::internal::Written;
 
+use super::changed::ChangedRows;
 use super::database::Response;
 use crate::backends::polled::Polled;
 use crate::runtime::driver::LossLog;
@@ -45,6 +47,7 @@ struct StatementState {
 
 pub(super) struct Reporter {
     pub(super) recorder: Recorder,
+    pub(super) changed_rows: ChangedRows,
     table: TableName,
     stalled_after: Duration,
     report: PollReport,
@@ -62,6 +65,7 @@ impl Reporter {
     pub(super) fn new(polled: Polled<'_>, recorder: Recorder) -> Self {
         Self {
             recorder,
+            changed_rows: ChangedRows::new(polled.outbox.table.clone(), polled.options.settings.lease),
             table: polled.outbox.table.clone(),
             stalled_after: polled.settings.http().stalled_after(),
             report: PollReport::default(),
@@ -126,8 +130,8 @@ impl Reporter {
                 self.report.hold.clone_from(hold);
                 (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now)))
             }
-            Response::Written(outcomes, fenced) => {
-                (Statement::Write, fenced.as_ref().map(|fenced| self.written(outcomes, fenced)))
+            Response::Written(outcomes, written) => {
+                (Statement::Write, written.as_ref().map(|written| self.written(outcomes, written, now)))
             }
             Response::Swept(sweep) => (Statement::Sweep, sweep.as_ref().map(|sweep| self.report.swept(*sweep))),
         };
@@ -165,7 +169,8 @@ impl Reporter {
             )
         });
         let failure = self.statements.iter().find_map(|state| Some(state.failure.as_ref()?.0.clone()));
-        self.recorder.polled(poller, &self.report, failure.or(hang), now);
+        let failure = failure.or(hang).or_else(|| self.changed_rows.failure(now));
+        self.recorder.polled(poller, &self.report, failure, now);
     }
 
     /// Returns when the shared status must be updated, if it is out of date.
@@ -191,7 +196,8 @@ impl Reporter {
         self.loss_log.record(values, now);
     }
 
-    fn written(&mut self, outcomes: &[Outcomes], fenced: &[u8]) {
+    fn written(&mut self, outcomes: &[Outcomes], Written { fenced, changed }: &Written, now: Moment) {
+        self.changed_rows.record(outcomes, changed, now);
         for Outcomes { bucket, sent, parked, failed, .. } in outcomes {
             if fenced.contains(bucket) {
                 self.report.fenced_writes += 1;

@@ -91,6 +91,32 @@ impl Session {
         .await
     }
 
+    /// Runs a statement that cannot be part of a transaction, without the timeouts of the database or role. The server
+    /// abandons it if the client goes away.
+    ///
+    /// This needs session settings. They are sent and reset together with the statement, because a pooler keeps its
+    /// server connection until every request that it has forwarded is answered.
+    pub(crate) async fn execute_without_timeouts(&self, statement: &str) -> Result<(), Error> {
+        let inherited = "SELECT name FROM pg_settings \
+                         WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout') AND reset_val <> '0'";
+        let inherited = self.text_rows(inherited).await?;
+        let mut set = String::new();
+        let mut reset = "RESET client_connection_check_interval".to_owned();
+        for name in inherited.iter().filter_map(|row| row.text(0)) {
+            set += &format!("SET {name} = 0; ");
+            reset += &format!("; RESET {name}");
+        }
+        // A server on Windows rejects the check, and then only finishes the statement.
+        let (set, _check, result, reset) = tokio::join!(
+            biased;
+            self.execute_batch(&set),
+            self.execute_batch("SET client_connection_check_interval = 500"),
+            self.execute_batch(statement),
+            self.execute_batch(&reset),
+        );
+        set.and(result).and(reset)
+    }
+
     /// Like [`visit`](Self::visit), but collects the rows.
     pub(crate) async fn text_rows(&self, statements: &str) -> Result<Vec<TextRow>, Error> {
         let mut rows = Vec::new();

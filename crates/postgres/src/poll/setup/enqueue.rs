@@ -7,7 +7,7 @@ use walpost_core::router::outbox::Outbox;
 use super::{Step, Target, in_own_schema};
 use crate::admin::inspect::Table;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_table};
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 
 const FUNCTION: &str = include_str!("../../../../../migrations/0011_enqueue.sql");
@@ -32,6 +32,7 @@ pub async fn enqueue_step(
     schedule: &str,
 ) -> Result<Result<Step, Finding>, Error> {
     let options = outbox.router.options();
+    let zone = outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
     let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| table.kind_of(name).is_some());
     let event_type = if has("event_type") { "event_type" } else { &options.table_field_event_type };
     let arguments = [
@@ -52,7 +53,7 @@ pub async fn enqueue_step(
             argument == "message_id" && table.and_then(|table| table.kind_of(column)).is_some_and(Kind::is_integer);
         if has(column) && !is_numbered && !columns.contains(&quote_identifier(column)) {
             columns.push(quote_identifier(column));
-            values.push(value(argument, column, table));
+            values.push(value(argument, column, table, zone));
         } else if REQUIRED.contains(&argument) {
             let message = format!(
                 "[enqueue_unsupported] walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is \
@@ -81,16 +82,16 @@ pub async fn enqueue_step(
         true => format!("replaces the function walpost.enqueue, so that all its callers insert into {}", outbox.table),
         false => format!("creates the function walpost.enqueue, which inserts into {}", outbox.table),
     };
-    Ok(Ok(Step { target: Target::Optional, reason, sql: format!("{start}{insert}{end}") }))
+    Ok(Ok(Step { target: Target::Optional, reason, sql: format!("{start}{insert}{end}"), lock: None }))
 }
 
 /// Returns the expression that converts an argument to the type of its column.
-fn value(argument: &str, column: &str, table: Option<&Table>) -> String {
+fn value(argument: &str, column: &str, table: Option<&Table>, zone: &str) -> String {
     let value = if argument == "schema_version" { "coalesce(schema_version, 1)" } else { argument };
     let Some(table) = table else { return value.to_owned() };
     match (table.kind_of(column), table.columns.iter().find(|found| found.name == column)) {
         (Some(Kind::Bytea), _) => format!("convert_to({value}::text, 'UTF8')"),
-        (Some(Kind::Timestamp), _) => format!("{value} AT TIME ZONE 'UTC'"),
+        (Some(Kind::Timestamp), _) => format!("{value} AT TIME ZONE {}", quote_literal(zone)),
         // An explicit cast to varchar(n) would truncate a long value silently.
         (Some(Kind::Text), _) | (_, None) => value.to_owned(),
         (_, Some(found)) => format!("{value}::text::{}", found.type_name),

@@ -4,9 +4,11 @@ use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
-use super::super::sql::Sql;
+use super::super::sql::{Sql, oid_of};
 use super::super::{Columns, Options, Statuses};
-use super::{Plan, Target, table_grants};
+use super::indexes::{self, Index};
+use super::locking::Lock;
+use super::{Plan, Step, Target, table_grants};
 use crate::admin::inspect::{self, Table};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
@@ -40,34 +42,20 @@ const EVENT_COLUMNS: [(&str, &str); 3] = [
 const AUTOVACUUM: &str =
     "autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 50000, vacuum_index_cleanup = on";
 
-/// An index is recognized by the end of its name, so that the table can be renamed.
-const INDEX_SUFFIXES: [&str; 3] = ["_walpost_ready", "_walpost_timed", "_walpost_blocking"];
+/// A constraint that proves that the ID is never NULL, so that `SET NOT NULL` need not scan the table under its lock.
+const ID_CHECK: &str = "walpost_id_not_null";
 
 /// Returns the statements that create the reference table and its indexes for an outbox.
 #[must_use]
 pub fn reference_table(outbox: &Outbox, options: &Options) -> String {
     let table = REFERENCE.split("\n\n").next().unwrap_or_default().replace(REFERENCE_NAME, &quote_table(&outbox.table));
-    let indexes =
-        indexes(outbox, &Sql::new(outbox, options, None)).map(|(name, on)| format!("CREATE INDEX {name} {on}"));
-    format!("{table}\n{}", indexes.join(";\n"))
-}
-
-/// Returns the quoted name and the definition of each index.
-fn indexes(outbox: &Outbox, sql: &Sql) -> [(String, String); 3] {
-    let Sql { bucket, key, is_ready, is_timed, may_block, columns: Columns { id, next_attempt_at, .. }, .. } = sql;
-    let [ready, timed, blocking] = INDEX_SUFFIXES.map(|suffix| index_name(outbox, suffix));
-    let table = quote_table(&outbox.table);
-    [
-        (ready, format!("ON {table} ({bucket}, {id}) WHERE {is_ready}")),
-        (timed, format!("ON {table} ({bucket}, {next_attempt_at}) WHERE {is_timed}")),
-        (blocking, format!("ON {table} ({key}, {id}) WHERE {may_block}")),
-    ]
-}
-
-/// Shortens the table's name so that PostgreSQL, which keeps 63 bytes, does not cut the suffix off.
-fn index_name(outbox: &Outbox, suffix: &str) -> String {
-    let name = &outbox.table.table;
-    quote_identifier(&format!("{}{suffix}", &name[..name.floor_char_boundary(63 - suffix.len())]))
+    let mut statements =
+        Vec::from(Index::partial(&Sql::new(outbox, options, None)).map(|index| index.create(&outbox.table)));
+    if let Some(name) = &options.due_column {
+        let table = quote_table(&outbox.table);
+        statements.push(format!("ALTER TABLE {table} ADD COLUMN {} timestamptz", quote_identifier(name)));
+    }
+    format!("{table}\n{}", statements.join(";\n"))
 }
 
 pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
@@ -94,14 +82,9 @@ pub(super) async fn complete(
     }
     add_columns(plan, outbox, options, shape);
     check_hazards(plan, outbox, options, shape);
-    let oid = format!(
-        "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-         WHERE nspname::text = {} AND relname::text = {})",
-        quote_literal(&outbox.table.schema),
-        quote_literal(&outbox.table.table)
-    );
+    let oid = oid_of(&outbox.table);
     check_statuses(plan, session, (outbox, options), (shape, &oid)).await?;
-    add_indexes(plan, session, (outbox, options), (shape, &oid)).await?;
+    indexes::add(plan, session, outbox, options, shape).await?;
     let delete = if options.deletes { "AND has_table_privilege(oid, 'DELETE')" } else { "" };
     let facts = format!(
         "SELECT has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT') \
@@ -127,7 +110,9 @@ pub(super) async fn complete(
     }
     if facts.is_true(2) && shape.is_owned {
         let sql = format!("ALTER TABLE {} SET ({AUTOVACUUM})", quote_table(&outbox.table));
-        plan.step(Target::Optional, "makes autovacuum run after 50,000 published rows, whatever the table's size", sql);
+        let reason = "makes autovacuum run after 50,000 published rows, whatever the table's size".to_owned();
+        let lock = Some((outbox.table.clone(), Lock::Maintenance));
+        plan.steps.push(Step { target: Target::Optional, reason, sql, lock });
     }
     plan.findings.extend(facts.text(3).map(|sequence| {
         let message = "[poll_sequence_cached] the ID sequence caches values, so events may be published out of order";
@@ -152,19 +137,25 @@ fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Tabl
         ("sent_at", sent_at, "timestamptz", time),
     ];
     wanted.extend((!options.settings.is_ordered).then_some(("claim_token", &**claim_token, "bigint", integer)));
+    if let Some(name) = &options.due_column {
+        wanted.push(("due_column", name, "timestamptz", |kind| kind == Kind::Timestamptz));
+    }
     let column = |name: &str| shape.description.column(name);
     let mut changes = Vec::new();
     for (key, name, definition, accepts) in wanted {
         match shape.kind_of(name) {
             None => changes.push(format!("ADD COLUMN {} {definition}", quote_identifier(name))),
             Some(kind) if accepts(kind) => {}
-            Some(_) => plan.error(
-                outbox,
-                &format!("[poll_column_type] column \"{name}\" has a type that poll mode cannot use as its {key}"),
-                &format!(
-                    "name a new column, as in {key} = \"walpost_{key}\" under [poll.columns]; walpost init adds it"
-                ),
-            ),
+            Some(_) => {
+                let section = if key == "due_column" { "[poll]" } else { "[poll.columns]" };
+                plan.error(
+                    outbox,
+                    &format!("[poll_column_type] column \"{name}\" has a type that poll mode cannot use as its {key}"),
+                    &format!(
+                        "name a new column, as in {key} = \"walpost_{key}\" under {section}; walpost init adds it"
+                    ),
+                );
+            }
         }
     }
     let required = outbox.router.required_columns();
@@ -183,27 +174,68 @@ fn add_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Tabl
         changes.push(format!("ALTER COLUMN {} SET DEFAULT {pending}", quote_identifier(status)));
     }
     if column(id).is_some_and(|column| !column.not_null) {
-        changes.push(format!("ALTER COLUMN {} SET NOT NULL", quote_identifier(id)));
+        forbid_null_ids(plan, outbox, id);
     }
     if !changes.is_empty() {
         let sql = format!("ALTER TABLE {}\n    {}", quote_table(&outbox.table), changes.join(",\n    "));
-        plan.step(Target::Table, &format!("alters the columns of {} for polling", outbox.table), sql);
+        let mut reason = format!("alters the columns of {} for polling", outbox.table);
+        let mut lock = Lock::All;
+        // These two columns get another value in each row.
+        if column(id).is_none() || (required.contains(&"message_id") && column("message_id").is_none()) {
+            reason += ", which rewrites the table: all its readers and writers wait until that is done";
+            lock = Lock::Rewrite;
+        }
+        plan.alter(&outbox.table, lock, &reason, sql);
     }
     if column(status).is_none() {
-        let (table, status) = (quote_table(&outbox.table), quote_identifier(status));
-        let message = "[poll_rows_pending] the new status column makes all existing rows pending";
-        let remedy = format!(
-            "if some are already published, mark them before the first run: UPDATE {table} SET {status} = {} WHERE …",
-            quote_literal(&options.statuses.sent)
-        );
-        plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
+        plan.findings.push(all_rows_pending(outbox, options));
     }
+}
+
+fn all_rows_pending(outbox: &Outbox, options: &Options) -> Finding {
+    let message = "[poll_rows_pending] the new status column makes all existing rows pending";
+    let remedy = format!(
+        "if some are already published, mark them before the first run: UPDATE {} SET {} = {} WHERE …",
+        quote_table(&outbox.table),
+        quote_identifier(&options.columns.status),
+        quote_literal(&options.statuses.sent)
+    );
+    Finding::note(format!("outbox {}", outbox.table), message, remedy)
+}
+
+/// Makes the ID column NOT NULL, and scans the table only while writers can continue.
+fn forbid_null_ids(plan: &mut Plan, outbox: &Outbox, id: &str) {
+    let name = &outbox.table;
+    let table = quote_table(name);
+    let id = quote_identifier(id);
+    // Without this test, a failed validation would leave the constraint behind, and it would reject the next insert.
+    let test = format!(
+        "BEGIN IF EXISTS (SELECT FROM {table} WHERE {id} IS NULL) THEN \
+         RAISE not_null_violation USING MESSAGE = 'the ID column contains NULL'; END IF; END"
+    );
+    plan.alter(
+        name,
+        Lock::Maintenance,
+        &format!("checks that every row has an {id}"),
+        format!("DO {}", quote_literal(&test)),
+    );
+    let add = format!(
+        "ALTER TABLE {table} DROP CONSTRAINT IF EXISTS {ID_CHECK}, \
+         ADD CONSTRAINT {ID_CHECK} CHECK ({id} IS NOT NULL) NOT VALID"
+    );
+    plan.alter(name, Lock::All, &format!("adds the temporary constraint {ID_CHECK}"), add);
+    let validate = format!("ALTER TABLE {table} VALIDATE CONSTRAINT {ID_CHECK}");
+    plan.alter(name, Lock::Maintenance, "validates that constraint", validate);
+    let replace =
+        format!("ALTER TABLE {table} ALTER COLUMN {id} SET NOT NULL;\nALTER TABLE {table} DROP CONSTRAINT {ID_CHECK}");
+    plan.alter(name, Lock::All, "replaces that constraint with NOT NULL", replace);
 }
 
 /// Reports the shapes and settings with which the relay would miss or damage rows without any error.
 fn check_hazards(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table) {
     let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token } = &options.columns;
-    let written = [status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
+    let mut written = vec![status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
+    written.extend(&options.due_column);
     if let Some(name) = written.iter().find(|name| outbox.router.required_columns().contains(&name.as_str())) {
         let message = format!("[config_conflict] the relay would overwrite column \"{name}\", which the router reads");
         plan.error(outbox, &message, "name another column under [poll.columns]");
@@ -227,7 +259,7 @@ fn check_hazards(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Ta
     }
     if shape.kind == 'p' && shape.identity != std::slice::from_ref(id) {
         let message = format!("[poll_id_not_unique] nothing keeps column \"{id}\" unique across the partitions");
-        warn(message, "fill it from one sequence, because marking a row marks every row with its ID");
+        warn(message, "fill it from one sequence, because the ID gives the order and selects rows in walpost dlq");
     }
 }
 
@@ -271,45 +303,6 @@ async fn check_statuses(
             &format!("[poll_status_invalid] the type or a constraint of column \"{name}\" rejects the value {value:?}"),
             &format!("set {key} under [poll.statuses] to a value that the column accepts{alternative}"),
         );
-    }
-    Ok(())
-}
-
-async fn add_indexes(
-    plan: &mut Plan,
-    session: &Session,
-    (outbox, options): (&Outbox, &Options),
-    (shape, oid): (&Table, &str),
-) -> Result<(), Error> {
-    // A unique index of a partitioned table must include the partition key, so the ID can only come first in one.
-    let is_partitioned = shape.kind == 'p';
-    let existing = format!(
-        "SELECT relname, indexrelid::regclass, indisvalid, attname::text = {} AND indpred IS NULL \
-             AND ({is_partitioned} OR (indisunique AND indnkeyatts = 1)) \
-         FROM pg_index JOIN pg_class ON oid = indexrelid \
-         LEFT JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0] WHERE indrelid = {oid}",
-        quote_literal(&options.columns.id)
-    );
-    let existing = session.text_rows(&existing).await?;
-    let (sql, concurrently) =
-        (Sql::new(outbox, options, Some(shape)), if is_partitioned { "" } else { "CONCURRENTLY " });
-    let mut wanted: Vec<_> = INDEX_SUFFIXES.into_iter().zip(indexes(outbox, &sql)).map(|index| (index, "")).collect();
-    if !existing.iter().any(|index| index.is_true(2) && index.is_true(3)) {
-        let on = format!("ON {} ({})", quote_table(&outbox.table), sql.columns.id);
-        let unique = if is_partitioned { "" } else { "UNIQUE " };
-        wanted.insert(0, (("_walpost_id", (index_name(outbox, "_walpost_id"), on)), unique));
-    }
-    for ((suffix, (name, on)), unique) in wanted {
-        match existing.iter().find(|index| index.text(0).is_some_and(|name| name.ends_with(suffix))) {
-            Some(index) if index.is_true(2) && suffix != "_walpost_id" => continue,
-            Some(index) => {
-                let drop = format!("DROP INDEX {concurrently}{}", index.text(1).unwrap_or_default());
-                plan.step(Target::Index, &format!("drops the unusable index {name}"), drop);
-            }
-            None => {}
-        }
-        let create = format!("CREATE {unique}INDEX {concurrently}{name} {on}");
-        plan.step(Target::Index, &format!("creates the index {name}"), create);
     }
     Ok(())
 }

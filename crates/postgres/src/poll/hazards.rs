@@ -1,0 +1,154 @@
+//! Finds the ways in which a polled table can lose events without any error.
+
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::table::TableName;
+
+use super::PolledTable;
+use super::sql::{Sql, oid_of, with_partitions};
+use crate::client::error::Error;
+use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::sql::Session;
+
+/// Returns a warning for each hazard. The role must be able to read the table.
+///
+/// # Errors
+/// A statement failed.
+pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Finding>, Error> {
+    let subject = format!("outbox {}", table.outbox.table);
+    let tables = with_partitions(&table.outbox.table);
+    let mut findings = Vec::new();
+
+    let unlogged = format!("SELECT oid::regclass FROM pg_class WHERE oid IN ({tables}) AND relpersistence = 'u'");
+    if let Some(name) = first_text(session, &unlogged).await? {
+        let message = format!("[poll_table_unlogged] {name} is unlogged, so a crash or failover loses its unsent rows");
+        findings.push(Finding::warning(&subject, message, format!("run ALTER TABLE {name} SET LOGGED")));
+    }
+
+    let cascade = format!(
+        "SELECT format('%I to %s', conname, confrelid::regclass) FROM pg_constraint
+         WHERE conrelid IN ({tables}) AND confdeltype = 'c' ORDER BY conparentid"
+    );
+    if let Some(key) = first_text(session, &cascade).await? {
+        let message = format!(
+            "[poll_rows_cascade] the foreign key {key} has ON DELETE CASCADE, so deleting a row there deletes events \
+             that are not published yet"
+        );
+        findings.push(Finding::warning(&subject, message, "drop the foreign key, or make it ON DELETE SET NULL"));
+    }
+
+    for former in abandoned_tables(session, table).await? {
+        let message = format!(
+            "[poll_rows_left_behind] {former} has the outbox's indexes and unsent rows, but no relay has polled it; it \
+             may be a renamed outbox or a detached partition"
+        );
+        findings.push(Finding::warning(&subject, message, "move its unsent rows to the outbox, or run a relay for it"));
+    }
+
+    if has_undated_schedule(session, table).await? {
+        let message = "[poll_due_time_unused] rows are scheduled more than a day ahead, but the retention of Kafka and \
+                       of walpost may count from their insert, and delete them as soon as they are sent";
+        findings.push(Finding::warning(&subject, message, "set poll.due_column = \"due_at\", and run: walpost init"));
+    }
+
+    if let Some(zone) = outdated_enqueue_zone(session, table).await? {
+        let message = format!("[enqueue_time_zone] walpost.enqueue does not write not_before in the time zone {zone}");
+        findings.push(Finding::warning(&subject, message, "run: walpost init --with-enqueue"));
+    }
+    Ok(findings)
+}
+
+/// Returns a table with events, if deleting rows of this table would delete rows there through foreign keys.
+///
+/// A table has events if it has the indexes of poll mode or is in a publication.
+///
+/// # Errors
+/// The catalog cannot be read.
+pub async fn cascade_to_events(session: &Session, table: &PolledTable) -> Result<Option<String>, Error> {
+    let statement = format!(
+        "WITH RECURSIVE reached (oid) AS (
+             SELECT conrelid FROM pg_constraint WHERE confrelid IN ({}) AND confdeltype = 'c'
+             UNION
+             SELECT conrelid FROM pg_constraint JOIN reached ON confrelid = reached.oid WHERE confdeltype = 'c')
+         SELECT reached.oid::regclass FROM reached
+         WHERE EXISTS (SELECT FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid
+                       WHERE indrelid = reached.oid AND relname ~ '_walpost_ready$')
+             OR EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = reached.oid)",
+        with_partitions(&table.outbox.table)
+    );
+    first_text(session, &statement).await
+}
+
+/// Returns the other tables with unsent rows that have an index like the outbox's index of ready rows, and no leases.
+async fn abandoned_tables(session: &Session, table: &PolledTable) -> Result<Vec<TableName>, Error> {
+    let ours = oid_of(&table.outbox.table);
+    let alike = format!(
+        "SELECT DISTINCT nspname, heap.relname
+         FROM pg_index AS ready
+         JOIN pg_class AS index ON index.oid = ready.indexrelid
+         JOIN pg_index AS other ON other.indrelid <> ready.indrelid
+             AND other.indclass = ready.indclass AND other.indpred IS NOT NULL AND other.indexprs IS NOT NULL
+         JOIN pg_class AS heap ON heap.oid = other.indrelid
+         JOIN pg_namespace AS schema ON schema.oid = heap.relnamespace
+         WHERE ready.indrelid = {ours} AND index.relname ~ '_walpost_ready$'
+             AND NOT heap.relispartition AND heap.relpersistence <> 't'
+             AND heap.oid NOT IN (SELECT relid::oid FROM pg_partition_ancestors({ours}))
+             AND has_schema_privilege(schema.oid, 'USAGE') AND has_table_privilege(heap.oid, 'SELECT')
+             AND pg_get_expr(other.indexprs, other.indrelid) = pg_get_expr(ready.indexprs, ready.indrelid)
+             AND pg_get_expr(other.indpred, other.indrelid) = pg_get_expr(ready.indpred, ready.indrelid)"
+    );
+    let Sql { is_ready, is_timed, may_block, .. } = &table.sql;
+    let mut abandoned = Vec::new();
+    for row in session.text_rows(&alike).await? {
+        let text = |index| row.text(index).unwrap_or_default().to_owned();
+        let name = TableName { schema: text(0), table: text(1) };
+        let has_rows = |condition| format!("EXISTS (SELECT FROM {} WHERE {condition})", quote_table(&name));
+        let is_abandoned = format!(
+            "SELECT NOT EXISTS (SELECT FROM walpost.lease WHERE outbox = {}) AND ({})",
+            quote_literal(&name.to_string()),
+            [is_ready, is_timed, may_block].map(has_rows).join(" OR ")
+        );
+        match session.text_row(&is_abandoned).await {
+            Ok(row) => abandoned.extend(row.is_true(0).then_some(name)),
+            // The table has other columns after all, or the lease table does not exist yet.
+            Err(error) if error.sqlstate().is_some_and(|state| state.starts_with("42")) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(abandoned)
+}
+
+async fn has_undated_schedule(session: &Session, table: &PolledTable) -> Result<bool, Error> {
+    let has_timestamp = table.outbox.router.options().table_field_event_timestamp.is_some();
+    if table.options.due_column.is_some() || !(has_timestamp || table.has_time()) {
+        return Ok(false);
+    }
+    let Sql { table: from, is_timed, is_new, columns, .. } = &table.sql;
+    let exists = format!(
+        "SELECT EXISTS (SELECT FROM {from} WHERE {is_timed} AND {is_new} AND {} > now() + interval '1 day')",
+        columns.next_attempt_at
+    );
+    Ok(session.text_row(&exists).await?.is_true(0))
+}
+
+/// Returns the outbox's zone, if `walpost.enqueue` schedules its rows in another.
+async fn outdated_enqueue_zone<'a>(session: &Session, table: &'a PolledTable) -> Result<Option<&'a str>, Error> {
+    if table.shape.kind_of(&table.options.columns.next_attempt_at) != Some(Kind::Timestamp) {
+        return Ok(None);
+    }
+    let zone = table.outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
+    let insert = format!("INSERT INTO {} ", quote_table(&table.outbox.table));
+    let conversion = format!("not_before AT TIME ZONE {}", quote_literal(zone));
+    let exists = format!(
+        "SELECT EXISTS (SELECT FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
+             WHERE nspname = 'walpost' AND proname = 'enqueue' AND strpos(prosrc, {}) > 0 AND strpos(prosrc, {}) = 0)",
+        quote_literal(&insert),
+        quote_literal(&conversion)
+    );
+    Ok(session.text_row(&exists).await?.is_true(0).then_some(zone))
+}
+
+async fn first_text(session: &Session, query: &str) -> Result<Option<String>, Error> {
+    let rows = session.text_rows(&format!("{query} LIMIT 1")).await?;
+    Ok(rows.first().and_then(|row| row.text(0)).map(str::to_owned))
+}

@@ -1,0 +1,136 @@
+//! Keeps an instance from polling beside one whose settings would make them lose or reorder events.
+
+use std::collections::BTreeMap;
+
+use super::sql::{after, oid_of};
+use super::{Instance, PolledTable};
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::{Session, TextRow};
+
+/// The format of `walpost.poller.settings`.
+const VERSION: u32 = 1;
+
+/// The settings that all instances of a table must share, by their configuration keys.
+#[derive(Debug, Clone)]
+pub struct SharedSettings {
+    values: BTreeMap<&'static str, String>,
+}
+
+/// A running instance that another must not join.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Conflict {
+    /// Its name.
+    pub instance: String,
+    /// Its value of a setting that differs, and the other instance's, as a phrase.
+    pub difference: String,
+    /// When it expires. This changes for as long as it runs.
+    pub expires_at: String,
+}
+
+/// Returns whether `walpost.poller` has the column for the settings.
+///
+/// # Errors
+/// The catalog cannot be read.
+pub async fn records_settings(session: &Session) -> Result<bool, Error> {
+    let exists = "SELECT EXISTS (
+                      SELECT FROM pg_attribute
+                      JOIN pg_class AS class ON class.oid = attrelid
+                      JOIN pg_namespace AS schema ON schema.oid = relnamespace
+                      WHERE nspname = 'walpost' AND relname = 'poller' AND attname = 'settings')";
+    Ok(session.text_row(exists).await?.is_true(0))
+}
+
+impl SharedSettings {
+    /// Collects the settings of an instance.
+    #[must_use]
+    pub fn new(table: &PolledTable, sink_type: &str) -> Self {
+        let ordering = if table.options.settings.is_ordered { "key" } else { "none" };
+        let values = [
+            ("sink.type", sink_type),
+            ("poll.ordering", ordering),
+            ("poll.columns.id", &table.options.columns.id),
+            ("poll.columns.status", &table.options.columns.status),
+            ("table.field.event.key", &table.outbox.router.options().table_field_event_key),
+        ];
+        Self { values: values.into_iter().map(|(key, value)| (key, value.to_owned())).collect() }
+    }
+
+    /// Returns a running instance that one with these settings must not join.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn conflict(&self, session: &Session, table: &PolledTable) -> Result<Option<Conflict>, Error> {
+        let rows = session.text_rows(&self.conflict_query(table, "true")).await?;
+        Ok(rows.first().map(read_conflict))
+    }
+
+    /// Records an instance as running with these settings, unless it conflicts with another. Call it before each lease
+    /// request, because others may have started while the instance was expired.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn join(
+        &self,
+        session: &Session,
+        table: &PolledTable,
+        instance: &Instance,
+    ) -> Result<Option<Conflict>, Error> {
+        let me = &instance.0;
+        let outbox = &table.sql.name;
+        let expiry = after(table.options.settings.lease);
+        let is_new = format!(
+            "NOT EXISTS (SELECT FROM walpost.poller
+                 WHERE outbox = {outbox} AND instance = {me} AND settings IS NOT NULL
+                     AND expires_at > clock_timestamp())"
+        );
+        // The lock makes instances that start together take turns, so that the second one sees the first.
+        let statements = format!(
+            "SELECT pg_advisory_xact_lock(hashtext('walpost pollers')) WHERE {is_new};
+             WITH other AS ({}), joined AS (
+                 INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
+                 SELECT {outbox}, {me}, {expiry},
+                     jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {})
+                 WHERE NOT EXISTS (TABLE other)
+                 ON CONFLICT (outbox, instance)
+                 DO UPDATE SET expires_at = excluded.expires_at, settings = excluded.settings
+             )
+             TABLE other",
+            self.conflict_query(table, &is_new),
+            oid_of(&table.outbox.table),
+            self.as_jsonb()
+        );
+        let rows = session.text_rows(&statements).await?;
+        Ok(rows.iter().find(|row| row.len() > 1).map(read_conflict))
+    }
+
+    fn as_jsonb(&self) -> String {
+        format!("{}::jsonb", quote_literal(&serde_json::json!(self.values).to_string()))
+    }
+
+    /// A table and one of its partitions have the same rows, but separate leases.
+    fn conflict_query(&self, table: &PolledTable, condition: &str) -> String {
+        let outbox = &table.sql.name;
+        let ours = oid_of(&table.outbox.table);
+        let theirs = "(settings->>'table_oid')::oid";
+        format!(
+            "SELECT instance, expires_at, format('%s = \"%s\", not \"%s\"', setting, theirs, ours)
+             FROM walpost.poller, LATERAL (
+                 SELECT key AS setting, settings->'shared'->>key AS theirs, value AS ours
+                 FROM jsonb_each_text({}) WHERE outbox = {outbox}
+                 UNION ALL
+                 SELECT 'outbox.table', outbox, {outbox}
+                 WHERE {ours} IN (SELECT relid::oid FROM pg_partition_ancestors({theirs}))
+                     OR {theirs} IN (SELECT relid::oid FROM pg_partition_ancestors({ours}))
+             ) AS compared
+             WHERE {condition} AND expires_at > clock_timestamp() AND theirs <> ours
+             ORDER BY instance, setting LIMIT 1",
+            self.as_jsonb()
+        )
+    }
+}
+
+fn read_conflict(row: &TextRow) -> Conflict {
+    let text = |index| row.text(index).unwrap_or_default().to_owned();
+    Conflict { instance: text(0), expires_at: text(1), difference: text(2) }
+}

@@ -1,0 +1,148 @@
+//! Removes sent rows in batches.
+//!
+//! A batch is read into memory first, and deleted after the caller has archived it. The table is not locked meanwhile,
+//! because a migration would queue behind that lock, and all writers behind the migration.
+
+use walpost_core::time::Timestamp;
+
+use super::PolledTable;
+use super::sql::{Sql, array};
+use crate::client::error::Error;
+use crate::client::sql::{Results, Session, field};
+use crate::retention::Removed;
+
+/// A batch ends with the row that brings its JSON to this size.
+const BATCH_BYTES: usize = 16 << 20;
+
+/// The progress of a prune, which removes sent rows in ID order.
+#[derive(Debug)]
+pub struct Pruning<'a> {
+    session: &'a Session,
+    sql: &'a Sql,
+    is_prunable: String,
+    /// The IDs and versions of the current batch.
+    ids: Vec<i64>,
+    versions: Vec<i64>,
+    /// The number of rows that are expected to fit in a batch.
+    fitting_rows: u64,
+}
+
+impl PolledTable {
+    /// Prepares the removal of the sent rows that are older than `cutoff`, or of all sent rows. Without a time column,
+    /// the age counts from when a row was sent. So does that of a row that waited for its time.
+    #[must_use]
+    pub fn pruning<'a>(&'a self, session: &'a Session, cutoff: Option<Timestamp>) -> Pruning<'a> {
+        let Sql { columns, statuses, sent_at, due_column, .. } = &self.sql;
+        let mut conditions = vec![format!("{} = {}", columns.status, statuses.sent)];
+        if let Some(cutoff) = cutoff {
+            let cutoff = format!("timestamptz '{}'", cutoff.to_rfc3339());
+            conditions.push(self.time.as_ref().unwrap_or(sent_at).is_before(&cutoff));
+            let due = due_column.as_deref().unwrap_or("NULL");
+            let has_waited = format!("({} IS NOT NULL OR {due} IS NOT NULL)", columns.next_attempt_at);
+            conditions.push(format!("({has_waited} AND {} >= {cutoff}) IS NOT TRUE", sent_at.instant()));
+        }
+        Pruning {
+            session,
+            sql: &self.sql,
+            is_prunable: conditions.join(" AND "),
+            ids: Vec::new(),
+            versions: Vec::new(),
+            fitting_rows: u64::MAX,
+        }
+    }
+}
+
+impl Pruning<'_> {
+    /// Counts the rows to remove.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn count(&self) -> Result<i64, Error> {
+        let count = format!("SELECT count(*) FROM {} WHERE {}", self.sql.table, self.is_prunable);
+        field(&self.session.query_one(&count, &[]).await?, 0)
+    }
+
+    /// Selects up to `limit` further rows, which [`commit`](Self::commit) then deletes. Other prunes of the table wait
+    /// until then. Returns `None` if no rows are left.
+    ///
+    /// # Errors
+    /// The rows cannot be read. The session must not be used again.
+    pub async fn delete(&mut self, limit: u64, as_json: bool) -> Result<Option<Removed>, Error> {
+        let Sql { table, name, columns, version, .. } = self.sql;
+        let id = &columns.id;
+        let after = self.ids.last().map(|last| format!(" AND {id} > {last}")).unwrap_or_default();
+        let json = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
+        let select = format!(
+            "SELECT {json} AS walpost_json, {id}::int8 AS walpost_id, {version} AS walpost_version
+             FROM {table} AS walpost_row WHERE {}{after} ORDER BY {id} LIMIT {}",
+            self.is_prunable,
+            limit.min(self.fitting_rows)
+        );
+        self.session.begin().await?;
+        let take_turn = format!(
+            "SET LOCAL lock_timeout = '60s';
+             SELECT pg_advisory_xact_lock(hashtext('walpost poll prune'), hashtext({name}));
+             SAVEPOINT reading"
+        );
+        self.session.execute_batch(&take_turn).await?;
+        let batch = self.keep_batch(self.session.stream(&select, &[]).await?).await?;
+        if self.ids.is_empty() {
+            return self.session.execute_batch("COMMIT").await.map(|()| None);
+        }
+        // This releases the lock on the table, but not the advisory lock.
+        self.session.execute_batch("ROLLBACK TO reading; RELEASE reading").await?;
+        Ok(Some(Removed(batch)))
+    }
+
+    /// Reads all rows, and keeps those that fit in a batch.
+    async fn keep_batch(&mut self, mut results: Results) -> Result<Results, Error> {
+        self.ids.clear();
+        self.versions.clear();
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        while let Some(row) = results.next().await? {
+            if bytes < BATCH_BYTES {
+                bytes += field::<&str>(&row, "walpost_json")?.len();
+                self.ids.push(field(&row, "walpost_id")?);
+                self.versions.push(field(&row, "walpost_version")?);
+                rows.push(row);
+            }
+        }
+        let kept = rows.len() as u64;
+        self.fitting_rows = if bytes < BATCH_BYTES { self.fitting_rows.saturating_mul(2) } else { kept };
+        Ok(Results::buffered(rows))
+    }
+
+    /// Deletes the rows that [`delete`](Self::delete) selected.
+    ///
+    /// # Errors
+    /// The rows cannot be deleted. The session must not be used again.
+    pub async fn commit(&self) -> Result<(), Error> {
+        self.commit_and_count().await.map(drop)
+    }
+
+    /// Unstable. Like [`commit`](Self::commit), but returns the number of deleted rows. A row that is locked or has
+    /// changed stays for the next prune.
+    ///
+    /// # Errors
+    /// The rows cannot be deleted. The session must not be used again.
+    #[doc(hidden)]
+    pub async fn commit_and_count(&self) -> Result<u64, Error> {
+        let Sql { table, columns, .. } = self.sql;
+        let id = &columns.id;
+        let ids = array(self.ids.iter().copied());
+        let versions = array(self.versions.iter().copied());
+        // The subqueries hide the size of the arrays from the planner, which then always hashes them.
+        let is_unchanged = self.sql.is_among(&format!("SELECT unnest((SELECT {ids})), unnest((SELECT {versions}))"));
+        let statements = format!(
+            "SET LOCAL lock_timeout = '1s';
+             WITH deleted AS (
+                 DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
+                     SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))
+                 RETURNING 1)
+             SELECT count(*) FROM deleted;
+             COMMIT"
+        );
+        self.session.text_row(&statements).await?.number(0)
+    }
+}

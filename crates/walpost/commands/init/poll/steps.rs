@@ -1,0 +1,146 @@
+//! Applies the steps of poll mode's setup, and tries again while the application uses the table.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use walpost_core::diagnostics::failure::chain;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::setup::{Step, Target};
+
+use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::backends::setup::{SetupError, postgres_error};
+use crate::exit::{CommandError, Exit};
+
+/// How long one step waits for its lock in total.
+const WAIT_LIMIT: Duration = Duration::from_secs(300);
+
+/// The shortest pause between attempts, in which the application writes undisturbed.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The time between two checks for a migration that waits for a step.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+const LOCK_NOT_AVAILABLE: &str = "55P03";
+const DEADLOCK_DETECTED: &str = "40P01";
+const QUERY_CANCELED: &str = "57014";
+
+/// Applies a step that locks no existing table.
+pub(super) async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
+    say!("  - {}", step.reason);
+    step.apply(sql).await.map_err(|error| explain(step, &error))
+}
+
+/// Applies the steps of a plan. After a canceled step it plans again, because that step may have left an invalid
+/// index, or the table may have a new partition.
+pub(super) async fn apply_plan(
+    polled: Polled<'_>,
+    sql: &sql::Session,
+    steps: Vec<Step>,
+    with_outbox: bool,
+) -> Result<(), SetupError> {
+    let mut steps = steps.into_iter();
+    let mut deadline = Instant::now() + WAIT_LIMIT;
+    while let Some(step) = steps.next() {
+        say!("  - {}", step.reason);
+        if apply_patiently(polled, sql, &step, deadline).await? {
+            deadline = Instant::now() + WAIT_LIMIT;
+        } else {
+            steps = polled.plan(sql, with_outbox).await?.steps.into_iter();
+        }
+    }
+    Ok(())
+}
+
+/// Applies a step once it gets its lock. Returns `false` if it was canceled so that writers can continue.
+async fn apply_patiently(
+    polled: Polled<'_>,
+    sql: &sql::Session,
+    step: &Step,
+    deadline: Instant,
+) -> Result<bool, SetupError> {
+    loop {
+        let has_given_way = Cell::new(false);
+        let result = tokio::select! {
+            result = step.apply(sql) => result,
+            never = give_way(polled, &has_given_way), if step.may_scan() => match never {},
+        };
+        let Err(error) = result else { return Ok(true) };
+        match error.sqlstate() {
+            Some(QUERY_CANCELED) if step.may_scan() => {
+                // Otherwise an operator has canceled it.
+                if !has_given_way.get() {
+                    return Err(explain(step, &error));
+                }
+                complain!("[init_gave_way] a migration is waiting for the table, so this step starts again after it");
+                sleep(PAUSE).await;
+                return Ok(false);
+            }
+            Some(state @ (LOCK_NOT_AVAILABLE | DEADLOCK_DETECTED | QUERY_CANCELED)) => {
+                wait_for_blockers(sql, step, deadline).await?;
+                if state == QUERY_CANCELED || step.target == Target::Index {
+                    return Ok(false);
+                }
+            }
+            _ => return Err(explain(step, &error)),
+        }
+    }
+}
+
+/// Cancels the running step whenever a migration waits for it.
+async fn give_way(polled: Polled<'_>, has_given_way: &Cell<bool>) -> Infallible {
+    loop {
+        sleep(WATCH_INTERVAL).await;
+        // If the server is unreachable, the step reports that itself.
+        let Ok(sql) = polled.connect(STATEMENT_TIMEOUT).await else { continue };
+        while let Ok(blocks) = Step::blocks_migration(&sql).await {
+            if blocks {
+                has_given_way.set(true);
+                let _ = Step::give_way(&sql).await;
+            }
+            sleep(WATCH_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits until the transactions that are now in a step's way have ended. Watching them blocks nobody.
+async fn wait_for_blockers(sql: &sql::Session, step: &Step, deadline: Instant) -> Result<(), SetupError> {
+    let mut open = step.blockers(sql).await?;
+    let pids: Vec<i32> = open.iter().map(|(pid, _)| *pid).collect();
+    let what = match pids.is_empty() {
+        true => "a moment in which the step can finish without delaying writers".to_owned(),
+        false => format!("open transactions that use the table: {}", inspect::describe_processes(&pids)),
+    };
+    complain!("[waiting_for_writers] waiting for {what}");
+    while Instant::now() < deadline {
+        sleep(PAUSE).await;
+        let current = step.blockers(sql).await?;
+        open.retain(|blocker| current.contains(blocker));
+        if open.is_empty() {
+            return Ok(());
+        }
+    }
+    let message = format!(
+        "[writers_timeout] waited {} s for {what}; end those transactions or pause the writers, and run this command \
+         again",
+        WAIT_LIMIT.as_secs()
+    );
+    Err(CommandError::with_message(Exit::SourceRefused, message).into())
+}
+
+fn explain(step: &Step, error: &PostgresError) -> SetupError {
+    let remedy = match error.sqlstate() {
+        Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
+        Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
+        Some("23505" | "23502" | "23514") if step.target != Target::Own => {
+            "set id under [poll.columns] to a unique or new column"
+        }
+        Some("42P07") => "another table has an index with that name, so rename that index",
+        Some("42P17") => "set table.field.event.key to a column of a text, integer or uuid type",
+        _ => return postgres_error(error).into(),
+    };
+    CommandError::with_message(Exit::SourceRefused, format!("{}; {remedy}", chain(error))).into()
+}

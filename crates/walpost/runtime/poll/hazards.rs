@@ -1,0 +1,34 @@
+//! Looks for new ways in which the table can lose events, because a migration can add them while the relay runs.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use walpost_postgres::client::sql::Session;
+use walpost_postgres::poll::PolledTable;
+use walpost_postgres::poll::internal::hazards;
+
+use crate::backends::polled::STATEMENT_TIMEOUT;
+use crate::config::Settings;
+use crate::telemetry::events;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// Checks forever, and logs each hazard when it appears.
+pub(super) async fn watch(settings: Settings, table: PolledTable) {
+    let mut known = Vec::new();
+    loop {
+        sleep(INTERVAL).await;
+        let check = async {
+            let sql = Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+            hazards(&sql, &table).await
+        };
+        match check.await {
+            Ok(found) => {
+                found.iter().filter(|finding| !known.contains(*finding)).for_each(events::finding);
+                known = found;
+            }
+            // The poller reports an unreachable database itself.
+            Err(error) => tracing::debug!(%error, "cannot check the table"),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The commands and the relay never keep the application's writes waiting.
+
+use std::time::Duration;
+
+use walpost_core::router::outbox::Outbox;
+use walpost_core::router::{Options as RouterOptions, Router};
+use walpost_postgres::ConnectionSettings;
+use walpost_postgres::admin::inspect::{OutboxSubject, inspect_table};
+use walpost_postgres::client::sql::Session;
+use walpost_postgres::poll::{Options, PolledTable};
+use walpost_testkit::relay::toml_string;
+use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
+
+use super::Polling;
+use crate::rig::{LIMIT, eventually, sleep_for, while_locked};
+
+const COLUMNS: &str = "id bigserial, message_id uuid DEFAULT gen_random_uuid(), aggregate_type text, aggregate_id text, \
+     event_type text, payload jsonb, headers jsonb, occurred_at timestamptz DEFAULT now()";
+const STATE: &str = "status text DEFAULT 'pending', attempt_count int DEFAULT 0, next_attempt_at timestamptz, \
+     last_error text, sent_at timestamptz";
+const INSERT: &str = "INSERT INTO outbox (aggregate_type, aggregate_id) VALUES ('order', 'k')";
+const INVALID_INDEXES: &str = "SELECT count(*) FROM pg_index WHERE NOT indisvalid";
+
+/// Runs a statement that fails if it waits two seconds for a lock.
+#[track_caller]
+fn without_waiting(rig: &Polling, statement: &str) {
+    rig.sql(&format!("SET lock_timeout = '2s'; SET statement_timeout = 0; {statement}"));
+}
+
+fn wait_for_waiting(rig: &Polling, statement: &str) {
+    let waiting = format!(
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' \
+         AND query LIKE '%{statement}%'"
+    );
+    eventually(&format!("{statement} to wait"), || rig.value(&waiting) == "1");
+}
+
+#[test]
+fn init_waits_for_an_open_transaction_without_blocking_others() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_wait", &[]);
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}); ALTER TABLE outbox ALTER id DROP NOT NULL"));
+    let init = while_locked(&rig.database, INSERT, || {
+        let init = rig.walpost.begin(&["init"]).unwrap();
+        eventually("the report", || {
+            without_waiting(&rig, INSERT);
+            init.log().contains("waiting for open transactions")
+        });
+        without_waiting(&rig, INSERT);
+        init
+    });
+    let ended = init.wait(LIMIT).unwrap();
+    ended.assert_said(0, &["[waiting_for_writers]", "validates that constraint"]);
+    assert!(!ended.output.contains("rewrites"), "{}", ended.output);
+    assert_eq!(rig.value("SELECT count(*) FROM pg_constraint WHERE conname = 'walpost_id_not_null'"), "0");
+    rig.call(&["init"]).assert_said(0, &["already set up"]);
+}
+
+#[test]
+fn rewrite_is_announced_and_null_ids_leave_no_constraint() {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_rewrite", &[]);
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, sparse int); {INSERT}"));
+    rig.set("poll.columns", "id", r#""sparse""#);
+    rig.call(&["init"]).assert_said(4, &["contains NULL", "[poll.columns]"]);
+    rig.sql(INSERT);
+    rig.set("poll.columns", "id", r#""position""#);
+    rig.call(&["init", "--dry-run"]).assert_said(0, &["rewrites the table"]);
+    rig.call(&["init"]).assert_said(0, &["rewrites the table"]);
+}
+
+#[test]
+fn partitions_are_indexed_concurrently_and_an_interrupted_init_resumes() {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_parts", &[]);
+    rig.sql(&format!(
+        "CREATE TABLE outbox ({COLUMNS}, {STATE}) PARTITION BY LIST (aggregate_type); \
+         CREATE TABLE invoices PARTITION OF outbox FOR VALUES IN ('invoice'); \
+         CREATE TABLE others PARTITION OF outbox DEFAULT PARTITION BY LIST (aggregate_id); \
+         CREATE TABLE rest PARTITION OF others DEFAULT"
+    ));
+    while_locked(&rig.database, INSERT, || {
+        let init = rig.walpost.begin(&["init"]).unwrap();
+        wait_for_waiting(&rig, "INDEX CONCURRENTLY");
+        without_waiting(&rig, INSERT);
+        init.kill9().unwrap();
+        let builds = "SELECT count(*) FROM pg_stat_progress_create_index WHERE datname = current_database()";
+        eventually("the server to abandon the build", || rig.value(builds) == "0");
+    });
+    assert_eq!(rig.value(INVALID_INDEXES), "1");
+    rig.call(&["init"]).assert_said(0, &["drops the unusable index", "from those of the partitions"]);
+    assert_eq!(rig.value(INVALID_INDEXES), "0");
+    let indexes = "SELECT count(*) FROM pg_indexes WHERE schemaname = 'public'";
+    assert_eq!(rig.value(indexes), "16");
+    rig.call(&["init"]).assert_said(0, &["already set up"]);
+}
+
+#[test]
+fn index_build_ignores_the_timeouts_of_the_database_and_gives_way_to_a_migration() {
+    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_init_timeout", &[]);
+    let name = rig.database.name().to_owned();
+    rig.set("source", "url", &toml_string(&pooler.url(&name)));
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS}, {STATE})"));
+    // A concurrent build waits for every older snapshot.
+    let init = while_locked(&rig.database, "SELECT 1", || {
+        rig.sql(&format!(
+            "ALTER DATABASE {name} SET statement_timeout = 1000; ALTER DATABASE {name} SET lock_timeout = 200"
+        ));
+        let init = rig.walpost.begin(&["init"]).unwrap();
+        wait_for_waiting(&rig, "INDEX CONCURRENTLY");
+        sleep_for(Duration::from_millis(1200));
+        assert!(init.is_running(), "{}", init.log());
+        without_waiting(&rig, "ALTER TABLE outbox ADD added int");
+        init
+    });
+    init.wait(LIMIT).unwrap().assert_said(0, &["[init_gave_way]"]);
+    assert_eq!(rig.value(INVALID_INDEXES), "0");
+}
+
+#[test]
+fn command_that_waits_for_one_row_releases_the_others() {
+    let rig = Polling::ready("poll_dlq_lock");
+    rig.write(1, 2, 2);
+    rig.sql("UPDATE outbox SET status = 'dead'");
+    let replay = while_locked(&rig.database, "SELECT FROM outbox WHERE id = 2 FOR UPDATE", || {
+        let replay = rig.walpost.begin(&["dlq", "replay", "--all", "--yes"]).unwrap();
+        wait_for_waiting(&rig, "WITH changed");
+        without_waiting(&rig, "UPDATE outbox SET event_type = 'Corrected' WHERE id = 1");
+        replay
+    });
+    replay.wait(LIMIT).unwrap().assert_said(0, &["2 rows pending again"]);
+}
+
+#[tokio::test]
+async fn prune_locks_nothing_while_it_archives_and_keeps_a_row_that_changed() {
+    let rig = Polling::ready("poll_prune_lock");
+    rig.write(1, 3, 1);
+    rig.sql("UPDATE outbox SET status = 'sent'");
+    let connection = ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap().stateless();
+    let session = Session::connect(&connection, LIMIT).await.unwrap();
+    let name = walpost::config::parse_table("outbox").unwrap();
+    let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
+    let shape = inspect_table(&session, &subject).await.unwrap().found.unwrap();
+    let outbox = Outbox { table: name, router: Router::new(RouterOptions::default()).unwrap() };
+    let table = PolledTable::new(outbox, Options::default(), shape, None);
+    let mut pruning = table.pruning(&session, None);
+    let mut batch = pruning.delete(10, true).await.unwrap().unwrap();
+    without_waiting(&rig, "ALTER TABLE outbox ADD added int; UPDATE outbox SET payload = '9' WHERE id = 2");
+    assert!(batch.next().await.unwrap().unwrap().contains("\"id\":1"));
+    assert_eq!(pruning.commit_and_count().await.unwrap(), 2);
+    assert_eq!(rig.sql("SELECT id FROM outbox"), [["2"]]);
+}
