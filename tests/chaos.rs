@@ -1,13 +1,14 @@
 //! Short runs of `cargo xtask chaos`, with at-least-once delivery, with exactly-once delivery, and in poll mode.
 //!
-//! Each listed fault is injected once. Meanwhile, bad rows are dead-lettered and then replayed or dropped.
+//! Each listed fault is injected once. Meanwhile, bad rows are dead-lettered and then replayed or dropped. The rounds
+//! of operations have fixed seeds, whose plans `cargo xtask chaos --operations --list --seed S --rounds 1` prints.
 
 use std::time::Duration;
 
-use walpost_testkit::chaos::{Fault, Options, Outcome, PAUSE, Step, Store, poll, run};
+use walpost_testkit::chaos::{Fault, Options, Outcome, PAUSE, Step, Store, operations, poll, run};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::Cut;
-use walpost_testkit::servers::shared_postgres;
+use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
@@ -117,4 +118,31 @@ fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
     eventually("the refusal", || network.abandoned().len() > earlier);
     let records: Vec<usize> = network.abandoned()[earlier..].iter().map(|abandoned| abandoned.records).collect();
     assert_eq!(records, [1]);
+}
+
+/// Runs one round of operations, and asserts that it finishes and breaks no rule.
+#[track_caller]
+fn assert_round_passes(seed: u64) {
+    let program = WALPOST.as_str().into();
+    let options = operations::Options { program, postgres: None, kafka: shared_kafka().clone(), jobs: 1 };
+    let summary = operations::run(&options, [seed].into_iter(), Duration::MAX, |report| println!("{report}")).unwrap();
+    assert!(summary.is_good(), "{summary}");
+}
+
+#[test]
+#[ignore = "slow: a round of operations"]
+fn operations_with_a_backfill_a_migration_and_an_erasure() {
+    assert_round_passes(22);
+}
+
+#[test]
+#[ignore = "slow: a round of operations"]
+fn operations_with_a_changed_sink_renamed_tenants_and_a_fill() {
+    assert_round_passes(56);
+}
+
+#[test]
+#[ignore = "slow: a round of operations"]
+fn operations_in_poll_mode_with_a_failover_and_a_changed_sink() {
+    assert_round_passes(18);
 }

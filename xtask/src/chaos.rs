@@ -13,23 +13,50 @@ use crate::interrupt;
 use crate::steps::run_cargo;
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
+    let mut options = options.to_vec();
+    let is_release = take_flag(&mut options, "--release");
+    let harness = if take_flag(&mut options, "--operations") { "operations" } else { "chaos" };
+    let other_binary = take_value(&mut options, "--walpost")?;
     install(&[Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka])?;
-    let (release, options): (Vec<&str>, Vec<&str>) = options.iter().partition(|option| **option == "--release");
-    let profile = if release.is_empty() { "debug" } else { "release" };
-    let build = [&["build", "--quiet", "--locked"], &*release].concat();
-    run_cargo(&[&build[..], &["--package", "walpost"]].concat(), &[])?;
-    let program = ["--package", "walpost-testkit", "--features", "clients", "--bin", "chaos"];
+    if options.contains(&"--postgres") {
+        install(&[Need::PostgresVersions])?;
+    }
+    let mut build = vec!["build", "--quiet", "--locked"];
+    build.extend(is_release.then_some("--release"));
+    if other_binary.is_none() {
+        run_cargo(&[&build[..], &["--package", "walpost"]].concat(), &[])?;
+    }
+    let program = ["--package", "walpost-testkit", "--features", "clients", "--bin", harness];
     run_cargo(&[&build[..], &program].concat(), &[])?;
     let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
     let directory =
         xtask.parent().and_then(|directory| directory.parent()).context("cannot locate cargo's target directory")?;
-    let built = |name: &str| directory.join(profile).join(name);
+    let built = |name: &str| directory.join(if is_release { "release" } else { "debug" }).join(name);
+    let walpost = match other_binary {
+        Some(path) => std::fs::canonicalize(path).with_context(|| format!("cannot find {path}"))?,
+        None => built("walpost"),
+    };
     let mut command = Command::new(if is_root()? { "unshare" } else { "env" });
     if is_root()? {
         command.args(["--mount", "--"]);
     }
-    let status = interrupt::run(command.arg(built("chaos")).arg(built("walpost")).args(options))?;
+    let status = interrupt::run(command.arg(built(harness)).arg(walpost).args(options))?;
     if status.success() { Ok(()) } else { bail!("the chaos run failed: {status}") }
+}
+
+/// Removes a flag from the options, and returns whether it was there.
+fn take_flag(options: &mut Vec<&str>, flag: &str) -> bool {
+    let is_present = options.contains(&flag);
+    options.retain(|option| *option != flag);
+    is_present
+}
+
+/// Removes an option and its value, and returns the value.
+fn take_value<'a>(options: &mut Vec<&'a str>, name: &str) -> Result<Option<&'a str>> {
+    let Some(index) = options.iter().position(|option| *option == name) else { return Ok(None) };
+    let value = *options.get(index + 1).with_context(|| format!("{name} needs a value"))?;
+    options.drain(index..=index + 1);
+    Ok(Some(value))
 }
 
 /// Returns whether this process runs as root, from the owner of `/proc/self`.

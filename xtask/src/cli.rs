@@ -25,7 +25,7 @@ Benchmark options:
   --publish          Also write to docs/; WAL, polling and contracts results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";
 
-/// The test kit's `chaos` binary parses these options, except `--release`.
+/// The test kit's `chaos` and `operations` binaries parse these options, except those that select a binary.
 const CHAOS_OPTIONS: &str = "\
 Chaos options:
   --minutes N            Duration of the run [default: 3]
@@ -37,7 +37,17 @@ Chaos options:
   --poll                 Test three relays in poll mode; excludes --store, --exactly-once and --cluster
   --pause-ms N           Pause between a writer's transactions [default: 4, or 10 with --poll]
   --release              Use optimized builds, which skip debug assertions
-  --list                 List the faults and exit";
+  --walpost PATH         Test this binary instead of building walpost
+  --list                 List the faults and exit
+
+Options for operations, beside --minutes, --release and --walpost:
+  --operations           Mix migrations, failovers and the operator's commands, in short rounds of both modes
+  --seed S               Seed of the first round; each further round adds one [default: from the clock]
+  --rounds N             Stop after this many rounds; without --minutes, there is no time limit
+  --jobs N               Number of rounds that run at the same time [default: 1]
+  --postgres MAJOR       Version of PostgreSQL [default: the installed one]
+  --verbose              Print the timeline and save the logs of good rounds too
+  --list                 List the actions, or with --rounds the plans, and exit";
 
 /// The test kit's `handover` binary parses this option.
 const HANDOVER_OPTIONS: &str = "\
@@ -73,8 +83,8 @@ pub(crate) enum Command {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Add the slow tests, the dependency rules, the mutants, the optional features, and the version-dependent
-        /// tests on PostgreSQL 14, 16, 17 and 18
+        /// Add the slow tests, the dependency rules, the Rust signatures, the mutants, the optional features, and the
+        /// version-dependent tests on PostgreSQL 14, 16, 17 and 18
         #[arg(long)]
         full: bool,
         /// Run the integration tests on PostgreSQL 14, 16, 17 and 18 in turn
@@ -150,6 +160,8 @@ pub(crate) enum Command {
     },
     /// Check the dependency rules, licences and sources with cargo-deny
     Dependencies,
+    /// Check with cargo-semver-checks that the public Rust items of the last release keep their signatures
+    Semver,
 }
 
 #[derive(Debug, PartialEq, Eq, Subcommand)]

@@ -31,6 +31,7 @@ mod interrupt;
 mod mutants;
 mod panics;
 mod sanitize;
+mod semver;
 mod services;
 mod slowest;
 mod steps;
@@ -83,6 +84,7 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Fuzz { targets, seconds } => fuzz::run(&targets, seconds),
         Command::Sanitize { filters } => sanitize::run(&as_strs(&filters)),
         Command::Dependencies => dependencies::run(),
+        Command::Semver => semver::run(),
     }
 }
 

@@ -12,7 +12,7 @@ use walpost_testkit::servers::{
 };
 
 use crate::steps::{Steps, run_cargo, run_tests};
-use crate::{dependencies, mutants};
+use crate::{dependencies, mutants, semver};
 
 const TESTS: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast", "--lib", "--bins", "--tests"];
 /// Selects the whole workspace, because for one package cargo would rebuild everything with fewer features.
@@ -104,6 +104,7 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     steps.ensure_passed()?;
     if is_full {
         steps.step("dependency rules", dependencies::run)?;
+        steps.step("Rust signatures", semver::run)?;
         steps.step("mutants", mutants::run)?;
     }
     let kafka = start_kafka(steps)?;

@@ -28,6 +28,7 @@ mod disk;
 mod dlq;
 mod fault;
 mod inject;
+pub mod operations;
 mod operator;
 mod outcome;
 pub mod poll;

@@ -1,5 +1,7 @@
 //! A seeded pseudorandom number generator: SplitMix64, as described by Steele, Lea and Flood.
 
+use std::time::Duration;
+
 /// A deterministic sequence of pseudorandom numbers.
 #[derive(Clone, Debug)]
 pub(crate) struct Random {
@@ -19,6 +21,26 @@ impl Random {
         let number = self.next().checked_rem(u64::from(limit)).unwrap_or(0);
         // The remainder is below a `u32`, so it always fits.
         u32::try_from(number).unwrap_or(0)
+    }
+
+    /// Returns true with this probability.
+    pub(crate) fn percent(&mut self, percent: u32) -> bool {
+        self.below(100) < percent
+    }
+
+    /// Returns an index into a list of this length.
+    pub(crate) fn index(&mut self, length: usize) -> usize {
+        self.below(u32::try_from(length).unwrap_or(u32::MAX)) as usize
+    }
+
+    /// Returns one of the items, of which there must be at least one.
+    pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[self.index(items.len())]
+    }
+
+    /// Returns a duration of at least `least` and less than `limit` milliseconds.
+    pub(crate) fn millis(&mut self, least: u32, limit: u32) -> Duration {
+        Duration::from_millis((least + self.below(limit - least)).into())
     }
 
     fn next(&mut self) -> u64 {

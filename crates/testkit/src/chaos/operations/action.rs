@@ -1,0 +1,76 @@
+//! What the application, the administrator and the operator can do during a round.
+
+use std::fmt;
+
+/// Defines the actions, their names and their descriptions from one list.
+macro_rules! actions {
+    ($( $variant:ident = $name:literal, $description:literal; )+) => {
+        /// One step of a round.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Action {
+            $( #[doc = $description] $variant, )+
+        }
+
+        impl Action {
+            /// Every action.
+            pub const ALL: &'static [Self] = &[$( Self::$variant, )+];
+
+            /// Returns a one-line description.
+            #[must_use]
+            pub const fn description(self) -> &'static str {
+                match self {
+                    $( Self::$variant => $description, )+
+                }
+            }
+        }
+
+        impl fmt::Display for Action {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(match self {
+                    $( Self::$variant => $name, )+
+                })
+            }
+        }
+    };
+}
+
+actions! {
+    LongTransaction = "long-transaction", "write rows in a transaction that stays open for three or four seconds";
+    BadRow = "bad-row", "write a row with invalid headers between valid rows of a new key";
+    Migrate = "migrate", "add or drop a column, create an index, or rewrite the table";
+    VacuumFull = "vacuum-full", "run VACUUM FULL on an outbox";
+    NewTenant = "new-tenant", "create a tenant's schema, outbox and first rows in one slow transaction";
+    RestoreTenant = "restore-tenant", "fill an outbox in a staging schema, and give the schema a tenant's name";
+    RenameTenant = "rename-tenant", "give a tenant's schema another tenant name";
+    RenameSchema = "rename-schema", "rename the schema of the main outbox, and rename it back";
+    AttachPartition = "attach-partition", "attach a partition that has rows, and write more rows to it";
+    ChangePublication = "change-publication", "stop publishing an outbox's inserts for a moment";
+    DropSlot = "drop-slot", "terminate a relay's walsender and drop its slot";
+    Failover = "failover", "kill the primary, and promote a standby that lacks the last commits";
+    Init = "init", "run walpost init again; in poll mode, without its indexes and during a long transaction";
+    Prune = "prune", "run walpost prune, with an archive in some rounds";
+    Backfill = "backfill", "add an outbox that has rows, and backfill it; its topic may be missing at first";
+    Fill = "fill", "stop a relay and run walpost repair --fill, with the flags that a refusal asks for";
+    Reconcile = "reconcile", "run walpost reconcile --publish-missing";
+    DlqReplay = "dlq-replay", "correct a bad row and replay it";
+    DlqDrop = "dlq-drop", "drop a bad row's dead letter";
+    DlqUnmark = "dlq-unmark", "request the replay of a bad row, and cancel the request";
+    DlqErase = "dlq-erase", "erase the dead letters of a key";
+    KillRelay = "kill-relay", "kill -9 a relay, which its supervisor restarts";
+    SecondInstance = "second-instance", "start another instance with the same configuration";
+    SecondRelay = "second-relay", "publish the same tables through another slot to another topic";
+    ChangeSink = "change-sink", "run a relay with the stdout sink for a moment, with or without confirmation";
+}
+
+impl Action {
+    /// Returns whether the action is one command, which may run in the background or be killed.
+    pub(super) fn is_command(self) -> bool {
+        use Action::{DlqDrop, DlqErase, DlqReplay, Fill, Init, Prune, Reconcile};
+        matches!(self, Init | Prune | Fill | Reconcile | DlqReplay | DlqDrop | DlqErase)
+    }
+
+    /// Returns whether a round can have this action only once.
+    pub(super) fn is_once(self) -> bool {
+        matches!(self, Self::Failover | Self::Backfill | Self::SecondRelay | Self::SecondInstance)
+    }
+}

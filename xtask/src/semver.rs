@@ -1,0 +1,43 @@
+//! Checks with cargo-semver-checks that code which compiles against the last release still compiles.
+
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use walpost_testkit::servers::services_folder;
+
+use crate::interrupt;
+use crate::steps::{run_cargo, workspace};
+
+/// It must support the rustdoc JSON format of the pinned toolchain.
+const VERSION: &str = "0.51.0";
+
+/// The commit of the last release.
+const BASELINE: &str = "cb965a6";
+
+/// The packages whose public items are released. They are named, because `--workspace` skips unpublished ones.
+const PACKAGES: &[&str] =
+    &["walpost", "walpost-core", "walpost-events", "walpost-inbox", "walpost-kafka", "walpost-postgres"];
+
+/// Runs cargo-semver-checks, and builds it into the services directory first if necessary. conda-forge does not have it.
+pub(crate) fn run() -> Result<()> {
+    let root = services_folder().join(format!("cargo-semver-checks-{VERSION}"));
+    let program = root.join("bin/cargo-semver-checks");
+    if !program.exists() {
+        // An optimized build takes much longer than it saves.
+        let install = ["install", "--locked", "--debug", "--version", VERSION, "cargo-semver-checks", "--root"];
+        let root = root.display().to_string();
+        run_cargo(&[&install[..], &[&root]].concat(), &[("CARGO_PROFILE_DEV_DEBUG", "false")])?;
+    }
+    let mut command = Command::new(&program);
+    // The version number stays the same, so the tool cannot infer that only additions are allowed.
+    command.args(["semver-checks", "--baseline-rev", BASELINE, "--release-type", "minor", "--default-features"]);
+    for package in PACKAGES {
+        command.args(["--package", package]);
+    }
+    let status = interrupt::run(command.current_dir(workspace()))?;
+    ensure!(
+        status.success(),
+        "cargo-semver-checks found a breaking change since {BASELINE}, or could not run: {status}"
+    );
+    Ok(())
+}
