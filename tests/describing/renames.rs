@@ -2,7 +2,7 @@
 
 use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::{Ended, Relay, Says};
-use walpost_testkit::servers::{Postgres, shared_kafka};
+use walpost_testkit::servers::{Postgres, shared_kafka, wait_until};
 
 use crate::rig::{LIMIT, Rig, eventually};
 
@@ -206,8 +206,10 @@ fn rename_that_is_not_yet_visible_loses_no_row() {
             "SELECT count(*) FROM pg_stat_activity \
              WHERE query_start > '{sent_at}' AND query LIKE '%pg_snapshot_xip%' AND pid <> pg_backend_pid()"
         );
-        eventually("the relay to look the name up", || reports_renames(&rig) || rig.value(&lookups) == "1");
+        let looked_up = wait_until("a lookup", LIMIT, || reports_renames(&rig) || rig.value(&lookups) == "1");
+        // Release the commit even after a timeout, because the scope waits for it.
         rig.sql(&format!("SELECT pg_cancel_backend(pid) {waiting}"));
+        looked_up.unwrap();
     });
     assert_published(&relay, &["1@tenant_a", "2@tenant_b"]);
 }
