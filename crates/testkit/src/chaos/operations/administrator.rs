@@ -108,8 +108,9 @@ impl Round<'_> {
         let schema = format!("tenant_restored{}", self.step_number());
         // The writers know only the final name, so their writes fail until the rename.
         let table = self.application.register(Kind::Tenant, &schema);
+        // In the transaction of its first row, the DDL would make the server describe the table again at the next row.
+        self.database.session()?.run(&self.application.definition(Kind::Tenant, &staging))?;
         self.application.write_once(&Transaction {
-            prelude: self.application.definition(Kind::Tenant, &staging),
             target: Some(format!("{staging}.outbox")),
             origin: Origin::Staged,
             ..Transaction::new(table, "restored", 2)
@@ -220,8 +221,7 @@ impl Round<'_> {
         }
         self.application.write_once(&Transaction::new(MAIN, "k0", ROWS_DURING_LAG))?;
         if hangs {
-            // The lock times out if the poller was stalled in a transaction. The primary then dies without hanging.
-            let _ = session.run("BEGIN; SET LOCAL lock_timeout = '300ms'; LOCK app.outbox IN SHARE MODE");
+            session.run("BEGIN; SELECT FROM app.outbox WHERE status = 'pending' FOR SHARE SKIP LOCKED")?;
             self.database.walpost.pass();
         }
         self.pause(Duration::from_millis(600))?;

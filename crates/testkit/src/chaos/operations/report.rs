@@ -30,7 +30,7 @@ pub struct Report {
     pub committed: usize,
     /// The number of rows that are no longer in their table.
     pub removed: usize,
-    /// The output of every process, and PostgreSQL's log.
+    /// The output of every process, PostgreSQL's log, and every case of each violation.
     pub logs: String,
     /// The steps and the processes, by their start.
     timeline: Vec<String>,
@@ -82,6 +82,9 @@ impl Report {
 
     pub(super) fn add_audit(&mut self, evidence: &Evidence, history: &History) {
         self.violations = audit(evidence, history);
+        for violation in &self.violations {
+            self.logs += &format!("\n=== {}\n{}\n", violation.rule, violation.cases.join("\n"));
+        }
         self.committed = evidence.ledger.len();
         self.removed = evidence.ledger.iter().filter(|id| !evidence.in_tables.contains(*id)).count();
         for relay in &history.stopped_relays {

@@ -258,6 +258,10 @@ impl<'a> Round<'a> {
             if run.is_success() {
                 return Ok(true);
             }
+            if run.was_signalled {
+                // It has not refused, so no remedy is known.
+                return Ok(false);
+            }
             if run.needs_repair() {
                 self.fill_to_the_end(relay, &mut random)?;
             } else {
