@@ -131,14 +131,14 @@ fn assert_round_passes(seed: u64) {
 
 #[test]
 #[ignore = "slow: a round of operations"]
-fn operations_with_a_backfill_a_migration_and_an_erasure() {
-    assert_round_passes(22);
+fn operations_with_a_backfill_a_migration_and_a_fill() {
+    assert_round_passes(43);
 }
 
 #[test]
 #[ignore = "slow: a round of operations"]
-fn operations_with_a_changed_sink_renamed_tenants_and_a_fill() {
-    assert_round_passes(56);
+fn operations_with_an_erasure_and_renamed_tenants() {
+    assert_round_passes(148);
 }
 
 #[test]

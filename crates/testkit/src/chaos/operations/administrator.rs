@@ -219,7 +219,7 @@ impl Round<'_> {
         if hangs {
             self.database.walpost.stall();
         }
-        self.application.write_once(&Transaction::new(MAIN, "k0", ROWS_DURING_LAG))?;
+        self.application.write_once(&Transaction::new(MAIN, "failover", ROWS_DURING_LAG))?;
         if hangs {
             session.run("BEGIN; SELECT FROM app.outbox WHERE status = 'pending' FOR SHARE SKIP LOCKED")?;
             self.database.walpost.pass();
@@ -227,7 +227,7 @@ impl Round<'_> {
         self.pause(Duration::from_millis(600))?;
         self.database.promote_standby()?;
         self.history.has_failed_over = true;
-        self.application.write_once(&Transaction::new(MAIN, "k0", ROWS_DURING_LAG))?;
+        self.application.write_once(&Transaction::new(MAIN, "failover", ROWS_DURING_LAG))?;
         self.database.walpost.pass();
         self.history.end_step(Outcome::Succeeded, &format!("promoted at {:.1?}", self.clock.now()));
         Ok(())
