@@ -2,6 +2,9 @@
 
 mod archive;
 mod backfill;
+mod beside;
+mod erased;
+mod proof;
 mod prune;
 mod reconcile;
 mod setup;
@@ -39,6 +42,17 @@ fn catch_up(rig: &Rig) -> Ended {
     let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
     ended.assert_success();
     ended
+}
+
+/// Removes every row that is proven to be published.
+#[track_caller]
+fn prune_published(rig: &Rig) -> Ended {
+    rig.call(&["prune", "--older-than", "published", "--yes"])
+}
+
+/// Returns the keys of the remaining rows.
+fn keys(rig: &Rig) -> String {
+    rig.sql("SELECT DISTINCT aggregateid FROM events ORDER BY 1").concat().join(" ")
 }
 
 #[track_caller]

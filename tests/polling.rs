@@ -75,7 +75,8 @@ impl Polling {
         self.wait_for_count("status <> 'sent'", 0);
     }
 
-    /// Makes each mark fail until [`allow_marks`](Self::allow_marks), so that a test can act between a read and its mark.
+    /// Makes each mark fail until [`allow_marks`](Self::allow_marks), so that a test can act between a read and its
+    /// mark.
     fn prevent_marks(&self) {
         self.sql(
             "CREATE TABLE gate (); INSERT INTO gate DEFAULT VALUES; \

@@ -163,3 +163,25 @@ fn guard_drops_the_slot_on_request_and_a_fill_loses_nothing() {
     };
     eventually("every row", || rig.committed() == published(&rig));
 }
+
+#[test]
+#[ignore = "slow: the guard waits 30 seconds before it would drop the slot"]
+fn guard_spares_a_backfill_that_makes_progress() {
+    let postgres = Postgres::builder().start().unwrap();
+    let mut rig = guarded(&postgres, shared_kafka(), "guard_backfill", "true");
+    rig.insert("key", 10, 1000);
+    rig.drop_slot();
+    rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_success();
+    rig.configure(|config| {
+        config.outbox_key("backfill", r#"{ order_by = "seq" }"#).set("limits", "events_per_second", "20")
+    });
+    rig.init();
+    let relays = [rig.start(), rig.start()];
+    (0..5).for_each(|_| waste_wal(&rig));
+    let says = |text: &str| relays.iter().any(|relay| relay.log().says(text));
+    eventually("the backfill to end", || {
+        rig.sql("SELECT pg_logical_emit_message(true, 'other', '')");
+        says("[backfill_finished]") || says("[guard_dropping_slot]")
+    });
+    assert!(says("[guard_retained_wal]") && !says("[guard_dropping_slot]"));
+}

@@ -4,6 +4,7 @@ mod bytes;
 mod completeness;
 mod dead_letters;
 mod order;
+mod proof;
 mod standby;
 mod transactional;
 
@@ -268,7 +269,7 @@ fn large_fill_uses_bounded_memory() {
     rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'many-' || n % 100, 'Changed', jsonb_build_object('filling', repeat('x', 1000), 'n', n), n FROM generate_series(1, 200000) AS n");
     rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
     // The gap has 200 MB of payloads, which the fill must not hold at once.
-    let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
+    let filling = rig.walpost.begin(&["repair", "--fill", "--confirm-sink-change", "--yes"]).unwrap();
     let mut peak = 0;
     eventually("the fill to end", || {
         peak = filling.peak_memory().map_or(peak, |memory| memory.max(peak));

@@ -348,6 +348,13 @@ impl Rig {
         self.value(&format!("SELECT {column} FROM pg_replication_slots WHERE slot_name = '{name}'"))
     }
 
+    /// Drops this test's slot, once the server has released it.
+    #[track_caller]
+    pub(crate) fn drop_slot(&self) {
+        eventually("the slot to be free", || self.walsender().is_none());
+        self.sql(&format!("SELECT pg_drop_replication_slot('{}')", self.database.name()));
+    }
+
     /// Returns the pid of the walsender that holds this test's slot.
     pub(crate) fn walsender(&self) -> Option<u32> {
         let name = self.database.name();

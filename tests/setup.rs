@@ -2,6 +2,7 @@
 //! changes anything.
 
 mod bypasses;
+mod destination;
 mod waits;
 
 use walpost_testkit::servers::{Postgres, shared_kafka};

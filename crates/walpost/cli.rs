@@ -27,6 +27,7 @@ use walpost_core::diagnostics::code;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
+use crate::backends::destination;
 use crate::backends::setup::Extras;
 use crate::commands::{self, Outcome};
 use crate::config::raw::LogFormat;
@@ -166,6 +167,9 @@ struct Run {
     /// Exit once all transactions before this LSN are published and checkpointed
     #[arg(long, value_name = "LSN")]
     until: Option<Lsn>,
+    /// Allow events that went to Kafka to go to the stdout or null sink; Kafka never receives them
+    #[arg(long)]
+    confirm_sink_change: bool,
 }
 
 #[derive(Debug, Args)]
@@ -196,7 +200,8 @@ struct Init {
     partitioned: bool,
     /// Prepare for `walpost prune`, even without [retention]
     ///
-    /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may also delete outbox rows.
+    /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
+    /// also delete outbox rows.
     #[arg(long)]
     with_coverage: bool,
     /// Create or replace the SQL function walpost.enqueue for the first outbox
@@ -335,7 +340,12 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 
 fn perform(command: Command) -> Exit {
     match command {
-        Command::Run(Run { config, until }) => with_log(&config, |settings| commands::run(settings, until)),
+        Command::Run(Run { config, until, confirm_sink_change }) => with_log(&config, async |settings| {
+            if confirm_sink_change {
+                destination::confirm(&settings).await?;
+            }
+            commands::run(settings, until).await
+        }),
         Command::Init(Init { config, with_outbox, partitioned, with_coverage, with_enqueue, grant_to, dry_run }) => {
             let options = commands::Init { with_outbox, is_dry_run: dry_run };
             let extras = Extras { is_partitioned: partitioned, with_coverage, with_enqueue, grant_to };
@@ -351,7 +361,7 @@ fn perform(command: Command) -> Exit {
             };
             inspecting(&config, |settings| commands::checkpoint(settings, action))
         }
-        Command::Repair(repair) => with_options(repair.into_options(), commands::repair),
+        Command::Repair(repair) => repair.perform(),
         Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
         Command::Archive(archive) => finish(async move { archive.run() }),
         #[cfg(feature = "kafka")]

@@ -1,12 +1,15 @@
 //! `[outbox.backfill]`: the seam with the stream, resuming, and invalid settings.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{catch_up, events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, PARTITIONS, Rig};
+use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::telemetry::{value, wait_for_value};
 
 const BY_SEQ: &str = r#"{ order_by = "seq" }"#;
 
@@ -161,4 +164,46 @@ fn resumes_and_prunes_from_tables_of_format_1() {
     assert_eq!(ids(&records(&rig)), ["3", "4"]);
     assert_eq!(rig.sql("SELECT setup, since FROM walpost.coverage"), period);
     rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["4 rows to remove"]);
+}
+
+/// Starts a backfill that waits for a topic after its first rows, and returns that topic too.
+fn stalled(label: &str) -> (Rig, Relay, String) {
+    let mut rig = Rig::with_tables(label, &["public.outbox"]);
+    rig.configure(|config| config.outbox_key("backfill", BY_SEQ).set("limits", "in_flight_records", "200"));
+    insert_old_rows(&rig, "outbox", 200);
+    rig.sql(
+        "INSERT INTO outbox VALUES (gen_random_uuid(), 'gate', 'gate', 'Changed', '{\"seq\": 40}', 40); ANALYZE outbox",
+    );
+    rig.init();
+    let relay = rig.start();
+    let topic = rig.outboxes[0].route().replace("${routedByValue}", "gate");
+    relay.wait_for_log(&topic, LIMIT).unwrap();
+    (rig, relay, topic)
+}
+
+const OPEN_READS: &str = "SELECT count(*) FROM pg_locks WHERE relation = 'outbox'::regclass";
+
+#[test]
+fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
+    let (rig, relay, topic) = stalled("backfill_yields");
+    wait_for_value(&relay, "walpost_backfill_estimated_rows", &[], 10_001.0);
+    eventually("the delivered records", || value(&relay, "walpost_delivered_records_total", &[]) >= 2000.0);
+    rig.status_of(&relay, &[]).assert_said(10, &["[backfilling] … of about 10001"]);
+    rig.sql("SET lock_timeout = '60s'; ALTER TABLE outbox ADD note float DEFAULT random()");
+    shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
+    relay.wait_for_log("[backfill_finished] … 10001", LIMIT).unwrap();
+    assert_eq!(ids(&records(&rig)).into_iter().collect::<BTreeSet<_>>().len(), 10_001);
+    stop(relay);
+}
+
+#[test]
+#[ignore = "slow: the read stays open for up to 20 seconds"]
+fn closes_its_transaction_while_it_waits_for_the_broker() {
+    let (rig, relay, topic) = stalled("backfill_stalled");
+    assert_eq!(rig.value(OPEN_READS), "1");
+    relay.wait_for_log("[read_stalled]", LIMIT).unwrap();
+    eventually("the transaction to end", || rig.value(OPEN_READS) == "0");
+    shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
+    relay.wait_for_log("[backfill_finished] … 10001", LIMIT).unwrap();
+    stop(relay);
 }

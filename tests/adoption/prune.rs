@@ -7,16 +7,11 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest as _, Sha256};
 use walpost_testkit::relay::Ended;
 
-use super::{assert_no_temporary_slot, catch_up, events_rig, insert, records, stop};
+use super::{assert_no_temporary_slot, catch_up, events_rig, insert, keys, records, stop};
 use crate::rig::{Rig, eventually, while_locked};
 
 fn prune(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["prune", "--older-than", "7d", "--yes"], more].concat())
-}
-
-/// Returns the keys of the remaining rows.
-fn keys(rig: &Rig) -> String {
-    rig.value("SELECT string_agg(DISTINCT aggregateid, ' ') FROM events")
 }
 
 #[test]
@@ -170,7 +165,7 @@ fn removes_backfilled_rows() {
 }
 
 /// Checks each file's count and checksum against its name, and returns the rows.
-fn archived(directory: &Path) -> Vec<serde_json::Value> {
+pub(super) fn archived(directory: &Path) -> Vec<serde_json::Value> {
     let mut rows = Vec::new();
     for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         let Some(name) = path.to_str().unwrap().strip_suffix(".v1.jsonl.gz") else { continue };
@@ -183,7 +178,7 @@ fn archived(directory: &Path) -> Vec<serde_json::Value> {
     rows
 }
 
-fn archive_directory(rig: &Rig) -> PathBuf {
+pub(super) fn archive_directory(rig: &Rig) -> PathBuf {
     let directory = rig.walpost.folder().join("archive");
     std::fs::create_dir(&directory).unwrap();
     directory

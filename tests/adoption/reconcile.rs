@@ -71,3 +71,37 @@ fn finds_no_difference_while_writers_and_the_relay_run() {
     let _ = running.stop();
     stop(relay);
 }
+
+#[test]
+fn publishes_nothing_that_kafka_may_have_removed() {
+    let (rig, topic) = events_rig("reconcile_compacted");
+    shared_kafka().configure_topic(&topic, &[("cleanup.policy", "compact")]).unwrap();
+    insert(&rig, "key", 1, "0");
+    rig.init();
+    insert(&rig, "key", 1, "0");
+    catch_up(&rig);
+    assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1 unverifiable=1");
+    reconcile(&rig, &["--publish-missing", "--yes"]).assert_said(5, &["[reconcile_unverifiable] … compacted"]);
+    assert_eq!(ids(&records(&rig)), ["2"]);
+    reconcile(&rig, &["--ignore", "unverifiable"]).assert_success();
+    reconcile(&rig, &["--publish-missing", "--include-unverifiable", "--yes"]).assert_said(0, &["published 1 event"]);
+}
+
+#[test]
+fn refuses_a_topic_that_does_not_exist() {
+    let (rig, topic) = events_rig("reconcile_typo");
+    rig.init();
+    reconcile(&rig, &["--topic", &format!("{topic}-typo")]).assert_said(2, &["[topic_missing] … -typo"]);
+}
+
+#[test]
+fn reads_a_local_time_column_in_its_zone() {
+    let (mut rig, _) = events_rig("reconcile_zone");
+    rig.sql("ALTER TABLE events ALTER created_at TYPE timestamp, ALTER created_at SET DEFAULT now() AT TIME ZONE 'America/Denver'");
+    rig.configure(|config| config.outbox_key("time_zone", r#""America/Denver""#));
+    rig.init();
+    rig.sql("INSERT INTO events (aggregateid) VALUES ('key')");
+    catch_up(&rig);
+    assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1");
+    rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["0 rows to remove"]);
+}

@@ -7,7 +7,7 @@ use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{assert_complete, drop_slot, stopped_on, tracking};
 use crate::dead_letters::{insert_large, open, stop, wait_for_open};
-use crate::rig::{LIMIT, PARTITIONS, Rig};
+use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::wording;
 
 fn now(rig: &Rig) -> String {
@@ -36,12 +36,12 @@ fn fill_with_late_start_time_includes_backlog_of_slot() {
 }
 
 #[test]
-fn fill_keeps_checkpoint_when_copy_is_terminated() {
+fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminated() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "cut_off");
     rig.configure(|config| config.set("limits", "in_flight_records", "100"));
     drop_slot(&rig);
-    // The first row waits for its topic, and more data follows than the socket buffers can hold.
+    // The first row waits for its topic, and more data follows than one batch holds.
     insert_routed(&rig, "late", "key");
     rig.sql(
         "INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'lost', 'Made', to_jsonb(repeat('x', 20000)), n \
@@ -50,8 +50,11 @@ fn fill_keeps_checkpoint_when_copy_is_terminated() {
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     let topic = rig.outboxes[0].route().replace("${routedByValue}", "late");
     filling.wait_for_log(&topic, LIMIT).unwrap();
-    let copying = "FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'COPY%'";
-    assert_eq!(rig.value(&format!("SELECT count(pg_terminate_backend(pid)) {copying}")), "1");
+    let open = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() \
+                AND (xact_start IS NOT NULL OR backend_xmin IS NOT NULL)";
+    eventually("all transactions to end", || rig.value(open) == "0");
+    let reading = "FROM pg_stat_activity WHERE query LIKE '%FETCH%' AND pid <> pg_backend_pid()";
+    assert_eq!(rig.value(&format!("SELECT count(pg_terminate_backend(pid)) {reading}")), "1");
     shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
     filling.wait(LIMIT).unwrap().assert_said(12, &[wording::FILL_CHECKPOINT_KEPT, wording::FILL_RETRY]);
     rig.call(&["repair"]).assert_said(24, &["slot-ahead", "3011 rows"]);

@@ -96,14 +96,16 @@ fn offers_fill_first_with_its_requirements_to_role_without_select() {
 }
 
 #[test]
-fn refuses_fill_by_timestamp_column_that_would_omit_rows() {
+fn fill_by_timestamp_column_omits_no_backdated_row() {
     let postgres = tracking().start().unwrap();
-    let rig = without_slot(postgres.endpoint(), "backdated", CREATED_AT, CONFIGURED);
-    insert_and_update(&rig, false);
-    rig.sql("UPDATE outbox SET created_at = '2020-01-01T00:00:00Z' WHERE payload = 'Created'");
-    let advice = ["--by", "created_at", "--since", "2020-01-01T00:00:00.000000Z"];
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["[fill_rows_left_out] … 1", &advice.join(" ")]);
-    assert_eq!(filled(&rig, &advice), ["Created", "Cancelled"]);
+    // Without a horizon, the commit times select the row.
+    for upgrade in ["SELECT", "DROP TABLE walpost.horizon"] {
+        let rig = without_slot(postgres.endpoint(), "backdated", CREATED_AT, CONFIGURED);
+        insert_and_update(&rig, false);
+        rig.sql(&format!("UPDATE outbox SET created_at = '2020-01-01T00:00:00Z' WHERE payload = 'Created'; {upgrade}"));
+        rig.call(&["repair", "--fill"]).assert_said(0, &["[fill_older_rows] … 1 row"]);
+        assert_eq!(filled(&rig, &[]), ["Created", "Cancelled"]);
+    }
 }
 
 #[test]

@@ -105,3 +105,16 @@ fn blocked_start_names_locked_table_and_holder() {
     });
     relay.wait_for_log("[streaming]", LIMIT).unwrap();
 }
+
+#[test]
+fn interrupted_init_leaves_no_slot() {
+    let rig = printing("interrupted");
+    rig.sql(&format!("CREATE TABLE outbox ({COLUMNS})"));
+    while_locked(&rig.database, "CREATE TABLE unfinished ()", || {
+        let init = rig.walpost.begin(&["init"]).unwrap();
+        eventually("the unfinished slot", || rig.walsender().is_some());
+        init.kill9().unwrap();
+        let slots = "SELECT count(*) FROM pg_replication_slots WHERE database = current_database()";
+        eventually("the slot to disappear", || rig.value(slots) == "0");
+    });
+}

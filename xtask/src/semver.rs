@@ -18,7 +18,8 @@ const BASELINE: &str = "cb965a6";
 const PACKAGES: &[&str] =
     &["walpost", "walpost-core", "walpost-events", "walpost-inbox", "walpost-kafka", "walpost-postgres"];
 
-/// Runs cargo-semver-checks, and builds it into the services directory first if necessary. conda-forge does not have it.
+/// Runs cargo-semver-checks, and builds it into the services directory first if necessary. conda-forge does not have
+/// it.
 pub(crate) fn run() -> Result<()> {
     let root = services_folder().join(format!("cargo-semver-checks-{VERSION}"));
     let program = root.join("bin/cargo-semver-checks");

@@ -37,3 +37,9 @@ pub use reader::{LastValues, ReadError, read_topic};
 pub use settings::{Limits, SettingError, Settings};
 pub use topic_creation::TopicCreation;
 pub use transaction::Transactional;
+
+/// Unstable: only the walpost binary may use this module, and any release can change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::reader::events::{Removals, removals, topic_exists};
+}

@@ -16,7 +16,7 @@ pub mod orphaned;
 mod parked;
 mod row;
 mod store;
-mod text;
+pub(crate) mod text;
 
 pub use fetch::{Fetched, RowReader};
 pub use store::DlqTable;

@@ -19,10 +19,13 @@ pub mod checkpoint;
 pub mod client;
 mod compat;
 pub mod dlq;
+#[doc(hidden)]
+pub mod internal;
 pub mod poll;
 pub mod retention;
 pub mod snapshot;
 pub mod wal;
+mod xid;
 
 pub use client::connection::{ConnectionSettings, Endpoint};
 pub use client::error::{Class, Error};

@@ -2,24 +2,30 @@
 //!
 //! A row's `xmin` is the transaction that wrote it. The row counts as published if all of this is true:
 //!
-//! - That transaction is older than the *horizon*, before which the relay has confirmed every transaction.
-//! - It started within the period in which the relay has followed the table without a break (see [`coverage`]), or a
-//!   backfill has published all older rows.
-//! - The row's partition was not attached during that period, because it may have brought the row along.
-//! - The row matches the publication's row filter, and has no open dead letter.
+//! - That transaction is older than the *horizon*, before which the relay has settled every transaction.
+//! - It lies in a *range*, in which the relay has followed the row's table or partition without a break.
+//! - The row is not among those that were unproven when that range began. The range lists their IDs, because an update,
+//!   a rewrite or a wraparound can make their `xmin` look new.
+//! - The row matches the publication's row filter, has no open dead letter, and no other relay needs it.
 //!
-//! An update or a table rewrite gives an old row a new `xmin`. If the table may have such rows, the row's time column
-//! must also be within the period. Apart from that, the time column only decides when a row expires.
+//! The time column decides when a row expires. It also keeps old rows where there were too many to list.
 
 pub mod coverage;
+pub(crate) mod leaves;
+pub(crate) mod other_relays;
 pub mod partitions;
-mod prune;
+pub(crate) mod proof;
+pub(crate) mod prune;
+mod range;
+pub(crate) mod ranges;
+pub(crate) mod side_effects;
 
 pub use prune::{Criteria, Pruner, Removed, Tally};
 use tokio_postgres::Row;
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::client::error::Error;
+use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field, lsn};
 
 /// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
@@ -38,6 +44,12 @@ pub async fn oldest_running_xid(session: &Session) -> Result<(u32, Lsn), Error> 
 /// The session has ended.
 pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
     field(&session.query_one("SELECT has_table_privilege($1::oid, 'DELETE')", &[&table]).await?, 0)
+}
+
+/// Returns the SQL expression for the event ID of the row `o`, as a dead letter stores it.
+pub(crate) fn event_id(column: &str) -> String {
+    // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
+    format!("left(format('%s', o.{}), 100)", quote_identifier(column))
 }
 
 /// Reads a transaction ID of 32 or 64 bits that was cast to `int8`, and drops its epoch.

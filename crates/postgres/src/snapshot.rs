@@ -9,15 +9,12 @@
 //!
 //! Values are read with COPY in text format, which calls each type's output function (`CopyOneRowTo` in copyto.c).
 //! pgoutput does the same (`logicalrep_write_tuple` in proto.c), with the same session settings. A cast to text would
-//! differ: it gives `true` instead of `t`, and trims the padding of a `char(n)`. COPY also needs no cursor, because
-//! unread rows wait on the server.
+//! differ: it gives `true` instead of `t`, and trims the padding of a `char(n)`. A fill reads [`held`] cursors instead,
+//! whose rows have the same text.
 //!
 //! # Order and identity
 //!
-//! A backfill is ordered by columns; see [`Ordered`]. The rows of a gap are sorted by time: the commit timestamp if the server tracks it, otherwise a column. Rows with the same time
-//! belong to one transaction, unless two transactions committed in the same microsecond. These rows are sorted by
-//! `cmin`, the statement number, which also orders them across tables. The rows of one statement are sorted by `ctid`,
-//! which is their insert order unless one found free space on an earlier page.
+//! A backfill is ordered by columns; see [`Ordered`]. The rows of a gap are sorted by time; see [`gap`].
 //!
 //! A row's original LSN is unknown. So rows with the same time form one transaction, whose commit LSN is that time and
 //! whose timeline is 0, which no server uses. A filled row is therefore never mistaken for a streamed one. Ordinals
@@ -25,6 +22,8 @@
 //!
 //! This module does not check whether rows were deleted. See [`repair`](crate::admin::repair) for that.
 
+pub(crate) mod gap;
+pub(crate) mod held;
 mod ordered;
 mod reader;
 mod rows;
@@ -47,8 +46,10 @@ use walpost_core::time::Timestamp;
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, quote_identifier, quote_table};
+use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote_table};
 use crate::client::replication;
+use crate::client::server_time::ServerTime;
+use crate::client::sql::{Session, field};
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
 
@@ -58,6 +59,9 @@ const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Disables idle timeouts. While rows are read, the replication session idles in the transaction that holds the
 /// snapshot.
 const NO_IDLE_TIMEOUTS: &str = "-c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
+
+/// Completes an expression that starts with `(` and a number of seconds since 1970.
+const SINCE_2000: &str = " * 1000000)::int8 - 946684800000000";
 
 /// A new slot and the session that holds its exported snapshot. After this is dropped, the snapshot cannot be imported.
 pub struct NewSlot {
@@ -112,13 +116,9 @@ impl Time {
     /// Returns the SQL expression for the time of the row `o`, in microseconds since 2000. It is NULL if the time is
     /// unknown.
     pub(crate) fn sql(&self) -> String {
-        const SINCE_2000: &str = " * 1000000)::int8 - 946684800000000";
         match self {
             Self::Commit => format!("(extract(epoch FROM pg_xact_commit_timestamp(o.xmin)){SINCE_2000}"),
-            Self::Column(name) => {
-                let name = quote_identifier(name);
-                format!("CASE WHEN isfinite(o.{name}) THEN (extract(epoch FROM o.{name}::timestamptz){SINCE_2000} END")
-            }
+            Self::Column(name) => micros(&format!("o.{}", quote_identifier(name))),
         }
     }
 
@@ -170,12 +170,6 @@ impl Table {
         format!("FROM {only}{} AS o{filter}", quote_table(&self.name))
     }
 
-    /// Like [`Self::source_clause`], but only for rows whose time is `since` or later.
-    pub(crate) fn source_since(&self, since: Timestamp) -> String {
-        let joined = if self.filter.is_some() { "AND" } else { "WHERE" };
-        format!("{} {joined} {} >= {}", self.source_clause(), self.time.sql(), since.postgres_micros())
-    }
-
     /// Like [`Self::source_clause`], but only for rows that also meet all these conditions.
     pub(crate) fn source_where(&self, conditions: impl IntoIterator<Item = String>) -> String {
         let mut source = self.source_clause();
@@ -190,22 +184,6 @@ impl Table {
     /// Returns the published columns, each preceded by a comma.
     fn column_list(&self) -> String {
         self.columns.iter().fold(String::new(), |list, column| list + ", o." + &quote_identifier(&column.name))
-    }
-
-    /// Returns the ORDER BY expressions.
-    pub(crate) fn order(&self) -> [String; 4] {
-        [self.time.sql(), "o.cmin::text::int8".to_owned(), "o.tableoid".to_owned(), "o.ctid".to_owned()]
-    }
-
-    /// Returns the statement that reads the rows. `serial` is a column that orders rows with the same time.
-    fn copy(&self, since: Timestamp, serial: Option<&str>) -> String {
-        let mut order = Vec::from(self.order());
-        if let Some(serial) = serial {
-            order.insert(1, format!("o.{}", quote_identifier(serial)));
-        }
-        let columns = self.column_list();
-        let (time, from, order) = (self.time.sql(), self.source_since(since), order.join(", "));
-        format!("COPY (SELECT {time}, o.cmin{columns} {from} ORDER BY {order}) TO STDOUT")
     }
 
     /// Returns the `Relation` message that describes the published columns.
@@ -247,27 +225,31 @@ fn encoded(message: &Message<'_>) -> Bytes {
     bytes.freeze()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Converts a timestamp to microseconds since 2000, or to NULL if it is infinite.
+fn micros(time: &str) -> String {
+    format!("CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}::timestamptz){SINCE_2000} END")
+}
 
-    #[test]
-    fn copy_quotes_names_and_applies_row_filter() {
-        let column = |name: &str| TableColumn { name: name.to_owned(), type_id: 25, type_modifier: -1 };
-        let mut table = Table {
-            name: TableName { schema: "My Schema".to_owned(), table: "a\"b".to_owned() },
-            id: 1,
-            is_partitioned: false,
-            columns: vec![column("id"), column("O'x")],
-            filter: None,
-            time: Time::Column("made".to_owned()),
-        };
-        let since = Timestamp::from_postgres_micros(7);
-        let copy = table.copy(since, None);
-        assert!(copy.contains(r#", o."id", o."O'x" FROM ONLY "My Schema"."a""b" AS o WHERE CASE"#), "{copy}");
-        table.filter = Some("(kind = 1) OR (kind = 2)".to_owned());
-        table.is_partitioned = true;
-        let copy = table.copy(since, None);
-        assert!(copy.contains(r#"FROM "My Schema"."a""b" AS o WHERE ((kind = 1) OR (kind = 2)) AND CASE"#), "{copy}");
-    }
+/// Returns what the clocks in a time zone show at this time, as if that were UTC. Sessions read a `timestamp` without a
+/// zone in the same way.
+///
+/// # Errors
+/// The session has ended, or the server does not know the zone.
+pub async fn wall_time(session: &Session, time: Timestamp, zone: Option<&str>) -> Result<Timestamp, Error> {
+    let Some(zone) = zone else { return Ok(time) };
+    let query =
+        format!("SELECT timestamptz '{}' AT TIME ZONE {} AT TIME ZONE 'UTC'", time.to_rfc3339(), quote_literal(zone));
+    Ok(field::<ServerTime>(&session.query_one(&query, &[]).await?, 0)?.0)
+}
+
+/// Returns the planner's estimate of the number of selected rows.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn estimated_rows(session: &Session, table: &Table, selection: &Selection) -> Result<Option<u64>, Error> {
+    let explain = format!("EXPLAIN SELECT {}", table.source_where(selection.condition.clone()));
+    let plan = session.query(&explain, &[]).await?;
+    let Some(top) = plan.first() else { return Ok(None) };
+    let estimate = field::<&str>(top, 0)?.rsplit_once(" rows=").and_then(|(_, rest)| rest.split_once(' '));
+    Ok(estimate.and_then(|(rows, _)| rows.parse().ok()))
 }

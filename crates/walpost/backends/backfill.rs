@@ -12,11 +12,12 @@ use walpost_postgres::backfill::{FORMAT_VERSION, Stored};
 use walpost_postgres::client::error::Class;
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::long_reads::{mark, unmark};
 use walpost_postgres::snapshot::Cursor;
 use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 
-use crate::backends::coverage;
 use crate::backends::tables::{Readable, kind_of};
+use crate::backends::{coverage, long_reads};
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 
@@ -29,6 +30,7 @@ pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with
 pub(crate) struct Pending {
     pub(crate) backfill: Backfill,
     pub(crate) readable: Readable,
+    pub(crate) id_column: String,
     /// `None` if it has not started.
     pub(crate) stored: Option<Stored>,
 }
@@ -64,12 +66,15 @@ pub(crate) async fn pending(
         found.push(match Readable::open(sql, outbox, &coverage::publications(sql, settings).await?).await? {
             Ok(mut readable) => {
                 // The other columns may differ between the table and the stream.
-                let id = &outbox.router.options().table_field_event_id;
-                let id = readable.table.columns.iter().position(|column| column.name == *id);
+                let id_column = outbox.router.options().table_field_event_id.clone();
+                let id = readable.table.columns.iter().position(|column| column.name == id_column);
                 readable.key = id.filter(|_| !readable.has_identity).map_or(readable.key, |id| vec![id]);
-                let pending = Pending { backfill: backfill.clone(), readable, stored };
+                let pending = Pending { backfill: backfill.clone(), readable, id_column, stored };
                 let subject = format!("outbox {}", backfill.table);
-                let problem = pending.problem(sql, settings).await?;
+                mark(sql).await?;
+                let problem =
+                    long_reads::yielding(settings.source().connection(), pending.problem(sql, settings)).await?;
+                unmark(sql).await?;
                 problem.map_or(Ok(pending), |(message, remedy)| Err(Finding::error(subject, message, remedy)))
             }
             Err(finding) => Err(finding),
@@ -139,7 +144,18 @@ impl Pending {
     }
 }
 
-fn restart_statement(settings: &Settings, table: &TableName) -> String {
+/// Returns whether a backfill has started and not finished.
+pub(crate) async fn is_under_way(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    for Backfill { table, .. } in settings.backfills() {
+        if backfill::load(sql, settings.name(), table).await?.is_some_and(|stored| !stored.is_finished) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the statement that makes a backfill start again.
+pub(crate) fn restart_statement(settings: &Settings, table: &TableName) -> String {
     let [relay, schema, table] = [settings.name(), table.schema.as_str(), table.table.as_str()].map(quote_literal);
     format!("DELETE FROM walpost.backfill WHERE (relay, outbox_schema, outbox_table) = ({relay}, {schema}, {table})")
 }

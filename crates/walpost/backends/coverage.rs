@@ -2,18 +2,29 @@
 //!
 //! Everything that can make the relay skip rows must end these periods. A changed publication, slot name, sink type or
 //! ID column does so by changing the period's `setup`. Commands that move the checkpoint call [`end_all`].
+//!
+//! The ranges refine a period for each table and partition, and keep what it has proven after it has ended.
 
+use std::time::Duration;
+
+use tokio::time::Instant;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::{Gap, Ranges, Subject, Update, leaves, schema_move};
 use walpost_postgres::retention::coverage::{Period, Periods};
 
-use crate::backends::factory;
+use crate::backends::{factory, tables};
 use crate::config::Settings;
+
+/// How long one update may spend on listing unproven rows, because it can delay the start of the stream.
+const LISTING_LIMIT: Duration = Duration::from_secs(5);
 
 /// The reason for updating the periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +35,8 @@ pub(crate) enum Occasion {
     Start { position: Lsn, has_checkpoint: bool },
     /// A publication has changed while the relay streams.
     Change,
+    /// The relay has settled the events of all transactions before this one.
+    Settled { horizon: i64 },
 }
 
 /// Reads the configured publications, as far as they concern the outboxes.
@@ -44,12 +57,40 @@ pub(crate) async fn publications_on(
 }
 
 /// Describes everything that must stay the same during an outbox's period.
-pub(crate) fn setup_of(settings: &Settings, publications: &[Publication], table: &TableName) -> String {
-    let entries = Coverage::of(publications, &factory::subject(settings)).fingerprint(table);
+pub(crate) async fn setup_of(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    outbox: &Outbox,
+) -> Result<String, PostgresError> {
+    let entries = Coverage::of(publications, &factory::subject(settings)).fingerprint(&outbox.table);
     // Dead letters name their rows by the ID column.
-    let outbox = settings.outboxes().iter().find(|outbox| outbox.table == *table);
-    let id = outbox.map_or("", |outbox| &outbox.router.options().table_field_event_id);
-    format!("{} {} {id} {entries}", settings.source().slot(), settings.sink().word())
+    let id = &outbox.router.options().table_field_event_id;
+    // Leaving a published schema and returning to it changes no entry.
+    let moved = schema_move(sql, &outbox.table).await?.map(|xid| format!(" moved:{xid}")).unwrap_or_default();
+    Ok(format!("{} {} {id} {entries}{moved}", settings.source().slot(), settings.sink().word()))
+}
+
+/// Returns the sink type of a period, if it was begun with the configured slot.
+pub(crate) fn sink_of<'a>(period: &'a Period, settings: &Settings) -> Option<&'a str> {
+    let mut words = period.setup.split(' ');
+    words.next().filter(|slot| *slot == settings.source().slot().as_str()).and(words.next())
+}
+
+/// Describes an outbox for its ranges. Returns `None` unless it is published.
+pub(crate) async fn subject(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    outbox: &Outbox,
+    period: Period,
+) -> Result<Option<Subject>, PostgresError> {
+    let relations = Coverage::of(publications, &factory::subject(settings)).relations();
+    let Some((id, _)) = relations.into_iter().find(|(_, table)| *table == outbox.table) else { return Ok(None) };
+    let id_column = outbox.router.options().table_field_event_id.clone();
+    let filter = tables::row_filter(outbox, publications).unwrap_or_default();
+    let scope = format!("{} {id_column} {filter}", settings.sink().word());
+    Ok(Some(Subject { outbox: id, leaves: leaves(sql, &outbox.table).await?, period, scope, id_column }))
 }
 
 /// Continues each period that is still valid, and begins the others. Does nothing if the role cannot write the table.
@@ -57,23 +98,101 @@ pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Oc
     let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(()) };
     // With the slot store, a slot that was advanced or recreated goes unnoticed.
     let outboxes = settings.outboxes().iter().filter(|_| settings.checkpoint().is_beside_the_slot());
-    let tables: Vec<&TableName> = outboxes.map(|outbox| &outbox.table).collect();
+    let outboxes: Vec<&Outbox> = outboxes.collect();
     let stored = periods.load().await?;
-    for period in stored.iter().filter(|period| !tables.contains(&&period.table)) {
+    for period in stored.iter().filter(|period| outboxes.iter().all(|outbox| outbox.table != period.table)) {
         periods.end(&period.table).await?;
     }
     let publications = publications(sql, settings).await?;
-    for table in tables {
-        let setup = setup_of(settings, &publications, table);
-        let period = stored.iter().find(|period| period.table == *table && period.setup == setup);
-        match (period.filter(|period| continues(period.awaits_start, occasion)), occasion) {
+    let mut begun = Vec::new();
+    for outbox in &outboxes {
+        let table = &outbox.table;
+        let setup = setup_of(sql, settings, &publications, outbox).await?;
+        let period = stored.iter().find(|period| period.table == *table);
+        let valid = period.filter(|period| period.setup == setup && continues(period.awaits_start, occasion));
+        match (valid, occasion) {
             (Some(Period { awaits_start: Some(_), .. }), Occasion::Start { .. }) => periods.confirm(table).await?,
             (Some(_), _) => {}
-            (None, Occasion::SetUp { position, .. }) => periods.begin(table, &setup, Some(position)).await?,
-            (None, _) => periods.begin(table, &setup, None).await?,
+            // Whoever ended the period is about to skip rows.
+            (None, Occasion::Settled { .. }) if period.is_none() => {}
+            (None, _) => {
+                periods.begin(table, &setup, occasion.awaited_start()).await?;
+                begun.push(table);
+            }
         }
     }
+    update_ranges(sql, settings, &publications, periods.load().await?, occasion, &begun).await
+}
+
+/// Extends or begins the ranges of these periods. `begun` has the outboxes whose period is new.
+async fn update_ranges(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    periods: Vec<Period>,
+    occasion: Occasion,
+    begun: &[&TableName],
+) -> Result<(), PostgresError> {
+    let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(()) };
+    let deadline = Instant::now() + LISTING_LIMIT;
+    let mut followed = Vec::new();
+    for period in periods {
+        let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == period.table) else { continue };
+        let horizon = occasion.horizon().filter(|_| period.awaits_start.is_none());
+        let Some(subject) = subject(sql, settings, publications, outbox, period).await? else { continue };
+        let update = Update { horizon, is_new_period: begun.contains(&&outbox.table), deadline };
+        for gap in ranges.update(&subject, update).await? {
+            log_gap(&outbox.table, &gap);
+        }
+        followed.push(subject);
+    }
+    // An outbox that is unpublished for a while keeps its ranges.
+    if followed.len() < settings.outboxes().len() {
+        return Ok(());
+    }
+    let leaves: Vec<u32> = followed.iter().flat_map(|subject| &subject.leaves).map(|leaf| leaf.id).collect();
+    ranges.retain(&leaves).await
+}
+
+fn log_gap(table: &TableName, gap: &Gap) {
+    tracing::warn!(
+        code = "rows_unproven",
+        %table,
+        partition = (gap.leaf != *table).then(|| gap.leaf.to_string()),
+        rows = gap.rows,
+        "some rows may have missed the stream, because the partition was attached or rewritten, the publication or the \
+         configuration changed, or the slot was repaired; pruning keeps them. To find out, run: walpost reconcile --since TIME"
+    );
+}
+
+/// Records that a backfill which started at this time has published all rows of an outbox.
+pub(crate) async fn backfilled(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    started_at: Timestamp,
+) -> Result<(), PostgresError> {
+    let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(()) };
+    periods.backfilled(table, started_at).await?;
+    let period = periods.load().await?.into_iter().find(|period| period.table == *table);
+    let outbox = settings.outboxes().iter().find(|outbox| outbox.table == *table);
+    if let Some(ranges) = Ranges::open(sql, settings.name()).await?
+        && let Some((period, outbox)) = period.zip(outbox)
+        && let Some(subject) = subject(sql, settings, &publications(sql, settings).await?, outbox, period).await?
+    {
+        ranges.backfilled(&subject, started_at).await?;
+    }
     Ok(())
+}
+
+impl Occasion {
+    fn awaited_start(self) -> Option<Lsn> {
+        if let Self::SetUp { position, .. } = self { Some(position) } else { None }
+    }
+
+    fn horizon(self) -> Option<i64> {
+        if let Self::Settled { horizon } = self { Some(horizon) } else { None }
+    }
 }
 
 /// Returns whether a period with an unchanged setup is still valid. One that setup began requires the checkpoint not to
@@ -83,7 +202,7 @@ fn continues(awaits_start: Option<Lsn>, occasion: Occasion) -> bool {
     match occasion {
         Occasion::SetUp { position, is_first_checkpoint } => !is_first_checkpoint && is_at(position),
         Occasion::Start { position, has_checkpoint } => has_checkpoint && is_at(position),
-        Occasion::Change => true,
+        Occasion::Change | Occasion::Settled { .. } => true,
     }
 }
 

@@ -8,6 +8,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::support::{self, Wanted};
 use walpost_postgres::poll::internal::{Conflict, SharedSettings, hazards, records_settings};
 use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
@@ -114,7 +115,21 @@ impl<'a> Polled<'a> {
             tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
             step.apply(sql).await?;
         }
+        for step in self.support_steps(sql, None).await? {
+            tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
+            support::apply(sql, &step).await?;
+        }
         Ok(())
+    }
+
+    /// Plans the tables that a relay can run without.
+    pub(crate) async fn support_steps(
+        self,
+        sql: &sql::Session,
+        grant_to: Option<String>,
+    ) -> Result<Vec<walpost_postgres::admin::setup::Step>, PostgresError> {
+        let tables = super::support::tables(self.settings, false);
+        Wanted { tables, is_partitioned: false, grant_to }.steps(sql).await
     }
 
     /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.

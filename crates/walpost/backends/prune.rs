@@ -4,31 +4,35 @@
 
 pub(crate) mod archive;
 mod poll;
+mod target;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use archive::Archive;
 pub(crate) use poll::PolledTarget;
-use tokio::time::sleep;
+pub(crate) use target::Target;
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::position::SystemIdentifier;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
 use walpost_postgres::admin::{inspect, preflight, repair};
-use walpost_postgres::client::identifier::{quote_identifier, quote_table};
+use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::reads::wall_time;
+use walpost_postgres::internal::retention::{self, OtherRelay, Proof, Ranges, SideEffects, Subject, Upcoming};
 use walpost_postgres::retention::coverage::{Period, Periods};
-use walpost_postgres::retention::partitions::{self, Partition};
-use walpost_postgres::retention::{Criteria, Pruner, Removed, Tally, may_delete};
+use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
 
-use crate::backends::coverage;
 use crate::backends::dlq_admin::EventIds;
-use crate::backends::setup::{SetupError, postgres_error, writers};
+use crate::backends::setup::SetupError;
 use crate::backends::tables::Readable;
+use crate::backends::{coverage, support};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -51,20 +55,9 @@ pub(crate) struct Request<'a> {
 #[derive(Debug)]
 pub(crate) struct Settled {
     /// The relay has confirmed every transaction that is older than this one.
-    pub(crate) horizon: u32,
+    pub(crate) horizon: i64,
     /// The open dead letters. They must be read after the horizon.
     pub(crate) dead_letters: EventIds,
-}
-
-/// An outbox that may be pruned.
-#[derive(Debug)]
-pub(crate) struct Target {
-    table: Table,
-    pub(crate) period: Period,
-    criteria: Criteria,
-    /// The time before which whole partitions are dropped, if walpost maintains them.
-    partitions_before: Option<Timestamp>,
-    archive: Option<Archive>,
 }
 
 /// What a prune has removed.
@@ -86,7 +79,11 @@ pub(crate) async fn targets(
         None => Vec::new(),
     };
     let publications = coverage::publications(sql, settings).await?;
-    let inspector = Inspector { sql, settings, request, settled, periods, publications, now: repair::now(sql).await? };
+    let outboxes: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
+    let side_effects = SideEffects::watch(sql, &outboxes).await?;
+    let system = inspect::server_state(sql, settings.source().connection()).await?.system;
+    let now = repair::now(sql).await?;
+    let inspector = Inspector { sql, settings, request, settled, periods, publications, side_effects, system, now };
     let mut targets = Vec::new();
     for outbox in settings.outboxes().iter() {
         targets.push(inspector.target(outbox).await.map_err(CommandError::from));
@@ -113,6 +110,57 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         Finding::warning("retention", problem, remedy)
     };
     Ok(messages.iter().map(finding).collect())
+}
+
+/// Warns about what keeps a prune or the maintenance of partitions from doing its work on an existing outbox.
+pub(crate) async fn table_findings(
+    sql: &sql::Session,
+    table: &TableName,
+    is_pruned: bool,
+) -> Result<Vec<Finding>, PostgresError> {
+    let subject = format!("outbox {table}");
+    let mut findings = Vec::new();
+    if is_pruned && let Some(key) = retention::cascading_key(sql, table).await? {
+        let message = format!(
+            "[prune_cascade] the foreign key \"{key}\" changes other rows of the table when one is deleted, and a \
+             prune stops when that happens"
+        );
+        findings.push(Finding::warning(&subject, message, "remove its ON DELETE action"));
+    }
+    if !partitions::is_maintained(sql, table).await? {
+        return Ok(findings);
+    }
+    if is_pruned && !retention::can_drop(sql).await? {
+        let message = "[partitions_not_dropped] the role cannot run walpost.drop_watched_partition, so a prune deletes \
+                       the rows of expired partitions and leaves them empty";
+        findings.push(Finding::warning(&subject, message, support::remedy(sql).await?));
+    }
+    if retention::upcoming(sql, table).await? == Upcoming::Blocked {
+        findings.push(partitions_blocked(table));
+    }
+    Ok(findings)
+}
+
+/// Returns the warning about a default partition that is too large for new partitions.
+pub(crate) fn partitions_blocked(table: &TableName) -> Finding {
+    let message = "[partitions_not_created] new rows go to the default partition, which is too large to create daily \
+                   partitions beside it: the server would block all writers while it reads that partition";
+    let remedy = format!(
+        "at a quiet time, run: SELECT walpost.add_partitions({}), and repeat that weekly until pruning has emptied the \
+         default partition",
+        quote_literal(&quote_table(table))
+    );
+    Finding::warning(format!("outbox {table}"), message, remedy)
+}
+
+/// Explains why rows stay for another relay, and how to release them.
+pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
+    let name = quote_literal(&relay.name);
+    format!(
+        "the relay {:?} has not confirmed them, or has open dead letters in Kafka. If that relay is retired, run: \
+         DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}",
+        relay.name
+    )
 }
 
 /// Checks the privileges and the time column. Also returns whether the table has such a column.
@@ -148,7 +196,7 @@ async fn require_delete(sql: &sql::Session, outbox: &Outbox) -> Result<(), Setup
     Err(CommandError::with_message(Exit::SourceRefused, message).into())
 }
 
-/// Reads all deleted rows, archives them if there is an archive, and returns their number.
+/// Reads all rows of a batch, archives them if there is an archive, and returns their number.
 async fn consume(mut removed: Removed, archive: Option<&Archive>) -> Result<u64, SetupError> {
     if let Some(archive) = archive {
         return Ok(archive.write(removed).await?.rows);
@@ -160,6 +208,20 @@ async fn consume(mut removed: Removed, archive: Option<&Archive>) -> Result<u64,
     Ok(rows)
 }
 
+fn cascade_error(table: &TableName) -> SetupError {
+    let message = format!(
+        "[prune_cascade] cannot prune {table}: deleting its published rows also deletes or changes other outbox rows, \
+         which may be unpublished, so the batch was rolled back; remove the foreign key's ON DELETE action, or the \
+         trigger or rule that does this. If there is none, turn track_counts on"
+    );
+    CommandError::with_message(Exit::SourceRefused, message).into()
+}
+
+fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
+    let message = format!("[prune_unproven] cannot prove that the rows of {table} were published: {cause}; {remedy}");
+    CommandError::with_message(Exit::SourceRefused, message).into()
+}
+
 struct Inspector<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
@@ -167,117 +229,102 @@ struct Inspector<'a> {
     settled: &'a Settled,
     periods: Vec<Period>,
     publications: Vec<Publication>,
+    side_effects: SideEffects,
+    system: SystemIdentifier,
     now: Timestamp,
 }
 
 impl Inspector<'_> {
     async fn target(&self, outbox: &Outbox) -> Result<Target, SetupError> {
         let Self { sql, settings, request, settled, .. } = *self;
-        let refused = |message| CommandError::with_message(Exit::SourceRefused, message);
         let (readable, has_time) = open(sql, (settings, outbox), &self.publications, request).await?;
-        let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-        let bypasses = preflight::bypasses(&inspect::insert_paths(sql, &[subject]).await?, &self.publications);
-        if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
-            return Err(refused(bypass.finding.without_severity()).into());
-        }
-        let (table, period) = (readable.table, self.period(&outbox.table).map_err(refused)?);
-        let is_maintained = table.time == Time::Column(partitions::COLUMN.to_owned())
-            && partitions::is_maintained(sql, &table.name).await?;
+        let subject = self.subject(outbox).await?;
+        let Readable { table, zone, .. } = readable;
+        let drops_partitions = table.time == Time::Column(partitions::COLUMN.to_owned())
+            && partitions::is_maintained(sql, &table.name).await?
+            && retention::can_drop(sql).await?;
         // Dropping a partition leaves no dead tuples, so its rows wait until the whole day has expired.
-        let unit = if is_maintained && request.older_than >= DAY { DAY_MICROS } else { 1 };
+        let unit = if drops_partitions && request.older_than >= DAY { DAY_MICROS } else { 1 };
         let cutoff = self.now.before(request.older_than).postgres_micros();
         let cutoff = Timestamp::from_postgres_micros(cutoff - cutoff.rem_euclid(unit));
+        let has_cutoff = !request.older_than.is_zero();
         let mut criteria = Criteria::default();
-        criteria.cutoff = Some(cutoff).filter(|_| !request.older_than.is_zero());
-        (criteria.has_time, criteria.horizon) = (has_time, settled.horizon);
-        criteria.id_column.clone_from(&outbox.router.options().table_field_event_id);
-        criteria.dead_letters = settled.dead_letters.get(&table.name).into_iter().flatten().cloned().collect();
+        criteria.cutoff = has_cutoff.then_some(wall_time(sql, cutoff, zone.as_deref()).await?);
+        criteria.has_time = has_time;
+        criteria.id_column.clone_from(&subject.id_column);
+        // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
+        let slowest_relay = self.slowest_relay(&table).await?;
+        criteria.dead_letters = self.dead_letters(&table, slowest_relay.as_ref()).await?;
+        let ranges = Ranges::open(sql, settings.name()).await?;
         let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
-        let archive = request.archive.map(open).transpose()?;
-        Ok(Target { table, period, criteria, partitions_before: is_maintained.then_some(cutoff), archive })
+        Ok(Target {
+            proof: Proof::of(sql, ranges, &subject, &table, zone.as_deref()).await?,
+            archive: request.archive.map(open).transpose()?,
+            table,
+            criteria,
+            horizon: settled.horizon,
+            side_effects: self.side_effects.clone(),
+            cutoff: has_cutoff.then_some(cutoff),
+            slowest_relay,
+            partitions_before: drops_partitions.then_some(cutoff),
+        })
     }
 
-    /// Returns the outbox's period, if it is valid.
-    fn period(&self, table: &TableName) -> Result<Period, String> {
+    /// Describes the outbox, if the relay follows it and its period is valid.
+    async fn subject(&self, outbox: &Outbox) -> Result<Subject, SetupError> {
         const START: &str = "start the relay with this configuration";
+        let Self { sql, settings, .. } = *self;
+        let table = &outbox.table;
+        let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
+        let bypasses = preflight::bypasses(&paths, &self.publications);
+        if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
+            return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
+        }
+        let setup = coverage::setup_of(sql, settings, &self.publications, outbox).await?;
         let (cause, remedy) = match self.periods.iter().find(|period| period.table == *table) {
-            None if !self.settings.checkpoint().is_beside_the_slot() => {
+            None if !settings.checkpoint().is_beside_the_slot() => {
                 ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
             }
             None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
-            Some(period) if period.setup != coverage::setup_of(self.settings, &self.publications, table) => {
-                ("the publication, slot, sink type or ID column differs from what the relay last used", START)
+            Some(period) if period.setup != setup => {
+                ("the publication, schema, slot, sink type or ID column differs from what the relay last used", START)
             }
             Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
-            Some(period) => return Ok(period.clone()),
+            Some(_) if retention::has_live_pollers(sql, table).await? => {
+                ("a relay in poll mode also publishes the table", "prune with that relay's configuration, or stop it")
+            }
+            Some(period) => match coverage::subject(sql, settings, &self.publications, outbox, period.clone()).await? {
+                Some(subject) => return Ok(subject),
+                None => ("no publication has the table", "run: walpost check"),
+            },
         };
-        Err(format!("[prune_unproven] cannot prove that the rows of {table} were published: {cause}; {remedy}"))
-    }
-}
-
-impl Target {
-    pub(crate) fn name(&self) -> &TableName {
-        &self.table.name
+        Err(unproven(table, cause, remedy))
     }
 
-    /// Returns the time before which rows have expired, or `None` if all have.
-    pub(crate) fn cutoff(&self) -> Option<Timestamp> {
-        self.criteria.cutoff
+    async fn slowest_relay(&self, table: &Table) -> Result<Option<OtherRelay>, PostgresError> {
+        let Self { sql, settings, system, .. } = *self;
+        let others = retention::other_relays(sql, settings.name(), settings.source().slot(), system, table).await?;
+        Ok(others.into_iter().min_by_key(|relay| relay.released_xid))
     }
 
-    /// Counts the expired rows.
-    pub(crate) async fn tally(&self, sql: &sql::Session) -> Result<Tally, CommandError> {
-        let tally = async { self.pruner(sql).await?.tally(None).await };
-        tally.await.map_err(|error| postgres_error(&error))
-    }
-
-    /// Removes the rows, and reports the totals after each commit. After an error, the session must not be used again.
-    pub(crate) async fn prune(
-        &self,
-        sql: &sql::Session,
-        settings: &Settings,
-        mut report: impl FnMut(Pruned),
-    ) -> Result<Pruned, SetupError> {
-        let (pruner, retention, mut pruned) = (self.pruner(sql).await?, settings.retention(), Pruned::default());
-        if let Some(before) = self.partitions_before {
-            for partition in partitions::expired(sql, self.table.id, before).await? {
-                if let Some(rows) = self.drop_partition(&pruner, &partition).await? {
-                    pruned = Pruned { rows: pruned.rows + rows, partitions: pruned.partitions + 1 };
-                    report(pruned);
-                }
+    /// Returns the event IDs of the open dead letters of this relay and of others.
+    async fn dead_letters(&self, table: &Table, other: Option<&OtherRelay>) -> Result<Vec<String>, SetupError> {
+        let mut ids = self.settled.dead_letters.get(&table.name).cloned().unwrap_or_default();
+        // A dead letter has the name that its table had then, which no configured outbox may have now.
+        let is_known = |name: &TableName| {
+            self.settings.pattern_of(name).is_some()
+                || self.settings.all_outboxes().iter().any(|outbox| outbox.table == *name)
+        };
+        let of_renamed = self.settled.dead_letters.iter().filter(|(name, _)| !is_known(name));
+        ids.extend(of_renamed.flat_map(|(_, ids)| ids).cloned().collect::<BTreeSet<_>>());
+        match (retention::open_event_ids(self.sql, table).await?, other) {
+            (Some(in_table), _) => ids.extend(in_table),
+            (None, None) => {}
+            (None, Some(OtherRelay { name, .. })) => {
+                let cause = format!("the role cannot read the dead letters of the relay {name:?}");
+                return Err(unproven(&table.name, &cause, "grant it all privileges on walpost.dead_letter"));
             }
         }
-        pruner.find().await?;
-        while let Some(removed) = pruner.delete(retention.batch_rows, self.archive.is_some()).await? {
-            pruned.rows += consume(removed, self.archive.as_ref()).await?;
-            pruner.commit().await?;
-            report(pruned);
-            sleep(retention.pause).await;
-        }
-        Ok(pruned)
-    }
-
-    /// Drops a partition if all of its rows may be removed, and returns their number.
-    async fn drop_partition(&self, pruner: &Pruner<'_>, partition: &Partition) -> Result<Option<u64>, SetupError> {
-        let Tally { published, unconfirmed, unproven, filtered, dead_letters, .. } =
-            pruner.tally(Some(partition)).await?;
-        if unconfirmed + unproven + filtered + dead_letters > 0 {
-            return Ok(None);
-        }
-        let archived = match &self.archive {
-            Some(archive) => Some(archive.write(pruner.rows_of(partition).await?).await?),
-            None => None,
-        };
-        let is_archived = archived.as_ref().is_none_or(|archived| archived.rows == published.unsigned_abs());
-        let dropped = if is_archived { pruner.drop_partition(partition, published).await } else { Ok(false) };
-        // The rows are certainly still there, and will be archived again.
-        if dropped.as_ref().map_or_else(writers::is_lock_conflict, |is_dropped| !is_dropped) {
-            archived.into_iter().for_each(archive::Archived::discard);
-        }
-        Ok(dropped?.then_some(published.unsigned_abs()))
-    }
-
-    async fn pruner<'a>(&'a self, sql: &'a sql::Session) -> Result<Pruner<'a>, PostgresError> {
-        Pruner::new(sql, &self.table, &self.period, self.criteria.clone()).await
+        Ok(ids.into_iter().collect())
     }
 }

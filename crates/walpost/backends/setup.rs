@@ -18,15 +18,17 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Plan, StepKind};
+use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need, Plan, StepKind};
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
 use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::horizon::sample;
+use walpost_postgres::internal::support::Wanted;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
 use crate::backends::coverage::Occasion;
 use crate::backends::dlq::{AnyDlq, Error as DlqError};
-use crate::backends::{backfill, coverage, factory, patterns, schema_check};
+use crate::backends::{backfill, coverage, destination, factory, horizon, patterns, schema_check, support};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
@@ -163,6 +165,7 @@ pub(crate) struct Preparation {
     pub(crate) store: AnyStore,
     setup: setup::SetupSettings,
     additions: Additions,
+    support: Wanted,
     caller: Caller,
     facts: Facts,
     checkpoint: Option<Checkpoint>,
@@ -213,6 +216,8 @@ impl Preparation {
         }
         let additions = extras.additions(settings, &setup, facts.slot.is_none());
         additions.extend(&sql, &mut plan, (&setup, &facts)).await?;
+        let support = wanted_support(&sql, settings, &additions).await?;
+        support.extend(&sql, &mut plan).await?;
         let expected = factory::wanted(settings);
         let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
         if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {
@@ -226,13 +231,26 @@ impl Preparation {
             return Err(CommandError::with_message(Exit::of_start(&state), message).into());
         }
         let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
-        Ok(Self { sql, store, setup, additions, caller, facts, checkpoint, plan, has_checkpoint, is_topic_missing })
+        Ok(Self {
+            sql,
+            store,
+            setup,
+            additions,
+            support,
+            caller,
+            facts,
+            checkpoint,
+            plan,
+            has_checkpoint,
+            is_topic_missing,
+        })
     }
 
     /// Adds to the plan the problems that applying it would leave: errors as obstacles, the rest as notes.
     pub(crate) async fn review(&mut self, settings: &Settings) -> Result<(), SetupError> {
         let mut findings = setup::review(&self.sql, &factory::subject(settings), &self.facts).await?;
         findings.extend(self.router_errors(settings));
+        findings.extend(schema_check::local_time::of_outboxes(&self.sql, settings).await?);
         findings.extend(patterns::uncovered(settings, &self.facts.publications));
         if settings.reads(Input::Pattern) {
             findings.retain(|finding| !patterns::is_cost_warning(finding));
@@ -320,6 +338,7 @@ impl Preparation {
             self.facts = setup::facts(&self.sql, &self.setup).await?;
             self.plan = setup::plan(&self.setup, &self.facts, self.checkpoint.as_ref());
             self.additions.extend(&self.sql, &mut self.plan, (&self.setup, &self.facts)).await?;
+            self.support.extend(&self.sql, &mut self.plan).await?;
             self.check_obstacles()?;
         }
     }
@@ -348,7 +367,10 @@ impl Preparation {
     /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
     pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
         self.write_placeholder_checkpoint(settings).await?;
+        let before_slot = sample(&self.sql).await?;
         let applied = self.apply_statements().await?;
+        let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
+        destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {
             failover::carry_over(settings.source().connection(), self.sql.endpoint(), &self.setup.slot).await?;
         }
@@ -366,6 +388,9 @@ impl Preparation {
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
         let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
         coverage::update(&self.sql, settings, occasion).await?;
+        if is_new_slot {
+            horizon::store(&self.sql, settings, server.system, before_slot.xid, false).await?;
+        }
         self.store.claim(&first).await?;
         Ok((applied, Some(first.position)))
     }
@@ -397,6 +422,20 @@ impl Preparation {
         }
         Ok(())
     }
+}
+
+async fn wanted_support(
+    sql: &sql::Session,
+    settings: &Settings,
+    additions: &Additions,
+) -> Result<Wanted, PostgresError> {
+    let has_coverage = additions.coverage != Need::No || inspect::may_write(sql, "coverage").await?.is_some();
+    let creates_partitions = !inspect::missing_tables(sql, &factory::subject(settings).outboxes).await?.is_empty();
+    Ok(Wanted {
+        tables: support::tables(settings, has_coverage),
+        is_partitioned: additions.is_partitioned && creates_partitions,
+        grant_to: additions.grant_to.clone(),
+    })
 }
 
 /// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.

@@ -1,9 +1,10 @@
 //! Copies the relay's slot, to find out which transactions the relay has not confirmed.
 
 use walpost_core::wal::startup;
-use walpost_core::wal::startup::SlotState;
+use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::horizon;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use crate::backends::factory;
@@ -12,19 +13,57 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
+/// The most unconfirmed WAL that is decoded for a horizon. The server stores everything that it decodes for a query.
+const MAX_DECODED_BYTES: i64 = 8 << 20;
+
 /// Returns a temporary copy of the slot. Fails if the relay could not start, because the slot's position then says
 /// nothing about what was published.
 pub(crate) async fn create(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
+    let copy = copy(sql, settings).await;
+    start_state(sql, settings).await?;
+    copy
+}
+
+/// Returns a transaction ID before which the relay has settled all events. Fails unless a checkpoint confirms the
+/// slot's position.
+pub(crate) async fn horizon(sql: &sql::Session, settings: &Settings) -> Result<i64, SetupError> {
+    let backlog = horizon::backlog(sql, settings.source().slot()).await?;
+    let is_small = backlog.is_some_and(|backlog| backlog.bytes <= MAX_DECODED_BYTES);
+    let copy = if is_small { Some(copy(sql, settings).await) } else { None };
+    let (state, server) = start_state(sql, settings).await?;
+    if settings.checkpoint().is_beside_the_slot() && matches!(state, StartState::SlotOnly { .. }) {
+        let message = format!(
+            "[prune_unproven] cannot prove that any row was published: there is no checkpoint in {}, so a recreated or \
+             advanced slot would go unnoticed; run this command where it can read the relay's checkpoint, or start the \
+             relay first",
+            factory::store(settings).place()
+        );
+        return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+    }
+    let Some(copy) = copy.transpose()? else {
+        let stored = horizon::load(sql, settings.name(), server.system).await?.map_or(0, |stored| stored.xid);
+        return Ok(backlog.map_or(0, |backlog| backlog.oldest_xid).max(stored));
+    };
+    let oldest = copy.oldest_pending_xid().await?;
+    copy.close().await?;
+    Ok(horizon::widen(sql, oldest).await?)
+}
+
+async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
     let source = settings.source();
-    let copy = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), Some(source.slot()));
-    let copy = copy.await;
+    Ok(TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), Some(source.slot())).await?)
+}
+
+/// Compares the slot with the checkpoint, and fails if the relay could not start.
+async fn start_state(sql: &sql::Session, settings: &Settings) -> Result<(StartState, ServerState), SetupError> {
+    let source = settings.source();
     // A running relay writes the checkpoint before it advances the slot, so the checkpoint is read last.
     let slot = inspect::slot_state(sql, source.slot()).await?.map(|slot| SlotState { active_pid: None, ..slot });
     let (stored, stale_warning) = factory::store(settings).peek().await?;
     let server = inspect::server_state(sql, source.connection()).await?;
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
     match (state.start(), stale_warning) {
-        (Some(_), _) => Ok(copy?),
+        (Some(_), _) => Ok((state, server)),
         (None, Some(stale_warning)) => Err(CommandError::with_message(Exit::Unreachable, stale_warning).into()),
         (None, None) => {
             let message = events::with_remedy(&state.message(), state.remedy().as_deref());

@@ -37,6 +37,8 @@ pub(crate) struct Readable {
     pub(crate) key: Vec<usize>,
     /// Whether `key` is the replica identity.
     pub(crate) has_identity: bool,
+    /// The configured time zone, if the table's time is a column without one.
+    pub(crate) zone: Option<String>,
 }
 
 impl Readable {
@@ -70,7 +72,7 @@ impl Readable {
         let key = key.filter(|key| !key.is_empty());
         let has_identity = key.is_some();
         let key = key.unwrap_or_else(|| (0..table.columns.len()).collect());
-        Ok(Ok(Self { table, shape, key, has_identity }))
+        Ok(Ok(Self { table, shape, key, has_identity, zone: None }))
     }
 
     /// Returns the names of the columns that identify a row.
@@ -87,6 +89,7 @@ impl Readable {
     ) -> Result<bool, String> {
         let column = time_column(settings, outbox, &self.shape, by)?;
         self.table.time = column.map_or(Time::Commit, |name| Time::Column(name.to_owned()));
+        self.zone = zone_of(settings, &self.table, &self.shape);
         Ok(self.table.time != Time::Commit)
     }
 
@@ -120,6 +123,13 @@ pub(crate) fn time_column<'a>(
             Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
         }
     }
+}
+
+/// Returns the configured time zone, if the table's time is a column without one.
+pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table) -> Option<String> {
+    let Time::Column(column) = &table.time else { return None };
+    let is_local = kind_of(shape, column) == Some(Kind::Timestamp);
+    settings.time_zone(&table.name).filter(|_| is_local).map(str::to_owned)
 }
 
 /// Returns the type of a column, if it exists.
@@ -174,7 +184,7 @@ pub(crate) fn describe(
 }
 
 /// Combines the row filters as pgoutput does: with OR, and a publication without a filter publishes every row.
-fn row_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
+pub(crate) fn row_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
     let tables =
         publications.iter().filter(|publication| publication.inserts).flat_map(|publication| &publication.tables);
     let filters: Option<Vec<String>> = tables

@@ -29,6 +29,7 @@ enum Ignore {
     Duplicated,
     Unknown,
     Extra,
+    Unverifiable,
     Key,
     Value,
     Headers,
@@ -42,6 +43,7 @@ impl Comparison {
             match ignore {
                 Ignore::Duplicated => ignored.kinds.push(Kind::Duplicated),
                 Ignore::Unknown | Ignore::Extra => ignored.kinds.extend([Kind::Unknown, Kind::Extra]),
+                Ignore::Unverifiable => ignored.kinds.push(Kind::Unverifiable),
                 Ignore::Key => ignored.parts.push(Part::Key),
                 Ignore::Value => ignored.parts.push(Part::Value),
                 Ignore::Headers => ignored.parts.push(Part::Headers),
@@ -71,6 +73,9 @@ pub(super) struct Reconcile {
     /// Preview publishing the missing events; they arrive out of order
     #[arg(long, conflicts_with = "json")]
     publish_missing: bool,
+    /// Also publish events that Kafka may have removed; on a compacted topic, they replace newer values
+    #[arg(long, requires = "publish_missing")]
+    include_unverifiable: bool,
     /// Publish them instead of previewing
     #[arg(long, requires = "publish_missing")]
     yes: bool,
@@ -80,10 +85,10 @@ pub(super) struct Reconcile {
 
 impl Reconcile {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Reconcile) {
-        let Self { since, by, margin, publish_missing, yes, comparison } = self;
+        let Self { since, by, margin, publish_missing, include_unverifiable, yes, comparison } = self;
         let (ignored, publishes) = (comparison.ignored(), publish_missing.then_some(yes));
         let Comparison { config, topic: topics, json: is_json, .. } = comparison;
-        (config, commands::Reconcile { since, margin, by, topics, ignored, is_json, publishes })
+        (config, commands::Reconcile { since, margin, by, topics, ignored, is_json, publishes, include_unverifiable })
     }
 }
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use walpost_core::time::Timestamp;
 
-use super::{ConfigFile, duration, time};
+use super::{ConfigFile, duration, time, with_options};
+use crate::backends::destination;
 use crate::commands;
+use crate::exit::Exit;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -34,8 +36,8 @@ pub(super) struct Repair {
     accept_gap: bool,
     /// Start the fill this long before the last checkpoint
     ///
-    /// The margin counts back from the checkpoint's last commit. It must be longer than any commit takes or, with --by,
-    /// than any transaction takes.
+    /// The margin counts back from the checkpoint's last commit. The fill also publishes the rows of every transaction
+    /// that the relay had not settled, whatever their time.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     margin: Duration,
     /// Start the fill at this time or earlier
@@ -44,7 +46,7 @@ pub(super) struct Repair {
     /// the margin, is earlier.
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
-    /// Select rows by this creation-time column instead of commit time
+    /// Take each row's time from this column instead of its commit
     ///
     /// Use --by xmin to keep commit order even though rows were updated.
     #[arg(long, value_name = "COLUMN")]
@@ -57,6 +59,9 @@ pub(super) struct Repair {
     /// By default, dead_letter.on_bad_row decides whether such a row moves to the DLQ or stops the fill.
     #[arg(long, requires = "fill")]
     skip_bad: bool,
+    /// Allow the fill to use the stdout or null sink in place of Kafka
+    #[arg(long, requires_all = ["fill", "yes"])]
+    confirm_sink_change: bool,
     /// Apply the recovery option instead of previewing it
     #[arg(long, requires = "way")]
     yes: bool,
@@ -66,7 +71,17 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn into_options(self) -> (ConfigFile, commands::Repair) {
+    pub(super) fn perform(self) -> Exit {
+        let confirms_sink = self.confirm_sink_change;
+        with_options(self.into_options(), async |settings, request| {
+            if confirms_sink {
+                destination::confirm(&settings).await?;
+            }
+            commands::repair(settings, request).await
+        })
+    }
+
+    fn into_options(self) -> (ConfigFile, commands::Repair) {
         let Self { config, adopt_slot, recreate, fill, margin, since, by, rows_are_kept, skip_bad, yes, json, .. } =
             self;
         let chosen = [

@@ -22,7 +22,7 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::polled::Polled;
 use crate::backends::tables::time_column;
-use crate::backends::{backfill, factory, orphaned_dlq, patterns, prune, schema_check};
+use crate::backends::{backfill, destination, factory, orphaned_dlq, patterns, prune, schema_check, support};
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
 use crate::registry::FetchError;
@@ -79,7 +79,10 @@ fn log_finding(mut finding: Finding) {
 /// Checks the source database. With `with_start`, also checks that the slot and the checkpoint allow a start.
 async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Finding>, PostgresError> {
     if let Some(polled) = Polled::of(settings) {
-        return polled.findings(&polled.connect(STATEMENT_TIMEOUT).await?).await;
+        let sql = polled.connect(STATEMENT_TIMEOUT).await?;
+        let mut findings = polled.findings(&sql).await?;
+        findings.extend(progress_findings(&sql, settings, with_start).await?);
+        return Ok(findings);
     }
     let connection = settings.source().connection();
     let (configured, settings) = (settings, &patterns::expand(settings.clone()).await?);
@@ -95,7 +98,11 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
     findings.extend(failover::findings(&failover_state, settings.source().is_for_standbys()));
     findings.extend(walpost_postgres::admin::synchronous::name_finding(&sql).await?);
     findings.extend(walpost_postgres::admin::patroni::finding(&sql, &subject.slot).await?);
+    findings.extend(schema_check::local_time::of_tables(&sql, settings, &inspection.tables).await?);
     findings.extend(unfillable_tables(settings, &sql, &inspection).await?);
+    if inspection.slot.is_some() {
+        findings.extend(progress_findings(&sql, settings, with_start).await?);
+    }
     if with_start {
         // A running relay logs these itself, with their codes.
         let paths = inspect::insert_paths(&sql, &subject.outboxes).await?;
@@ -103,9 +110,33 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         findings.extend(bypasses.filter(|bypass| !bypass.is_among_findings()).map(|bypass| bypass.finding));
         findings.extend(start_finding(settings, &sql, &inspection).await?);
         findings.extend(orphaned_dead_letters(settings, &sql).await);
+        if inspection.slot.is_some() {
+            // Other checks report a DLQ that cannot be read.
+            let renamed = orphaned_dlq::of_renamed_tables(configured, &inspect::all_tables(&sql).await?).await;
+            findings.extend(renamed.unwrap_or_default());
+        }
         findings.extend(patterns::unpublished(&sql, configured).await?);
         findings.extend(backfill_findings(configured, &sql, &inspection).await?);
         findings.extend(prune::findings(&sql, configured).await?);
+        let is_pruned = settings.retention().older_than.is_some();
+        for (outbox, _) in
+            configured.outboxes().iter().zip(&inspection.tables).filter(|(_, table)| table.found.is_some())
+        {
+            findings.extend(prune::table_findings(&sql, &outbox.table, is_pruned).await?);
+        }
+    }
+    Ok(findings)
+}
+
+/// Checks what the relay stores beside its position. A running relay has already logged a changed sink.
+async fn progress_findings(
+    sql: &sql::Session,
+    settings: &Settings,
+    with_start: bool,
+) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = support::findings(sql, settings).await?;
+    if with_start {
+        findings.extend(destination::change(sql, settings).await?);
     }
     Ok(findings)
 }

@@ -5,11 +5,11 @@ mod poll;
 use walpost_postgres::admin::setup::Plan;
 
 use super::hint;
+use crate::backends::long_reads;
 use crate::backends::polled::Polled;
 use crate::backends::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
-use crate::telemetry::lock_wait;
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,8 +30,7 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 
 /// Like [`init`], with the options that the public struct lacks.
 pub(crate) async fn init_with(settings: Settings, options: Init, extras: Extras) -> Outcome {
-    let prepare = prepare(&settings, options, extras);
-    lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), prepare).await
+    long_reads::command(&settings, prepare(&settings, options, extras)).await
 }
 
 async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome {

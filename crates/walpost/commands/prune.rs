@@ -8,13 +8,14 @@ use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
 use crate::backends::polled::Polled;
 use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::backends::setup::SetupError;
-use crate::backends::{dlq_admin, orphaned_dlq, slot_copy};
+use crate::backends::{dlq_admin, long_reads, orphaned_dlq, slot_copy};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::progress;
@@ -42,10 +43,14 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
     }
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
     let request = Request { older_than, by: options.by.as_deref(), archive };
-    match Polled::of(&settings) {
-        Some(polled) => run_polled(polled, request, options.is_agreed).await?,
-        None => run(&settings, request, options.is_agreed).await?,
-    }
+    let work = async {
+        match Polled::of(&settings) {
+            Some(polled) => run_polled(polled, request, options.is_agreed).await?,
+            None => run(&settings, request, options.is_agreed).await?,
+        }
+        Ok(Exit::Success)
+    };
+    long_reads::command(&settings, work).await?;
     if !options.is_agreed {
         say!("dry run, nothing was changed; to apply, add --yes");
     }
@@ -70,19 +75,26 @@ async fn run_polled(polled: Polled<'_>, request: Request<'_>, is_agreed: bool) -
 async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
     let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let spinner = progress::wait("finding the unconfirmed transactions");
-    let slot = slot_copy::create(&sql, settings).await?;
-    let horizon = slot.oldest_pending_xid().await?;
-    slot.close().await?;
+    mark(&sql).await?;
+    let horizon = slot_copy::horizon(&sql, settings).await?;
     orphaned_dlq::ensure_none(&sql, settings).await?;
     let settled = Settled { horizon, dead_letters: dlq_admin::event_ids(settings, &State::OPEN).await? };
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
+        if is_agreed {
+            target
+                .lock(&sql, || complain!("[waiting_for_prune] waiting for another prune of {}", target.name()))
+                .await?;
+        }
         let spinner = progress::wait("counting the expired rows");
         let tally = target.tally(&sql).await?;
         drop(spinner);
         print_tally(&target, &tally);
+        for finding in prune::table_findings(&sql, target.name(), true).await? {
+            say!("  warning: {}", finding.without_severity());
+        }
         if is_agreed {
             let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
             let pruned = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await?;
@@ -106,16 +118,16 @@ fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
 
 fn print_tally(target: &Target, tally: &Tally) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
-    print_count(target.name(), tally.published.unsigned_abs(), target.cutoff());
-    let unproven = format!(
-        "not proven to be published, because the relay has followed the table without a break only since {}; see docs/retention.md",
-        target.period.since.to_rfc3339()
-    );
+    print_count(target.name(), tally.published.unsigned_abs(), target.cutoff);
+    let unproven = "not proven to be published, because the relay was not following the table when they were written; \
+                    see docs/retention.md";
+    let other_relay = target.slowest_relay.as_ref().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
         (tally.unconfirmed, "not confirmed by the relay yet"),
         (tally.dead_letters, "waiting in the DLQ"),
         (tally.filtered, "excluded by the publication's row filter"),
-        (tally.unproven, unproven.as_str()),
+        (tally.for_other_relays, other_relay.as_str()),
+        (tally.unproven, unproven),
     ];
     for (count, reason) in kept.into_iter().filter(|(count, _)| *count > 0) {
         say!("  keeping {}: {reason}", rows(count));

@@ -14,6 +14,7 @@ mod buckets;
 mod matching;
 mod poll;
 mod publish;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased::ErasedIds;
+use walpost_postgres::internal::reads::wall_time;
 use walpost_postgres::snapshot::Scan;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
@@ -40,7 +43,7 @@ use crate::backends::dlq_admin::EventIds;
 use crate::backends::polled::Polled;
 use crate::backends::setup::SetupError;
 use crate::backends::tables::Readable;
-use crate::backends::{backfill, coverage, dlq_admin, patterns, slot_copy};
+use crate::backends::{backfill, coverage, dlq_admin, long_reads, patterns, slot_copy};
 use crate::compare::{self, Fingerprint, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
@@ -57,16 +60,20 @@ pub(crate) struct Reconcile {
     pub(crate) is_json: bool,
     /// With `--publish-missing`, whether `--yes` was given.
     pub(crate) publishes: Option<bool>,
+    /// Whether a row counts as missing even if Kafka may have removed its record.
+    pub(crate) include_unverifiable: bool,
 }
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
-    Ok(LocalSet::new().run_until(run(settings, options)).await?)
+    let work = async { Ok(run(&settings, options).await?) };
+    LocalSet::new().run_until(long_reads::command(&settings, work)).await
 }
 
-async fn run(settings: Settings, mut options: Reconcile) -> Result<Exit, SetupError> {
-    let mut reader = compare::topic_reader(&settings)?;
-    let (configured, settings) = (&settings, &patterns::expand(settings.clone()).await?);
+async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, SetupError> {
+    let mut reader = compare::topic_reader(configured)?;
+    topics::require_existing(&reader, &options.topics)?;
+    let settings = &patterns::expand(configured.clone()).await?;
     let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let tables = &open_tables(sql, settings, options.by.as_deref()).await?;
     let (unknown_since, note) = unknown_since(settings, &options, repair::now(sql).await?);
@@ -80,16 +87,32 @@ async fn run(settings: Settings, mut options: Reconcile) -> Result<Exit, SetupEr
         Some(_) => std::mem::take(&mut collector.dead_rows),
         None => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
     };
+    // An erasure is recorded before its dead letters are deleted, so it is read after them.
+    let mut erased = Vec::new();
+    for readable in tables {
+        erased.push(ErasedIds::load(sql, &readable.table).await?);
+    }
     collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis))?;
     if let Some(slot) = slot {
         collector.read_slot(slot).await?;
     }
-    let matcher = Matcher { tables, topics: collector.topic_names(), dead_letters, options };
+    let topics = collector.topic_names();
+    let mut matcher = Matcher { tables, topics, dead_letters, erased, unverifiable_until: BTreeMap::new(), options };
     let mut result = matcher.run(&mut collector.buckets)?;
     if result.report.count(Kind::Unknown) > 0 {
         // Such a record may belong to a row that is much older, such as a backfilled or replayed one.
         collector.read_rows(tables, None).await?;
         result = matcher.run(&mut collector.buckets)?;
+    }
+    if result.report.count(Kind::Missing) > 0 && !options.include_unverifiable {
+        let unverifiable = topics::unverifiable(&reader, settings, &matcher.topics, options.margin).await?;
+        if !unverifiable.until.is_empty() {
+            matcher.unverifiable_until = unverifiable.until;
+            result = matcher.run(&mut collector.buckets)?;
+        }
+        if result.report.count(Kind::Unverifiable) > 0 {
+            result.report.notes = unverifiable.notes;
+        }
     }
     let matching::Matched { mut report, missing } = result;
     report.notes.extend(note.into_iter().chain(notes(sql, configured, &report).await?));
@@ -222,6 +245,10 @@ impl<'a> Collector<'a> {
             let id = readable.table.columns.iter().position(|column| column.name == *id);
             compare::route(&mut preview, self.sql, &readable.table.relation()).await?;
             let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, &readable.table));
+            // The rows have local times if their column has no time zone.
+            let local_since = wall_time(self.sql, self.options.since, readable.zone.as_deref()).await?;
+            let offset_ms = local_since.unix_millis() - self.options.since.unix_millis();
+            let since = since.map(|_| local_since);
             let first = since.map(|since| since.before(self.options.margin).max(Timestamp::default()));
             let mut scan = Scan::open(connection, self.sql.endpoint(), &readable.table, first).await?;
             while let Some((time, insert)) = scan.next().await? {
@@ -240,7 +267,8 @@ impl<'a> Collector<'a> {
                     Ok(record) => {
                         let fingerprint = Fingerprint::expected(&record);
                         let topic = self.topic(&record.topic, fingerprint.timestamp_ms);
-                        Entry { source: Source::Row { table, key }, fingerprint, topic, label }
+                        let time_ms = time.unix_millis() - offset_ms;
+                        Entry { source: Source::Row { table, key, time_ms }, fingerprint, topic, label }
                     }
                     Err(_) => {
                         let identity = compare::identity((table, key.to_bytes()));

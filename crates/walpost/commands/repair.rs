@@ -5,6 +5,7 @@
 //! before running it. It never runs alongside a relay: if a process is using the slot or holds the checkpoint file, the
 //! command names that process and stops.
 
+mod backfills;
 mod dead_letters;
 mod fill;
 mod gap;
@@ -27,11 +28,13 @@ use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::setup::Facts;
 use walpost_postgres::admin::{failover, inspect, preflight, setup};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::horizon::{self, Horizon};
 
 use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
+use crate::backends::coverage::Occasion;
 use crate::backends::setup::{checkpoint_error, postgres_error};
-use crate::backends::{coverage, factory, patterns};
+use crate::backends::{coverage, factory, long_reads, patterns};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
@@ -90,12 +93,12 @@ impl Default for Fill {
 /// The database is unreachable, or the chosen option is not possible.
 pub async fn repair(settings: Settings, request: Repair) -> Outcome {
     crate::backends::polled::require_wal(&settings, "walpost repair")?;
-    LocalSet::new().run_until(run(settings, request)).await
+    LocalSet::new().run_until(long_reads::command(&settings, run(&settings, request))).await
 }
 
-async fn run(settings: Settings, request: Repair) -> Outcome {
-    let settings = patterns::expand(settings).await.map_err(|error| postgres_error(&error))?;
-    let mut diagnosis = Diagnosis::read(&settings).await?;
+async fn run(configured: &Settings, request: Repair) -> Outcome {
+    let settings = patterns::expand(configured.clone()).await.map_err(|error| postgres_error(&error))?;
+    let mut diagnosis = Diagnosis::read(configured, &settings).await?;
     match &diagnosis.stale_warning {
         Some(stale_warning) if request.way.is_some() => {
             return Err(CommandError::with_message(Exit::Unreachable, stale_warning));
@@ -106,18 +109,22 @@ async fn run(settings: Settings, request: Repair) -> Outcome {
         None => show::report(&settings, &diagnosis, &request).await,
         Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut diagnosis, request.is_agreed).await,
         Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut diagnosis, request.is_agreed).await,
-        Some(RecoveryOption::Fill) => fill::fill(&settings, diagnosis, &request).await,
+        Some(RecoveryOption::Fill) => fill::fill(settings, diagnosis, &request).await,
     }
 }
 
 /// The state of the server, the slot and the checkpoint, with the connections used to read it.
 struct Diagnosis {
+    /// The settings before their table patterns were expanded.
+    configured: Settings,
     sql: sql::Session,
     store: AnyStore,
     facts: Facts,
     server: ServerState,
     slot: Option<SlotState>,
     stored: Option<Checkpoint>,
+    /// The relay's horizon. Without a checkpoint, the operator decides where a fill starts.
+    horizon: Option<Horizon>,
     /// Why a newer checkpoint than `stored` may exist.
     stale_warning: Option<String>,
     state: StartState,
@@ -133,7 +140,7 @@ impl Diagnosis {
         preflight::gap(&self.facts.publications, &missing, &factory::subject(settings))
     }
 
-    async fn read(settings: &Settings) -> Result<Self, CommandError> {
+    async fn read(configured: &Settings, settings: &Settings) -> Result<Self, CommandError> {
         let connection = settings.source().connection();
         let refused = |error| postgres_error(&error);
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(refused)?;
@@ -148,7 +155,22 @@ impl Diagnosis {
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
         let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-        Ok(Self { sql, store, facts, server, slot, stored, stale_warning, state, can_store_checkpoint })
+        let horizon = horizon::load(&sql, settings.name(), server.system).await.map_err(refused)?;
+        let horizon = horizon.filter(|_| stored.is_some());
+        let configured = configured.clone();
+        Ok(Self {
+            configured,
+            sql,
+            store,
+            facts,
+            server,
+            slot,
+            stored,
+            horizon,
+            stale_warning,
+            state,
+            can_store_checkpoint,
+        })
     }
 
     /// Returns the checkpoint, unless it belongs to a WAL history other than this server's.
@@ -218,9 +240,9 @@ impl Diagnosis {
         }
     }
 
-    /// Takes the lock that excludes other repairs of this slot. Any repair may skip rows, so this also withdraws the
-    /// proof on which pruning relies.
-    async fn lock(&self, settings: &Settings) -> Result<(), CommandError> {
+    /// Takes the lock that excludes other repairs of this slot. A repair that `may_skip_rows` also ends the periods on
+    /// which pruning relies.
+    async fn lock(&self, settings: &Settings, may_skip_rows: bool) -> Result<(), CommandError> {
         let slot = settings.source().slot();
         let locked =
             walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_error(&error))?;
@@ -231,7 +253,11 @@ impl Diagnosis {
                 format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\""),
             )
         })?;
-        coverage::end_all(&self.sql, settings).await.map_err(|error| postgres_error(&error))
+        let updated = match may_skip_rows {
+            true => coverage::end_all(&self.sql, settings).await,
+            false => coverage::update(&self.sql, &self.configured, Occasion::Change).await,
+        };
+        updated.map_err(|error| postgres_error(&error))
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) use watch::watch;
 
 use super::Outcome;
 use crate::backends::polled::Polled;
-use crate::backends::schema_check;
+use crate::backends::{destination, schema_check};
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::telemetry::events;
@@ -78,6 +78,8 @@ struct Database {
     filters: Vec<String>,
     /// The error message if the database role may not use replication.
     role: Option<String>,
+    /// The error message if the relay would refuse the configured sink.
+    sink_change: Option<String>,
     dlq: DlqStatus,
 }
 
@@ -129,6 +131,7 @@ async fn query_database(settings: &Settings) -> Result<Database, Error> {
     let filters = preflight::filters(&published, &subject).iter().map(Finding::without_severity).collect();
     let role = preflight::no_replication(&inspect::verified_role(&sql, source.connection()).await?)
         .map(|finding| finding.to_string());
+    let sink_change = destination::refusal(&sql, settings).await?.map(|finding| finding.without_severity());
     let dlq = dlq::query(&sql, settings).await;
     let start = stored.as_ref().ok().map(|stored| compare(settings, &server, slot, stored.as_ref()));
     Ok(Database {
@@ -142,6 +145,7 @@ async fn query_database(settings: &Settings) -> Result<Database, Error> {
         schema_mismatches,
         filters,
         role,
+        sink_change,
         dlq,
     })
 }
@@ -191,6 +195,7 @@ fn add_database_findings(settings: &Settings, database: &Database, relay: &Readi
         None => findings.extend(database.schema_mismatches.iter().cloned()),
     }
     findings.extend(database.role.clone());
+    findings.extend(database.sink_change.clone());
     findings.extend(database.dlq.finding(settings));
     let Some(slot) = &database.usage.slot else { return };
     // A relay that responds but is not ready reports its own reason.

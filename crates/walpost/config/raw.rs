@@ -216,7 +216,8 @@ section! {
         /// Exactly one of `table`, `table_pattern` and `message_prefix` is required.
         table: Option<Text> = None, "\"public.outbox\"" | "'\"Order\".\"Outbox\"'";
         /// A table name in which `*` stands for any text. Use it for a schema per tenant. New tables need no restart,
-        /// and the publication must be `FOR ALL TABLES`. `${schema}` in `route.topic.replacement` is the table's schema.
+        /// and the publication must be `FOR ALL TABLES`. `${schema}` in `route.topic.replacement` is the table's
+        /// schema.
         table_pattern: Option<Text> = None, "\"tenant_*.outbox\"" | "\"*.outbox\"";
         /// The prefix of the transactional `pg_logical_emit_message` calls to publish. A message's content is a JSON
         /// object whose members take the place of columns. By default, any role may emit messages.
@@ -363,8 +364,8 @@ section! {
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
         /// Makes walpost create missing event topics. It takes Kafka Connect's `topic.creation.*` options without that
         /// prefix: `default.partitions`, `default.replication.factor`, any topic setting such as
-        /// `default.retention.ms`, and further `groups` with their `include` and `exclude` patterns. Both counts default
-        /// to the brokers' settings.
+        /// `default.retention.ms`, and further `groups` with their `include` and `exclude` patterns. Both counts
+        /// default to the brokers' settings.
         topic_creation: Properties<true> = Properties::default(),
             "{ \"default.partitions\" = 6 }" | "{ \"default.partitions\" = 3 }";
     }

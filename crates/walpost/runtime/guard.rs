@@ -12,10 +12,11 @@ use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
 use walpost_postgres::client::sql;
 
+use crate::backends::backfill;
 use crate::config::Settings;
-use crate::telemetry::guard::{Assessment, Growth, Overflow};
+use crate::telemetry::guard::{Assessment, GRACE_PERIOD, Growth, Overflow};
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
-use crate::telemetry::status::SharedStatus;
+use crate::telemetry::status::{Phase, SharedStatus};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -46,10 +47,24 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         if let Some((usage, at)) = usage
             && let Some(sizes) = usage.retained().zip(usage.unconfirmed())
             && overflow.must_drop(at, sizes, max)
+            && !is_backfilling(&settings, &status).await
         {
             drop_slot(&settings, max, usage.oldest_writer_s).await;
         }
     }
+}
+
+/// Returns whether a backfill explains the growing slot. A standby cannot see whether the backfill makes progress.
+async fn is_backfilling(settings: &Settings, status: &SharedStatus) -> bool {
+    let advanced_at = status.measurements().backfill_advanced_at;
+    if advanced_at.is_some_and(|advanced_at| status.clock().now().since(advanced_at) < GRACE_PERIOD) {
+        return true;
+    }
+    if settings.backfills().is_empty() || !matches!(status.lock().phase, Phase::StandingBy(_)) {
+        return false;
+    }
+    let Ok(sql) = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await else { return false };
+    backfill::is_under_way(&sql, settings).await.unwrap_or(false)
 }
 
 /// Returns the latest measurement and its time, unless it is stale.
@@ -93,7 +108,7 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
         slot,
         oldest_writer_seconds,
         "dropping the slot, because it retains more than {} of WAL (guard.max_retained_wal); once the cause is fixed, \
-         publish the gap from the outbox tables, with a --margin above the longest transaction: walpost repair --fill",
+         publish the gap from the outbox tables: walpost repair --fill",
         HumanBytes(max)
     );
     let dropped = async {

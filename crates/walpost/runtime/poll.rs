@@ -23,6 +23,7 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::poll::PolledTable;
 
+use crate::backends::destination;
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::{SetupError, postgres_error};
 use crate::backends::sink::AnySink;
@@ -85,7 +86,11 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
                 polled.create(&sql).await?;
             }
             let table = polled.open(&sql, None).await?;
+            if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
+                return Err(CommandError::with_message(Exit::SourceRefused, refusal.without_severity()).into());
+            }
             let membership = Membership::start(polled, &sql, &table).await?;
+            destination::adopt(&sql, polled.settings).await?;
             Ok((table, membership))
         };
         let reason = match attempt.await {

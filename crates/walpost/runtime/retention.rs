@@ -3,23 +3,35 @@
 //! It runs on its own thread, so that compressing and syncing an archive cannot delay events. Each batch is one
 //! transaction, so the process may exit at any time without waiting for it.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::code;
 use walpost_core::dlq::admin::State;
+use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
-use walpost_postgres::retention::oldest_running_xid;
+use walpost_postgres::internal::horizon;
+use walpost_postgres::internal::long_reads::mark;
+use walpost_postgres::retention::Tally;
 
 use crate::backends::dlq_admin::{self, EventIds};
+use crate::backends::long_reads;
 use crate::backends::polled::Polled;
-use crate::backends::prune::{self, PolledTarget, Request, Settled};
+use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often to repeat the warning about kept rows.
+const WARNING_INTERVAL: Duration = Duration::from_hours(1);
+
+/// A running relay advances its horizon at least once a minute.
+const STUCK_AFTER: Duration = Duration::from_mins(5);
 
 /// Starts the thread, if `retention.older_than` is set.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
@@ -33,15 +45,18 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 
 async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
     let request = Request { older_than, by: None, archive: settings.retention().archive.as_deref() };
+    let mut warnings = KeptWarnings::default();
     loop {
         while status.durable().is_none() && status.poll().is_none() {
             sleep(POLL_INTERVAL).await;
         }
-        let result = match Polled::of(settings) {
-            Some(polled) => polled_round(polled, request).await,
-            None => round(settings, status, request).await,
+        let work = async {
+            match Polled::of(settings) {
+                Some(polled) => polled_round(polled, request).await,
+                None => round(settings, status, request, &mut warnings).await,
+            }
         };
-        if let Err(error) = result {
+        if let Err(error) = long_reads::yielding(settings.source().connection(), work).await {
             log_failure(&error.into());
         }
         sleep(settings.retention().interval).await;
@@ -56,24 +71,45 @@ async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), Se
     Ok(())
 }
 
-async fn round(settings: &Settings, status: &SharedStatus, request: Request<'_>) -> Result<(), SetupError> {
+async fn round(
+    settings: &Settings,
+    status: &SharedStatus,
+    request: Request<'_>,
+    warnings: &mut KeptWarnings,
+) -> Result<(), SetupError> {
     let connection = settings.source().connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
+    mark(&sql).await?;
+    let mut kept = KeptRows::default();
     for target in prune::targets(&sql, settings, request, &settled).await? {
         let Ok(target) = target.inspect_err(log_failure) else { continue };
-        match target.prune(&sql, settings, drop).await {
-            Ok(prune::Pruned { rows: 0, partitions: 0 }) => {}
-            Ok(prune::Pruned { rows, partitions }) => {
-                tracing::info!(code = "pruned", table = %target.name(), rows, partitions, "removed published rows");
+        match prune_table(&sql, settings, &target).await {
+            Ok(tally) => {
+                warnings.log(&target, &tally);
+                kept.unproven += tally.unproven.unsigned_abs();
+                kept.dead_letters += tally.dead_letters.unsigned_abs();
+                kept.for_other_relays += tally.for_other_relays.unsigned_abs();
             }
             Err(error) => {
                 log_failure(&error.into());
                 sql = sql::Session::connect_to(connection, sql.endpoint(), sql::BULK_TIMEOUT).await?;
+                mark(&sql).await?;
             }
         }
     }
+    status.measurements().kept_rows = Some(kept);
     Ok(())
+}
+
+/// Prunes one outbox, and counts the expired rows that remain.
+async fn prune_table(sql: &sql::Session, settings: &Settings, target: &Target) -> Result<Tally, SetupError> {
+    target.lock(sql, || tracing::debug!(table = %target.name(), "waiting for another prune")).await?;
+    let Pruned { rows, partitions } = target.prune(sql, settings, drop).await?;
+    if rows + partitions > 0 {
+        tracing::info!(code = "pruned", table = %target.name(), rows, partitions, "removed published rows");
+    }
+    target.tally(sql).await
 }
 
 /// Waits until the relay has checkpointed every transaction that has ended. Returns `None` if it stops streaming.
@@ -82,16 +118,53 @@ async fn await_settled(
     settings: &Settings,
     status: &SharedStatus,
 ) -> Result<Option<Settled>, SetupError> {
-    let (horizon, position) = oldest_running_xid(sql).await?;
+    let sample = horizon::sample(sql).await?;
     let dead_letters = loop {
         match status.durable() {
             None => return Ok(None),
-            Some((durable, _)) if durable < position => sleep(POLL_INTERVAL).await,
+            Some((durable, _)) if durable < sample.position => sleep(POLL_INTERVAL).await,
             Some((_, 0)) => break EventIds::new(),
             Some(_) => break dlq_admin::event_ids(settings, &State::OPEN).await?,
         }
     };
-    Ok(Some(Settled { horizon, dead_letters }))
+    Ok(Some(Settled { horizon: sample.xid, dead_letters }))
+}
+
+/// Warns about expired rows that stay until an operator acts.
+#[derive(Default)]
+struct KeptWarnings {
+    /// When each table's warning was last logged.
+    logged_at: BTreeMap<TableName, Instant>,
+    /// The horizon of each table's slowest other relay, and since when it has had that value.
+    other_horizons: BTreeMap<TableName, (i64, Instant)>,
+}
+
+impl KeptWarnings {
+    fn log(&mut self, target: &Target, tally: &Tally) {
+        let table = target.name();
+        let stuck = target.slowest_relay.as_ref().filter(|relay| self.is_stuck(table, relay.released_xid));
+        let stuck = stuck.filter(|_| tally.for_other_relays > 0);
+        let is_due = self.logged_at.get(table).is_none_or(|logged_at| logged_at.elapsed() >= WARNING_INTERVAL);
+        if !is_due || (tally.unproven == 0 && stuck.is_none()) {
+            return;
+        }
+        self.logged_at.insert(table.clone(), Instant::now());
+        if tally.unproven > 0 {
+            let reason = "they are not proven to be published; see docs/retention.md";
+            tracing::warn!(code = "prune_keeps_rows", %table, rows = tally.unproven, reason, "keeping expired rows");
+        }
+        if let Some(reason) = stuck.map(prune::other_relay_reason) {
+            tracing::warn!(code = "prune_keeps_rows", %table, rows = tally.for_other_relays, reason, "keeping expired rows");
+        }
+    }
+
+    fn is_stuck(&mut self, table: &TableName, horizon: i64) -> bool {
+        let known = self.other_horizons.entry(table.clone()).or_insert((horizon, Instant::now()));
+        if known.0 != horizon {
+            *known = (horizon, Instant::now());
+        }
+        known.1.elapsed() >= STUCK_AFTER
+    }
 }
 
 fn log_failure(error: &CommandError) {

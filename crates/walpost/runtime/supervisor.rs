@@ -1,14 +1,15 @@
 //! The reconnect loop, which runs until the relay is stopped or an error needs an operator.
 //!
 //! Each attempt [connects](connect), which acquires the slot and the checkpoint, and then [streams](stream) until the
-//! session ends, unless a [backfill] is due. [`decide`](mod@decide) then chooses between another attempt and an exit. The sink and the last
-//! session's [progress] carry over between attempts.
+//! session ends, unless a [backfill] is due. [`decide`](mod@decide) then chooses between another attempt and an exit.
+//! The sink and the last session's [progress] carry over between attempts.
 
 mod backfill;
 mod busy;
 mod bypasses;
 mod connect;
 mod decide;
+mod horizon;
 mod login;
 mod maintenance;
 mod progress;
@@ -32,9 +33,9 @@ use walpost_core::wal::session::Bisection;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::synchronous::Conflict;
 
-use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::AnySink;
+use crate::backends::{dlq, long_reads};
 use crate::config::Settings;
 use crate::exit::Outcome;
 use crate::runtime::driver::Clock;
@@ -245,7 +246,7 @@ impl Supervisor {
         };
         match connected {
             Ok(mut connection) => match connection.backfill.take() {
-                Some(pending) => Box::pin(self.backfill(connection, *pending)).await,
+                Some(pending) => long_reads::yielding(&source, self.backfill(connection, *pending)).await,
                 None => self.stream(connection, on_first_stream).await,
             },
             Err(ending) => ending,

@@ -21,6 +21,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Rows;
 
+use crate::backends::long_reads;
 use crate::config::Settings;
 use crate::runtime::driver::{Checkpointer, Driven, Signals, Workers, drive};
 use crate::runtime::signals::Stop;
@@ -32,6 +33,9 @@ use crate::telemetry::status::SharedStatus;
 /// A timeout that never expires in practice, because the server may sort for a long time. [`server_gone`] checks that
 /// the server is alive.
 const NO_TIMEOUT: Duration = Duration::from_secs(366 * 24 * 3600);
+
+/// How long a read may wait for the sink. Up to twice this time passes before it is ended.
+const STALL_LIMIT: Duration = Duration::from_secs(10);
 
 /// How often to ping the server.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,12 +78,36 @@ pub(crate) async fn publish(
             () = stop.asked() => {}
         }
     };
-    let signals = Signals { stop, server_gone, recorder: &mut Recorder::new(status.clone()) };
+    let mut recorder = Recorder::new(status.clone());
+    let signals = Signals { stop, server_gone, recorder: &mut recorder };
     let driven = tokio::select! {
         driven = drive(session, rows, sink, workers, signals, status.clock()) => driven,
         never = stall::tell(status.clone(), limits(settings)) => match never {},
+        never = end_stalled_read(settings, status) => match never {},
     };
+    recorder.ended(session);
     (driven, is_complete.get())
+}
+
+/// Ends the transaction that reads the table if no row is settled for a while, because its snapshot holds back VACUUM.
+/// The session goes on with the rows that it has, and fails only when it needs more.
+async fn end_stalled_read(settings: &Settings, status: &SharedStatus) -> Infallible {
+    let mut before = None;
+    loop {
+        sleep(STALL_LIMIT).await;
+        let snapshot = status.read();
+        let waiting = snapshot.last.filter(|view| view.owed.records > 0 || !view.wants_frames);
+        let progress = waiting.map(|view| (snapshot.totals.delivered, view.counters.events));
+        let is_stalled = progress.is_some() && before == progress;
+        before = progress;
+        if is_stalled && long_reads::end_all(settings.source().connection()).await.unwrap_or(false) {
+            tracing::warn!(
+                code = "read_stalled",
+                "closed the transaction that reads the outbox, because no row was delivered for {} s",
+                STALL_LIMIT.as_secs()
+            );
+        }
+    }
 }
 
 /// Completes when the last row has been read and settled, and never if reading fails. A session that was stopped

@@ -13,7 +13,7 @@ use crate::config::settings::Guard;
 const WINDOW: Duration = Duration::from_secs(300);
 
 /// How long a slot above the maximum must fall further behind before it is dropped.
-const GRACE_PERIOD: Duration = Duration::from_secs(30);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// What the guard measures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,8 +98,8 @@ impl Growth {
 
 /// Decides whether dropping the slot is the only way to stop the retained WAL from growing.
 ///
-/// It is not while a relay gains on its backlog. Nor is it if the slot has confirmed most of the WAL: then `restart_lsn`
-/// either follows soon, or an open transaction holds it, which would also block the new slot of a fill.
+/// It is not while a relay gains on its backlog. Nor is it if the slot has confirmed most of the WAL: then
+/// `restart_lsn` either follows soon, or an open transaction holds it, which would also block the new slot of a fill.
 #[derive(Debug, Default)]
 pub(crate) struct Overflow {
     /// When the slot last gained or was below the maximum, and its unconfirmed WAL then.

@@ -43,6 +43,25 @@ pub(crate) struct Measurements {
     pub(crate) guard: Option<Assessment>,
     /// Set while spans are exported.
     pub(super) spans: Option<SpanCounts>,
+    /// Set while a backfill publishes.
+    pub(super) backfill: Option<BackfillProgress>,
+    /// When a backfill last made progress.
+    pub(crate) backfill_advanced_at: Option<Moment>,
+    /// The expired rows that the last round of `[retention]` kept.
+    pub(crate) kept_rows: Option<KeptRows>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct BackfillProgress {
+    pub(crate) rows: u64,
+    pub(crate) estimate: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct KeptRows {
+    pub(crate) unproven: u64,
+    pub(crate) dead_letters: u64,
+    pub(crate) for_other_relays: u64,
 }
 
 /// The measurements that the event loop takes.

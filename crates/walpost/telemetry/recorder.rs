@@ -13,7 +13,7 @@ use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
 
-use super::measurements::Publishing;
+use super::measurements::{BackfillProgress, Publishing};
 use super::status::{BACKFILLING, DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
 use super::traces::Tracer;
 
@@ -187,6 +187,31 @@ impl Recorder {
     /// Records the progress of a backfill.
     pub(crate) fn backfilling(&mut self, progress: &str) {
         self.enter(Phase::Reconnecting(format!("{BACKFILLING}streaming starts after the backfill: {progress}")));
+    }
+
+    /// Shows the counters of a running backfill's session as part of the relay's.
+    pub(crate) fn backfill_progress(&self, progress: BackfillProgress, backfill: &Totals) {
+        self.status.measurements().backfill = Some(progress);
+        self.status.lock().totals = self.totals_with(backfill);
+    }
+
+    /// Keeps the counters of a backfill's session that has ended.
+    pub(crate) fn backfill_ended(&mut self, session: &Session, backfill: &Totals) {
+        self.totals = self.totals_with(backfill);
+        self.past = self.totals.counters;
+        self.past_traffic.absorb(session.traffic());
+        self.status.measurements().backfill = None;
+        self.status.lock().totals.clone_from(&self.totals);
+    }
+
+    fn totals_with(&self, backfill: &Totals) -> Totals {
+        let mut totals = self.totals.clone();
+        totals.counters = sum(self.past, backfill.counters);
+        totals.delivered += backfill.delivered;
+        for (class, count) in &backfill.undelivered {
+            *totals.undelivered.entry(class).or_default() += count;
+        }
+        totals
     }
 
     /// Records that another process holds the slot.

@@ -252,8 +252,8 @@ impl Session {
         self.delivery_timed(delivery, now);
     }
 
-    /// Like [`delivery_reported`](Self::delivery_reported), but returns the commit time of an acknowledged row. A replay
-    /// has none.
+    /// Like [`delivery_reported`](Self::delivery_reported), but returns the commit time of an acknowledged row. A
+    /// replay has none.
     pub fn delivery_timed(&mut self, delivery: Delivery, now: Moment) -> Option<Timestamp> {
         let failed = self.transactional_failure(&delivery);
         let committed = self.dispatcher.delivery_reported(delivery, now);

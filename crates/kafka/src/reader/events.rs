@@ -9,6 +9,7 @@ use rdkafka::message::{BorrowedMessage, Headers as _, Timestamp};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
 use super::{Client, RESPONSE_TIMEOUT, ReadError, connect, connect_uncommitted, end_offset, failed, partition_ids};
+use crate::client::topic_configs;
 use crate::settings::Settings;
 
 /// How long to wait for an open transaction that hides later records. Brokers abort one after a minute by default.
@@ -108,6 +109,67 @@ impl TopicReader {
         }
         Ok(())
     }
+}
+
+/// Returns whether a topic exists.
+///
+/// # Errors
+/// The brokers are unreachable or deny access.
+pub fn topic_exists(reader: &TopicReader, topic: &str) -> Result<bool, ReadError> {
+    match partition_ids(&reader.uncommitted, topic, |_| true) {
+        Err(ReadError::Missing { .. }) => Ok(false),
+        partitions => partitions.map(|_| true),
+    }
+}
+
+/// The records that Kafka may have removed from a topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Removals {
+    /// None.
+    None,
+    /// Those before this time in Unix milliseconds, by retention or on request. It is `i64::MAX` if a partition is
+    /// empty.
+    Before(i64),
+    /// Any, by compaction.
+    Compacted,
+    /// Unknown, because the principal may not read the topic's configuration.
+    Unknown,
+}
+
+/// Finds out which records a topic may have lost.
+///
+/// # Errors
+/// The brokers are unreachable or deny access.
+pub async fn removals(reader: &TopicReader, settings: &Settings, topic: &str) -> Result<Removals, ReadError> {
+    let client = &reader.uncommitted;
+    let partitions = match partition_ids(client, topic, |_| true) {
+        Err(ReadError::Missing { .. }) => return Ok(Removals::None),
+        partitions => partitions?,
+    };
+    let mut latest_start = None;
+    let mut had_records = false;
+    for partition in partitions {
+        let watermarks = client.fetch_watermarks(topic, partition, RESPONSE_TIMEOUT);
+        let (start, end) = watermarks.map_err(|error| failed(topic, &error))?;
+        had_records |= end > 0;
+        let mut first = None;
+        if start > 0 && start < end {
+            super::read_until(client, topic, (partition, Offset::Beginning), start + 1, |message| {
+                first = first.or(message.timestamp().to_millis());
+                Ok(())
+            })?;
+        }
+        latest_start = latest_start.max((start > 0).then_some(first.unwrap_or(i64::MAX)));
+    }
+    if !had_records {
+        return Ok(Removals::None);
+    }
+    let configs = topic_configs::describe(settings, &[topic.to_owned()], RESPONSE_TIMEOUT).await.unwrap_or_default();
+    Ok(match configs.first().and_then(|config| topic_configs::value_of(config, "cleanup.policy")) {
+        None => Removals::Unknown,
+        Some(policy) if policy.contains("compact") => Removals::Compacted,
+        Some(_) => latest_start.map_or(Removals::None, Removals::Before),
+    })
 }
 
 impl std::fmt::Debug for TopicReader {

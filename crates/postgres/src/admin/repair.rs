@@ -14,9 +14,10 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, quote_identifier};
+use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
+use crate::snapshot::gap::GapTable;
 use crate::snapshot::{Table, Time};
 
 /// Which commit timestamps the server has.
@@ -133,29 +134,7 @@ pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
 /// # Errors
 /// The session has ended, or the table cannot be read.
 pub async fn tally(session: &Session, table: &Table, id: &str, since: Timestamp) -> Result<Tally, Error> {
-    let (time, from) = (table.time.sql(), table.source_clause());
-    let count = format!(
-        "SELECT count(*) FILTER (WHERE t >= $1) AS rows, min(t) FILTER (WHERE t >= $1) AS first, max(t) AS last, \
-         count(*) FILTER (WHERE t < $1) AS older, count(*) FILTER (WHERE t IS NULL) AS unknown FROM (SELECT {time} AS t {from}) AS counted"
-    );
-    let row = session.query_one(&count, &[&since.postgres_micros()]).await?;
-    let time_of = |column| {
-        let micros: Option<i64> = field(&row, column)?;
-        Ok::<_, Error>(micros.map(Timestamp::from_postgres_micros))
-    };
-    let rows: i64 = field(&row, "rows")?;
-    let first = time_of("first")?;
-    let ids = match first {
-        Some(_) => id_at(session, table, id, since, "").await?.zip(id_at(session, table, id, since, "DESC").await?),
-        None => None,
-    };
-    Ok(Tally {
-        rows,
-        span: first.zip(time_of("last")?),
-        ids,
-        older: field(&row, "older")?,
-        unknown: field(&row, "unknown")?,
-    })
+    Ok(GapTable::new(table.clone(), since).tally(session, id).await?.0)
 }
 
 /// Counts the rows since `since` that, in the table's order, follow a row with the same `key` and a greater value in
@@ -170,13 +149,7 @@ pub async fn reordered_rows(
     reference: &str,
     since: Timestamp,
 ) -> Result<i64, Error> {
-    let (key, reference) = (quote_identifier(key), quote_identifier(reference));
-    let (from, order) = (table.source_since(since), table.order().join(", "));
-    let count = format!(
-        "SELECT count(*) FROM (SELECT o.{reference} < lag(o.{reference}) \
-         OVER (PARTITION BY o.{key}::text ORDER BY {order}) AS is_reordered {from}) AS compared WHERE is_reordered"
-    );
-    field(&session.query_one(&count, &[]).await?, 0)
+    GapTable::new(table.clone(), since).reordered_rows(session, key, reference).await
 }
 
 /// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their
@@ -190,8 +163,8 @@ pub async fn backdated_rows(
     time: &Time,
     since: Timestamp,
 ) -> Result<Option<(i64, Timestamp)>, Error> {
-    let by_commit = Table { time: Time::Commit, ..table.clone() };
-    let (time, from) = (time.sql(), by_commit.source_since(since));
+    let time = time.sql();
+    let from = table.source_where([Time::Commit.compared(">=", since)]);
     let query = format!("SELECT count(*), min({time}) {from} AND {time} < $1");
     let row = session.query_one(&query, &[&since.postgres_micros()]).await?;
     let (count, earliest): (i64, Option<i64>) = (field(&row, 0)?, field(&row, 1)?);
@@ -206,23 +179,6 @@ pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Err
     let query =
         "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname::text = $1 AND has_schema_privilege(oid, 'USAGE'))";
     field(&session.query_one(query, &[&schema]).await?, 0)
-}
-
-/// Returns the id of the first row since `since` in the given sort direction, or `None` if the column does not exist.
-async fn id_at(
-    session: &Session,
-    table: &Table,
-    id: &str,
-    since: Timestamp,
-    direction: &str,
-) -> Result<Option<String>, Error> {
-    if !table.columns.iter().any(|column| column.name == id) {
-        return Ok(None);
-    }
-    let order: Vec<String> = table.order().iter().map(|key| format!("{key} {direction}")).collect();
-    let (id, from, order) = (quote_identifier(id), table.source_since(since), order.join(", "));
-    let rows = session.query(&format!("SELECT o.{id}::text {from} ORDER BY {order} LIMIT 1"), &[]).await?;
-    rows.first().map(|row| field::<Option<String>>(row, 0)).transpose().map(Option::flatten)
 }
 
 /// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,

@@ -15,6 +15,7 @@ mod review;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub(crate) use additions::add_step;
 pub use additions::{Additions, Need};
 pub(crate) use plan::slot_sql;
 pub use plan::{added_tables, plan, plan_for_database};
@@ -28,6 +29,7 @@ use crate::admin::{failover, inspect};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
+use crate::internal::long_reads;
 
 /// The objects that a relay needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -257,6 +259,14 @@ async fn is_true(session: &Session, query: &str) -> Result<bool, Error> {
 /// The timeout for creating the slot. The server first waits for all running transactions.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Makes the server stop waiting once the client is gone. It would otherwise create the slot of an interrupted command,
+/// and retain WAL for it. Servers on some platforms reject the setting.
+const WATCH_CLIENT: &str = "
+DO $$ BEGIN
+    SET LOCAL client_connection_check_interval = 100;
+EXCEPTION WHEN invalid_parameter_value THEN NULL;
+END $$";
+
 /// Applies a plan. The caller must first report any [`Plan::obstacles`] or [`Plan::lacks`] and stop.
 ///
 /// # Errors
@@ -269,12 +279,14 @@ pub async fn apply(session: &mut Session, plan: &Plan, settings: &SetupSettings)
     let mut unpublished = Vec::new();
     let slot_step = plan.steps.iter().find(|step| step.kind == StepKind::Slot);
     if let Some(step) = slot_step {
+        long_reads::mark(session).await?;
         for table in &settings.outboxes {
             let rows = inspect::count_rows(session, table).await.ok();
             if rows != Some(0) {
                 unpublished.push(Unpublished { table: table.clone(), rows });
             }
         }
+        long_reads::unmark(session).await?;
         create_slot(session, &step.sql).await?;
     }
     let slot = inspect::slot_state(session, &settings.slot).await?;
@@ -288,7 +300,7 @@ pub(crate) async fn create_slot(session: &mut Session, sql: &str) -> Result<(), 
 }
 
 async fn create_slot_within(session: &mut Session, sql: &str, limit: Duration) -> Result<(), Error> {
-    let timeout = format!("SET LOCAL statement_timeout = {}", limit.as_millis());
+    let timeout = format!("SET LOCAL statement_timeout = {}; {WATCH_CLIENT}", limit.as_millis());
     session.transact([(timeout.as_str(), None), (sql, Some(limit))]).await
 }
 

@@ -48,7 +48,7 @@ fn escape(text: &mut String, bytes: &[u8]) {
 }
 
 /// Reverses [`write()`]. Returns `None` if the text has an invalid escape.
-pub(super) fn read(text: &str) -> Option<Vec<u8>> {
+pub(crate) fn read(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
     while let Some((plain, escaped)) = rest.split_once('\\') {

@@ -19,8 +19,8 @@ use crate::client::sql::{Session, TextRow};
 /// A number that changes whenever the server may have lost commits, and may therefore use their transaction IDs again.
 ///
 /// A promotion and a crash recovery both end at a new replay position, and another server has another start time. The
-/// timeline would miss a crash, and two standbys that were promoted to the same number. Aurora, whose storage a failover
-/// does not rewind, rejects the functions for WAL positions.
+/// timeline would miss a crash, and two standbys that were promoted to the same number. Aurora, whose storage a
+/// failover does not rewind, rejects the functions for WAL positions.
 const SERVER_HISTORY: &str = "(SELECT hashtextextended(concat(pg_postmaster_start_time(), \
      CASE WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END), 0))";
 

@@ -99,8 +99,8 @@ impl PolledTable {
         Ok(Some(Written { fenced, changed }))
     }
 
-    /// Returns the condition that a row is one of `rows`, which `query` lists. Only rows that a [`Reader`](super::Reader)
-    /// did not read have no version.
+    /// Returns the condition that a row is one of `rows`, which `query` lists. Only rows that a
+    /// [`Reader`](super::Reader) did not read have no version.
     fn is_unchanged(&self, rows: &[ReadRow], query: &str) -> String {
         match rows.iter().all(|(_, version)| version.is_some()) {
             true => self.sql.is_among(query),

@@ -1,5 +1,7 @@
 //! Maintains the daily partitions of an outbox that `walpost init --with-outbox --partitioned` has created.
 
+pub(crate) mod upkeep;
+
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;

@@ -3,35 +3,18 @@
 use walpost_core::time::Timestamp;
 
 use super::coverage::Period;
+use super::event_id;
+use super::leaves::leaves;
 use super::partitions::Partition;
-use super::without_epoch;
+use super::proof::Proof;
+use super::ranges::Subject;
+use super::side_effects::SideEffects;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_table};
-use crate::client::server_time::ServerTime;
+use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
-use crate::snapshot::Table;
-
-/// `age` cannot compare transaction IDs that are about this far apart, or further.
-const COMPARABLE_XIDS: i64 = 2_000_000_000;
-
-// A crash resets the statistics. A rewrite, like most other DDL, gives the table's pg_class row a new xmin.
-const MAY_HAVE_REWRITTEN: &str = "
-SELECT greatest(pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time(),
-                (SELECT stats_reset FROM pg_stat_database WHERE datname = current_database())) > $3
-       OR NOT current_setting('track_counts')::bool
-       OR bool_or(pg_stat_get_tuples_updated(oid) > 0 OR age(xmin) BETWEEN 0 AND age($2::text::xid)),
-       pg_snapshot_xmax(pg_current_snapshot())::text::int8
-FROM pg_class WHERE oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::regclass))";
-
-// The leaves below a table that joined the outbox during the period by ATTACH PARTITION. Attaching updates the catalog
-// rows of all its columns, so none is left from the command that created the table with its system columns.
-const ATTACHED: &str = "
-SELECT DISTINCT leaf.relid::oid
-FROM pg_partition_tree($1::oid::regclass) leaf, pg_partition_ancestors(leaf.relid) a JOIN pg_inherits i ON i.inhrelid = a.relid
-WHERE leaf.isleaf AND age(i.xmin) BETWEEN 0 AND least(age($2::text::xid)::int8 & 4294967295, 2147483647)
-  AND NOT EXISTS (SELECT FROM pg_attribute sys JOIN pg_attribute own USING (attrelid)
-                  WHERE attrelid = a.relid AND sys.attnum = -1 AND own.attnum > 0
-                    AND own.xmin = sys.xmin AND own.cmin = sys.cmin)";
+use crate::internal::horizon;
+use crate::snapshot::{Table, Time};
+use crate::xid;
 
 /// What a prune may remove.
 #[derive(Debug, Clone, Default)]
@@ -63,6 +46,9 @@ pub struct Tally {
     pub filtered: i64,
     /// Rows with an open dead letter.
     pub dead_letters: i64,
+    /// Unstable: rows that another relay may still need.
+    #[doc(hidden)]
+    pub for_other_relays: i64,
 }
 
 /// Rows that are about to be removed.
@@ -96,7 +82,10 @@ pub struct Pruner<'a> {
     is_expired: String,
     is_included: String,
     is_confirmed: String,
+    is_released: String,
     is_covered: String,
+    /// The statements that start the transaction of a deletion.
+    before_delete: String,
 }
 
 impl<'a> Pruner<'a> {
@@ -110,19 +99,17 @@ impl<'a> Pruner<'a> {
         period: &Period,
         criteria: Criteria,
     ) -> Result<Self, Error> {
-        let only = if table.is_partitioned { "" } else { "ONLY " };
-        Ok(Self {
-            session,
-            table,
-            target: format!("{only}{} AS o", quote_table(&table.name)),
-            // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
-            id: format!("left(format('%s', o.{}), 100)", quote_identifier(&criteria.id_column)),
-            is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
-            is_included: table.filter.as_ref().map_or("true".to_owned(), |filter| format!("(({filter}) IS TRUE)")),
-            is_confirmed: format!("(age(o.xmin) > age('{}'::xid))", criteria.horizon),
-            is_covered: covered(session, table, period, criteria.has_time).await?,
-            criteria,
-        })
+        let subject = Subject {
+            outbox: table.id,
+            leaves: leaves(session, &table.name).await?,
+            period: period.clone(),
+            scope: String::new(),
+            id_column: criteria.id_column.clone(),
+        };
+        let time = if criteria.has_time { table.time.clone() } else { Time::Commit };
+        let proof = Proof::of(session, None, &subject, &Table { time, ..table.clone() }, None).await?;
+        let horizon = horizon::widen(session, criteria.horizon).await?;
+        Ok(pruner(session, table, criteria, &proof, horizon, None, None))
     }
 
     /// Counts the expired rows of the table, or of one partition.
@@ -130,10 +117,10 @@ impl<'a> Pruner<'a> {
     /// # Errors
     /// The table cannot be read.
     pub async fn tally(&self, partition: Option<&Partition>) -> Result<Tally, Error> {
-        let Self { target, id, is_expired, is_included, is_confirmed, is_covered, .. } = self;
+        let Self { target, id, is_expired, is_included, is_confirmed, is_released, is_covered, .. } = self;
         let count = format!(
             "SELECT CASE WHEN NOT {is_included} THEN 0 WHEN NOT {is_covered} THEN 1 WHEN NOT {is_confirmed} THEN 2 \
-             WHEN walpost_id IS NOT NULL THEN 3 ELSE 4 END, count(*) \
+             WHEN walpost_id IS NOT NULL THEN 3 WHEN NOT {is_released} THEN 4 ELSE 5 END, count(*) \
              FROM {target} LEFT JOIN unnest($1::text[]) AS walpost_id ON walpost_id = {id} \
              WHERE {is_expired} AND {} GROUP BY 1",
             self.within(partition)
@@ -145,6 +132,7 @@ impl<'a> Pruner<'a> {
                 1 => &mut tally.unproven,
                 2 => &mut tally.unconfirmed,
                 3 => &mut tally.dead_letters,
+                4 => &mut tally.for_other_relays,
                 _ => &mut tally.published,
             } = field(&row, 1)?;
         }
@@ -204,7 +192,7 @@ impl<'a> Pruner<'a> {
             self.id,
             self.is_prunable()
         );
-        self.session.execute_batch("BEGIN; SET LOCAL lock_timeout = '10s'").await?;
+        self.session.execute_batch(&format!("BEGIN; SET LOCAL lock_timeout = '10s'; {}", self.before_delete)).await?;
         self.session.stream(&delete, &[&column(0)?, &column(1)?]).await.map(|rows| Some(Removed(rows)))
     }
 
@@ -217,7 +205,8 @@ impl<'a> Pruner<'a> {
     }
 
     fn is_prunable(&self) -> String {
-        [&self.is_expired, &self.is_included, &self.is_confirmed, &self.is_covered].map(String::as_str).join(" AND ")
+        let Self { is_expired, is_included, is_confirmed, is_released, is_covered, .. } = self;
+        format!("{is_expired} AND {is_included} AND {is_confirmed} AND {is_released} AND {is_covered}")
     }
 
     fn within(&self, partition: Option<&Partition>) -> String {
@@ -226,20 +215,49 @@ impl<'a> Pruner<'a> {
     }
 }
 
-/// Returns the condition that the row `o` was inserted into the outbox within the period.
-async fn covered(session: &Session, table: &Table, period: &Period, has_time: bool) -> Result<String, Error> {
-    let since = without_epoch(period.since_xid).to_string();
-    let row = session.query_one(MAY_HAVE_REWRITTEN, &[&table.id, &since, &ServerTime(period.since)]).await?;
-    let is_comparable = field::<i64>(&row, 1)? - period.since_xid < COMPARABLE_XIDS;
-    let mut conditions = vec!["true".to_owned()];
-    if !period.is_backfilled && is_comparable {
-        conditions.push(format!("age(o.xmin) < age('{since}'::xid)"));
+/// Creates a pruner. It keeps the rows of the transaction `horizon` and later ones as unconfirmed, and those of
+/// `released` and later ones for other relays. The criteria's own horizon is ignored.
+#[must_use]
+pub fn pruner<'a>(
+    session: &'a Session,
+    table: &'a Table,
+    criteria: Criteria,
+    proof: &Proof,
+    horizon: i64,
+    released: Option<i64>,
+    side_effects: Option<&SideEffects>,
+) -> Pruner<'a> {
+    let only = if table.is_partitioned { "" } else { "ONLY " };
+    let is_before = |limit: i64| format!("({} < {limit})", xid::of_row());
+    Pruner {
+        session,
+        table,
+        target: format!("{only}{} AS o", quote_table(&table.name)),
+        id: event_id(&criteria.id_column),
+        is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
+        is_included: table.filter.as_ref().map_or("true".to_owned(), |filter| format!("(({filter}) IS TRUE)")),
+        is_confirmed: is_before(horizon),
+        is_released: released.map_or("true".to_owned(), is_before),
+        is_covered: proof.0.clone(),
+        before_delete: side_effects.map(SideEffects::start).unwrap_or_default(),
+        criteria,
     }
-    if !period.is_backfilled && period.had_rows && (!is_comparable || field(&row, 0)?) {
-        conditions.push(if has_time { table.time.compared(">=", period.since) } else { "false".to_owned() });
-    }
-    for row in session.query(ATTACHED, &[&table.id, &since]).await? {
-        conditions.push(format!("o.tableoid <> {}", field::<u32>(&row, 0)?));
-    }
-    Ok(format!("(({}) IS TRUE)", conditions.join(" AND ")))
+}
+
+const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";
+
+/// Takes the session-level lock that excludes other prunes of the table with this OID, if it is free.
+///
+/// # Errors
+/// The session has ended.
+pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
+    field(&session.query_one(&format!("SELECT pg_try_advisory_lock({LOCK_KEY})"), &[&table]).await?, 0)
+}
+
+/// Releases that lock.
+///
+/// # Errors
+/// The session has ended.
+pub async fn unlock(session: &Session, table: u32) -> Result<(), Error> {
+    session.query(&format!("SELECT pg_advisory_unlock({LOCK_KEY})"), &[&table]).await.map(drop)
 }

@@ -52,8 +52,8 @@ impl Selection {
         let resumed = (!after.is_empty()).then(|| format!("({key}) > ({})", values.join(", ")));
         let from = table.source_where(self.condition.clone().into_iter().chain(resumed));
         let serial = serial.map(|name| format!("o.{}, ", quote_identifier(name))).unwrap_or_default();
-        let [_, ties @ ..] = table.order();
-        let (columns, ties) = (table.column_list(), ties.join(", "));
+        let columns = table.column_list();
+        let ties = "o.cmin::text::int8, o.tableoid, o.ctid";
         format!("COPY (SELECT {key}{columns} {from} ORDER BY {key}, {serial}{ties}) TO STDOUT")
     }
 }
@@ -187,8 +187,8 @@ impl Ordered {
         after: Cursor,
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        begin(&session, None).await?;
-        let serial = serial_column(&session, table).await?;
+        begin(&session, table, None).await?;
+        let serial = serial_column(&session, table).await?.map(|serial| serial.name);
         let copy = selection.copy(table, &after.last_key, serial.as_deref());
         let reader = TableReader::start(session, table, &copy).await?;
         Ok(Self { reader, key_fields: selection.order_by.len(), after })

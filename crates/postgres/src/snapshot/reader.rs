@@ -12,15 +12,16 @@ use tokio_postgres::CopyOutStream;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
+use super::held::HeldCursor;
 use super::ordered::Grouping;
 use super::{Table, Time, encoded};
-use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
-use crate::client::identifier::quote_literal;
+use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{Session, field};
+use crate::internal::long_reads;
 
-/// The timeout for statements other than COPY, and for COPY to lock its table.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for locking the table.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for each row after the first. By then the server has sorted the rows and has nothing to wait for. The
 /// first row has no timeout, because only another session could distinguish a long sort from a hung server.
@@ -39,7 +40,7 @@ pub(super) struct TableReader {
     pub(super) relation: Bytes,
     pub(super) is_relation_sent: bool,
     pub(super) is_by_commit: bool,
-    rows: Pin<Box<CopyOutStream>>,
+    lines: Lines,
     pub(super) head: Option<Row>,
     /// Set if the rows are ordered by columns, and not by time.
     pub(super) grouping: Option<Grouping>,
@@ -49,44 +50,43 @@ pub(super) struct TableReader {
     /// counted.
     waits_since: Option<Instant>,
     row_timeout: Duration,
-    /// Keeps the transaction open.
-    _session: Session,
+}
+
+/// The source of a table's rows, in the text format of COPY.
+enum Lines {
+    Copy {
+        rows: Pin<Box<CopyOutStream>>,
+        /// Keeps the transaction open.
+        _session: Box<Session>,
+    },
+    Cursor(HeldCursor),
 }
 
 impl TableReader {
-    pub(super) async fn open(
-        connection: &ConnectionSettings,
-        endpoint: &Endpoint,
-        snapshot: &str,
-        table: &Table,
-        since: Timestamp,
-    ) -> Result<Self, Error> {
-        let session = Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?;
-        begin(&session, Some(snapshot)).await?;
-        let serial = match table.time {
-            Time::Column(_) => serial_column(&session, table).await?,
-            Time::Commit => None,
-        };
-        Self::start(session, table, &table.copy(since, serial.as_deref())).await
-    }
-
     /// Starts a COPY in a transaction that has [begun](begin).
     pub(super) async fn start(mut session: Session, table: &Table, copy: &str) -> Result<Self, Error> {
-        let rows = session.copy_out(copy).await?;
-        Ok(Self {
+        let rows = Box::pin(session.copy_out(copy).await?);
+        Ok(Self::new(table, Lines::Copy { rows, _session: Box::new(session) }))
+    }
+
+    pub(super) fn of_cursor(table: &Table, cursor: HeldCursor) -> Self {
+        Self::new(table, Lines::Cursor(cursor))
+    }
+
+    fn new(table: &Table, lines: Lines) -> Self {
+        Self {
             id: table.id,
             relation: table.relation(),
             is_relation_sent: false,
             is_by_commit: table.time == Time::Commit,
-            rows: Box::pin(rows),
+            lines,
             head: None,
             grouping: None,
             is_done: false,
             has_begun: false,
             waits_since: None,
             row_timeout: ROW_TIMEOUT,
-            _session: session,
-        })
+        }
     }
 
     /// Reads the next row into `head`, unless it already holds one. Cancel-safe.
@@ -106,7 +106,7 @@ impl TableReader {
 
     /// Returns the next line. Canceling the call does not reset the timeout.
     async fn line(&mut self) -> Result<Option<Bytes>, Error> {
-        let next = poll_fn(|context| self.rows.as_mut().poll_next(context));
+        let next = self.lines.next();
         let line = if self.has_begun {
             let since = *self.waits_since.get_or_insert_with(Instant::now);
             let late = Error::Deadline { phase: Phase::Query, after: self.row_timeout };
@@ -115,38 +115,72 @@ impl TableReader {
             next.await
         };
         (self.has_begun, self.waits_since) = (true, None);
-        line.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
+        line
     }
 }
 
-/// Begins a read-only transaction, under an exported snapshot if one is given.
+impl Lines {
+    /// Cancel-safe.
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        match self {
+            Self::Copy { rows, .. } => {
+                let line = poll_fn(|context| rows.as_mut().poll_next(context)).await;
+                line.transpose().map_err(|error| Error::from_sql(error, Phase::Query))
+            }
+            Self::Cursor(cursor) => cursor.next().await,
+        }
+    }
+}
+
+/// Begins a read-only transaction for a [long read](long_reads) of a table, under an exported snapshot if one is given.
 ///
+/// The lock comes before the transaction's own snapshot, to which a table that is rewritten later would look empty.
 /// With `row_security` off, a policy causes an error instead of hiding rows. COPY has no statement timeout, because it
 /// runs only as fast as the broker accepts records.
-pub(super) async fn begin(session: &Session, snapshot: Option<&str>) -> Result<(), Error> {
+pub(super) async fn begin(session: &Session, table: &Table, snapshot: Option<&str>) -> Result<(), Error> {
     let snapshot =
         snapshot.map(|name| format!("SET TRANSACTION SNAPSHOT {};", quote_literal(name))).unwrap_or_default();
+    let only = if table.is_partitioned { "" } else { "ONLY " };
     let statements = format!(
-        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {}; SET LOCAL statement_timeout = 0; \
-         SET LOCAL lock_timeout = {}; SET LOCAL row_security = off; SET LOCAL tcp_user_timeout = 0",
-        session.local_settings(),
-        STATEMENT_TIMEOUT.as_millis()
+        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} SET LOCAL lock_timeout = {timeout};
+         LOCK TABLE {only}{name} IN ACCESS SHARE MODE; {settings}; {mark};
+         SET LOCAL statement_timeout = 0; SET LOCAL row_security = off; SET LOCAL tcp_user_timeout = 0",
+        timeout = LOCK_TIMEOUT.as_millis(),
+        name = quote_table(&table.name),
+        settings = session.local_settings(),
+        mark = long_reads::mark_transaction(),
     );
     session.execute_batch(&statements).await
 }
 
-/// Finds a serial or identity column that counts upwards.
+/// A serial or identity column that counts upwards.
+pub(super) struct Serial {
+    pub(super) name: String,
+    /// Whether each session takes several values at once, so that they are not in order across sessions.
+    pub(super) is_cached: bool,
+}
+
+/// Finds the table's serial column.
 ///
 /// `now()` gives all rows of a transaction the same time, and an update changes a row's `cmin` and `ctid`. Only such a
 /// column still shows the order of the inserts.
-pub(super) async fn serial_column(session: &Session, table: &Table) -> Result<Option<String>, Error> {
+pub(super) async fn serial_column(session: &Session, table: &Table) -> Result<Option<Serial>, Error> {
+    // The column either owns its sequence, or its default uses one.
     const SERIAL: &str = "
-SELECT a.attname::text FROM pg_depend d JOIN pg_sequence s ON s.seqrelid = d.objid
-JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid
-WHERE d.classid = 'pg_class'::regclass AND d.refclassid = 'pg_class'::regclass AND d.refobjid = $1
-  AND d.deptype IN ('a', 'i') AND s.seqincrement > 0 AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+SELECT a.attname::text AS name, s.seqcache > 1 AS is_cached
+FROM (SELECT objid AS sequence, refobjsubid AS column_number FROM pg_depend
+      WHERE classid = 'pg_class'::regclass AND refclassid = 'pg_class'::regclass AND refobjid = $1 AND deptype IN ('a', 'i')
+      UNION
+      SELECT d.refobjid, e.adnum FROM pg_attrdef e
+      JOIN pg_depend d ON d.classid = 'pg_attrdef'::regclass AND d.objid = e.oid AND d.refclassid = 'pg_class'::regclass
+      WHERE e.adrelid = $1 AND pg_get_expr(e.adbin, e.adrelid) LIKE 'nextval(%') AS used
+JOIN pg_sequence s ON s.seqrelid = used.sequence
+JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = used.column_number
+WHERE s.seqincrement > 0 AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 ORDER BY a.attnum LIMIT 1";
-    session.query(SERIAL, &[&table.id]).await?.first().map(|row| field(row, 0)).transpose()
+    let rows = session.query(SERIAL, &[&table.id]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    Ok(Some(Serial { name: field(row, "name")?, is_cached: field(row, "is_cached")? }))
 }
 
 /// Splits the time and the statement number off a line. Each COPY message is one line.
@@ -238,7 +272,9 @@ mod tests {
             filter: None,
             time: super::super::Time::Commit,
         };
-        TableReader::open(&settings, &settings.endpoints()[0], "1-1", &table, Timestamp::from_postgres_micros(0)).await
+        let session = Session::connect(&settings, LOCK_TIMEOUT).await?;
+        begin(&session, &table, Some("1-1")).await?;
+        TableReader::start(session, &table, "COPY outbox TO STDOUT").await
     }
 
     #[tokio::test]

@@ -14,6 +14,8 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Commit, Message, Relation};
 use walpost_core::time::Timestamp;
 
+use super::gap::GapTable;
+use super::held::HeldRows;
 use super::reader::{Row, TableReader, insert};
 use super::{Table, encoded, place_of};
 use crate::client::connection::{ConnectionSettings, Endpoint};
@@ -100,7 +102,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Opens the tables under a snapshot, with one session per table. Rows in `skipped` and `dead_lettered` are
+    /// Opens the tables under a snapshot, in one session. Rows in `skipped` and `dead_lettered` are
     /// skipped, but still use up their ordinals.
     ///
     /// The receiver gets the end LSN of the last transaction, once that transaction has been returned. It fails if the
@@ -117,11 +119,13 @@ impl Rows {
         skipped: BTreeSet<Identity>,
         dead_lettered: Arc<SkippedRows>,
     ) -> Result<(Self, oneshot::Receiver<Lsn>), Error> {
-        let mut readers = Vec::new();
-        for table in tables {
-            readers.push(TableReader::open(connection, endpoint, snapshot, table, since).await?);
+        let gaps: Vec<GapTable> = tables.iter().map(|table| GapTable::new(table.clone(), since)).collect();
+        match HeldRows::read(connection, endpoint, snapshot, &gaps).await? {
+            Ok(held) => Ok(held.rows(since, skipped, dead_lettered)),
+            Err(table) => {
+                Err(Error::Unexpected { what: "a table that changed after the snapshot", value: table.to_string() })
+            }
         }
-        Ok(Self::of_readers(readers, skipped, dead_lettered))
     }
 
     pub(super) fn of_readers(
@@ -161,6 +165,7 @@ impl Rows {
         for reader in &mut self.readers {
             reader.fill().await?;
         }
+        self.readers.retain(|reader| reader.head.is_some());
         let heads = self.readers.iter().enumerate().filter_map(|(index, reader)| Some((reader.head.as_ref()?, index)));
         Ok(heads.min_by_key(|(head, index)| (head.time, head.statement, *index)).map(|(_, index)| index))
     }

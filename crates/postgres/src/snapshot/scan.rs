@@ -24,7 +24,7 @@ impl Scan {
         since: Option<Timestamp>,
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        begin(&session, None).await?;
+        begin(&session, table, None).await?;
         let from = table.source_where(since.map(|since| table.time.compared(">=", since)));
         let copy =
             format!("COPY (SELECT coalesce({}, 0), 0{} {from}) TO STDOUT", table.time.sql(), table.column_list());

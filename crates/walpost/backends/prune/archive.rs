@@ -34,8 +34,10 @@ const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 #[derive(Debug)]
 pub(super) struct Archive {
     directory: PathBuf,
-    /// The start of each file name: the table and the time of the prune.
-    stem: String,
+    /// The start of each file name.
+    table: String,
+    /// The time of the prune.
+    time: Timestamp,
     key: Option<Key>,
 }
 
@@ -116,9 +118,8 @@ impl Archive {
         key: Option<&Key>,
     ) -> Result<Self, CommandError> {
         let safe = |name: &str| name.replace(|c: char| !c.is_alphanumeric() && c != '_', "_");
-        let time = now.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).collect::<String>();
-        let stem = format!("{}.{}-{time}Z", safe(&table.schema), safe(&table.table));
-        let archive = Self { directory: directory.to_owned(), stem, key: key.cloned() };
+        let table = format!("{}.{}", safe(&table.schema), safe(&table.table));
+        let archive = Self { directory: directory.to_owned(), table, time: now, key: key.cloned() };
         tempfile::tempfile_in(directory).map_err(|error| archive.error(&error))?;
         Ok(archive)
     }
@@ -167,11 +168,27 @@ impl Archive {
             None => (checksum, ""),
         };
         let checksum = u64::from_be_bytes(checksum.first_chunk().copied().unwrap_or_default());
-        let name = format!("{}-{rows}-{checksum:016x}.v{FORMAT_VERSION}.jsonl.gz{suffix}", self.stem);
-        let path = self.directory.join(name);
-        file.persist(&path)?;
+        let path = self.persist(file, &format!("{rows}-{checksum:016x}.v{FORMAT_VERSION}.jsonl.gz{suffix}"))?;
         File::open(&self.directory)?.sync_all()?;
         Ok(path)
+    }
+
+    /// Names a file. If another prune has taken the name, uses a later second, so that neither can remove the other's
+    /// file.
+    fn persist(&self, mut file: NamedTempFile, ending: &str) -> io::Result<PathBuf> {
+        let mut time = self.time;
+        loop {
+            let second = time.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).collect::<String>();
+            let path = self.directory.join(format!("{}-{second}Z-{ending}", self.table));
+            match file.persist_noclobber(&path) {
+                Ok(_) => return Ok(path),
+                Err(taken) if taken.error.kind() == io::ErrorKind::AlreadyExists => file = taken.file,
+                // Some network file systems have neither hard links nor a rename that refuses to replace a file.
+                Err(unsupported) if !path.exists() => return Ok(unsupported.file.persist(&path).map(|_| path)?),
+                Err(failed) => return Err(failed.error),
+            }
+            time = Timestamp::from_postgres_micros(time.postgres_micros() + 1_000_000);
+        }
     }
 
     fn error(&self, error: &io::Error) -> CommandError {
@@ -214,6 +231,17 @@ mod tests {
     fn names_a_verified_file_by_table_time_rows_and_checksum() {
         // printf '{}\n' | sha256sum
         assert_eq!(keep(b"{}\n", &["{}"], None).1, ["__.out_box-20000101T000000Z-1-ca3d163bab055381.v1.jsonl.gz"]);
+    }
+
+    #[test]
+    fn never_replaces_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let table = TableName { schema: "a".to_owned(), table: "b".to_owned() };
+        let archive = Archive::open(directory.path(), &table, Timestamp::default(), None).unwrap();
+        let [first, second] =
+            [(); 2].map(|()| archive.persist(NamedTempFile::new_in(&directory).unwrap(), "x").unwrap());
+        assert!(first.ends_with("a.b-20000101T000000Z-x") && first.exists(), "{first:?}");
+        assert!(second.ends_with("a.b-20000101T000001Z-x") && second.exists(), "{second:?}");
     }
 
     #[test]

@@ -14,7 +14,6 @@ use crate::backends::{factory, patterns, tables};
 use crate::config::{Settings, time_zone};
 
 /// Checks each outbox table that exists, including those that match a pattern.
-#[expect(dead_code, reason = "the setup of WAL mode does not call it yet")]
 pub(crate) async fn of_outboxes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let settings = patterns::expand(settings.clone()).await?;
     let mut tables = Vec::new();

@@ -18,6 +18,9 @@ pub(in crate::cli) struct Erase {
     /// Erase only in this outbox table, quoted as in SQL
     #[arg(long, value_name = "TABLE")]
     outbox: Option<Outbox>,
+    /// Erase only the dead letters with this value in the route column, such as customer
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    route: Option<String>,
     /// How long to wait for the relay to drop open dead letters
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     wait: Duration,
@@ -28,8 +31,8 @@ pub(in crate::cli) struct Erase {
 
 impl Erase {
     pub(in crate::cli) fn into_options(self) -> (ConfigFile, commands::Erase) {
-        let Self { config, key, outbox, wait, yes } = self;
-        (config, commands::Erase { key, outbox: outbox.map(|outbox| outbox.0), wait, is_agreed: yes })
+        let Self { config, key, outbox, route, wait, yes } = self;
+        (config, commands::Erase { key, outbox: outbox.map(|outbox| outbox.0), route, wait, is_agreed: yes })
     }
 }
 

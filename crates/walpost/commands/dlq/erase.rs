@@ -2,13 +2,19 @@
 //!
 //! A relay counts the open dead letters in memory, so deleting one would leave its key parked. The command therefore
 //! marks open ones to be dropped, waits for the relay to drop them, and deletes only ended ones, as retention does.
+//!
+//! Before that, it records the events in `walpost.erased`. Their dead letters were all that kept a restarted relay, a
+//! fill or `reconcile` from publishing them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use walpost_core::dlq::admin::{Filter, Mark, Selection, State};
+use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
 use walpost_core::table::TableName;
+use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased;
+use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
 use super::{PAGE, operator_name, printable};
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -24,11 +30,18 @@ use crate::progress;
 /// How often to check whether the relay has dropped the dead letters.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An ID that no dead letter has, because a filter without IDs matches all.
+const NO_ID: i64 = i64::MIN;
+
 /// The options of `walpost dlq erase`.
 #[derive(Debug)]
 pub(crate) struct Erase {
     pub(crate) key: String,
     pub(crate) outbox: Option<TableName>,
+    /// The text of the column that selects the topic.
+    pub(crate) route: Option<String>,
     /// How long to wait for the relay to drop the open dead letters.
     pub(crate) wait: Duration,
     pub(crate) is_agreed: bool,
@@ -53,12 +66,11 @@ pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
 async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), CommandError> {
     let mut admin = AnyDlqAdmin::open(settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
-    let (mut matches, mut after_id) = (Matches::default(), -1);
-    loop {
-        let page = admin.list(&Filter { limit: Some(PAGE), ..options.filter() }, after_id).await?;
-        let Some(last) = page.last() else { break };
-        after_id = last.id;
-        page.into_iter().for_each(|entry| matches.add(entry.outbox, entry.route, entry.ended_at.is_none()));
+    let mut entries = list(&admin, &options.filter()).await?;
+    entries.retain(|entry| options.has_route(entry.route.as_deref()));
+    let mut matches = Matches::default();
+    for entry in &entries {
+        matches.add(entry.outbox.clone(), entry.route.clone(), entry.ended_at.is_none());
     }
     if matches.0.is_empty() {
         reject_unknown_outbox(settings, options)?;
@@ -72,8 +84,12 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         say!("dry run, nothing was erased; to apply, add --yes");
         return reject_incomplete(&admin);
     }
-    let open = drop_open(&mut admin, options).await?;
-    say!("erased {}", counted(admin.erase_ended(&options.filter()).await?.unsigned_abs(), "dead letter"));
+    record(settings, &entries).await?;
+    let filter = options.narrowed(entries.iter().map(|entry| entry.id));
+    let open = drop_open(&mut admin, &filter, options.wait).await?;
+    // The relay may have parked more rows of the key before they were marked.
+    record(settings, &list(&admin, &filter).await?).await?;
+    say!("erased {}", counted(admin.erase_ended(&filter).await?.unsigned_abs(), "dead letter"));
     reject_incomplete(&admin)?;
     if open > 0 {
         let message = format!(
@@ -86,6 +102,40 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         return Err(CommandError::with_message(Exit::Unreachable, message));
     }
     Ok(())
+}
+
+async fn list(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Vec<Listed>, CommandError> {
+    let filter = Filter { limit: Some(PAGE), ..filter.clone() };
+    let mut entries: Vec<Listed> = Vec::new();
+    loop {
+        let page = admin.list(&filter, entries.last().map_or(-1, |last| last.id)).await?;
+        if page.is_empty() {
+            return Ok(entries);
+        }
+        entries.extend(page);
+    }
+}
+
+/// Records that the events of these dead letters must never be published. Creates the table if it is missing.
+async fn record(settings: &Settings, entries: &[Listed]) -> Result<(), SetupError> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let connection = settings.source().connection();
+    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
+    for step in (Wanted { tables: vec![SupportTable::Erased], ..Wanted::default() }).steps(&sql).await? {
+        support::apply(&sql, &step).await?;
+    }
+    if !SupportTable::Erased.is_usable(&sql).await? {
+        let message = format!(
+            "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the events \
+             could be published later; {}",
+            crate::backends::support::remedy(&sql).await?
+        );
+        return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+    }
+    let system = inspect::server_state(&sql, connection).await?.system;
+    Ok(erased::record(&sql, settings.name(), system, entries).await?)
 }
 
 /// A mistyped outbox must not look like a successful erasure.
@@ -115,14 +165,14 @@ fn reject_incomplete(admin: &AnyDlqAdmin) -> Result<(), CommandError> {
 
 /// Asks the relay to drop the open dead letters, and returns how many are open after the wait. It marks them only once,
 /// because the operator has not agreed to drop events that arrive later.
-async fn drop_open(admin: &mut AnyDlqAdmin, options: &Erase) -> Result<u64, CommandError> {
-    let filter = Filter { states: State::OPEN.to_vec(), ..options.filter() };
+async fn drop_open(admin: &mut AnyDlqAdmin, filter: &Filter, wait: Duration) -> Result<u64, CommandError> {
+    let filter = Filter { states: State::OPEN.to_vec(), ..filter.clone() };
     let selection = Selection { filter, with_those_behind: false };
     admin.mark(&selection, Mark::Drop, &operator_name(&Process)).await?;
     let (_spinner, started) = (progress::wait("waiting for the relay"), Instant::now());
     loop {
         let open = admin.count(&selection.filter).await?.unsigned_abs();
-        if open == 0 || started.elapsed() >= options.wait {
+        if open == 0 || started.elapsed() >= wait {
             return Ok(open);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -133,8 +183,12 @@ async fn drop_open(admin: &mut AnyDlqAdmin, options: &Erase) -> Result<u64, Comm
 /// Deletes the dead, retrying and parked rows of a polled table. Relays keep no state about them.
 async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupError> {
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
-    let (table, filter, mut matches) = (polled.open(&sql, None).await?, options.filter(), Matches::default());
-    for row in table.blocking(&sql, &filter).await? {
+    let table = polled.open(&sql, None).await?;
+    let mut rows = table.blocking(&sql, &options.filter()).await?;
+    rows.retain(|row| options.has_route(row.route.as_deref()));
+    let filter = options.narrowed(rows.iter().map(|row| row.id));
+    let mut matches = Matches::default();
+    for row in rows {
         matches.add(polled.outbox.table.clone(), row.route, true);
     }
     matches.print(options, "dead, retrying or parked row");
@@ -162,10 +216,22 @@ impl Erase {
         Filter { key: Some(self.key.clone()), outbox: self.outbox.clone(), ..Filter::default() }
     }
 
+    fn has_route(&self, route: Option<&str>) -> bool {
+        self.route.is_none() || self.route.as_deref() == route
+    }
+
+    /// Returns the filter for the erasure. No filter selects a route, so the IDs of its matches stand for it.
+    fn narrowed(&self, matches: impl Iterator<Item = i64>) -> Filter {
+        let ids = if self.route.is_some() { matches.chain([NO_ID]).collect() } else { Vec::new() };
+        Filter { ids, ..self.filter() }
+    }
+
     /// Returns the command line that repeats this erasure.
     fn command(&self) -> String {
         let outbox = self.outbox.as_ref().map(|outbox| format!(" --outbox {}", quoted(&outbox.to_string())));
-        command(&format!("dlq erase --key {}{} --yes", quoted(&self.key), outbox.unwrap_or_default()))
+        let route = self.route.as_ref().map(|route| format!(" --route {}", quoted(route)));
+        let narrowing: String = outbox.into_iter().chain(route).collect();
+        command(&format!("dlq erase --key {}{narrowing} --yes", quoted(&self.key)))
     }
 }
 
@@ -185,6 +251,12 @@ impl Matches {
             let counts: Vec<_> =
                 open.into_iter().chain((*ended > 0).then(|| format!("{ended} sent or dropped"))).collect();
             say!("  {}: {}", printable(&format!("{outbox}{route}")), counts.join(", "));
+        }
+        if self.0.len() > 1 {
+            say!(
+                "warning: [dlq_erase_ambiguous] the key may mean something else in each of these; to erase only one, \
+                 add --route or --outbox"
+            );
         }
     }
 }

@@ -6,11 +6,14 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::support;
 use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step, has_enqueue};
 
 use super::Init;
+use crate::backends::destination;
 use crate::backends::polled::{Polled, refuse_errors, require_wal};
 use crate::backends::setup::{Extras, SetupError};
+use crate::commands::dlq::printable;
 use crate::commands::hint;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -35,21 +38,31 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         let remedy = format!("to make it insert into this one, run: {}", hint::command("init --with-enqueue"));
         plan.findings.push(Finding::note(format!("outbox {}", polled.outbox.table), message, remedy));
     }
+    let support_steps = polled.support_steps(&sql, extras.grant_to.clone()).await?;
     if options.is_dry_run {
         plan.steps.iter().for_each(print_sql);
+        for step in &support_steps {
+            say!("-- This {}.\n{};\n", printable(&step.reason), step.sql.trim_end().trim_end_matches(';'));
+        }
         plan.findings.iter().for_each(|finding| say!("-- note: {}", finding.without_severity()));
         say!("-- dry run: nothing was changed");
         return Ok(());
     }
-    say!(
-        "{}",
-        if plan.steps.is_empty() { "the database is already set up" } else { "setting up the database; this command:" }
-    );
+    if plan.steps.is_empty() && support_steps.is_empty() {
+        say!("the database is already set up");
+    } else {
+        say!("setting up the database; this command:");
+    }
     let requested = plan.steps.split_off(planned);
     steps::apply_plan(polled, &sql, plan.steps, options.with_outbox).await?;
     for step in &requested {
         steps::apply(step, &sql).await?;
     }
+    for step in &support_steps {
+        say!("  - {}", step.reason);
+        support::apply(&sql, step).await?;
+    }
+    destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
     let mut remaining = polled.findings(&sql).await?;
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
@@ -95,6 +108,6 @@ async fn enqueue(sql: &sql::Session, settings: &Settings) -> Result<Step, SetupE
 
 fn print_sql(step: &Step) {
     let alone = if step.target == Target::Index { " (run it outside a transaction)" } else { "" };
-    say!("-- This {}{alone}.", crate::commands::dlq::printable(&step.reason));
+    say!("-- This {}{alone}.", printable(&step.reason));
     say!("{};\n", step.sql.trim_end().trim_end_matches(';'));
 }

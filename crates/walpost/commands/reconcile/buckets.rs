@@ -16,8 +16,8 @@ pub(super) const COUNT: usize = 256;
 /// Where an entry comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A row to compare, with the index of its table.
-    Row { table: u32, key: RowKey },
+    /// A row to compare, with the index of its table, and its time in Unix milliseconds.
+    Row { table: u32, key: RowKey, time_ms: i64 },
     /// A row that the router rejects.
     BadRow { table: u32 },
     /// A record. `needs_row` is false if its row may be older than the comparison, or pruned.
@@ -52,7 +52,12 @@ impl Entry {
             Source::OtherRow => return into.put_u8(0),
             Source::InFlight => return into.put_u8(1),
             Source::BadRow { table } => into.extend([2].into_iter().chain(table.to_be_bytes())),
-            Source::Row { table, key } => into.extend([3].into_iter().chain(table.to_be_bytes()).chain(key.to_bytes())),
+            Source::Row { table, key, time_ms } => {
+                into.put_u8(3);
+                into.put_u32(table);
+                into.put_slice(&key.to_bytes());
+                into.put_i64(time_ms);
+            }
             Source::Record { offset, needs_row } => {
                 into.extend([4 + u8::from(needs_row)].into_iter().chain(offset.to_be_bytes()));
             }
@@ -76,7 +81,9 @@ impl Entry {
             }
             2 => Source::BadRow { table: from.try_get_u32()? },
             3 => {
-                Source::Row { table: from.try_get_u32()?, key: RowKey::from_bytes(from.try_get_u128()?.to_be_bytes()) }
+                let table = from.try_get_u32()?;
+                let key = RowKey::from_bytes(from.try_get_u128()?.to_be_bytes());
+                Source::Row { table, key, time_ms: from.try_get_i64()? }
             }
             tag => Source::Record { offset: from.try_get_i64()?, needs_row: tag == 5 },
         };
@@ -143,7 +150,7 @@ mod tests {
         let entry = |source, fingerprint, topic, label: &str| Entry { source, fingerprint, topic, label: label.into() };
         let entries = [
             entry(
-                Source::Row { table: 4, key: RowKey::from_bytes(std::array::from_fn(|at| 2 << (at % 7))) },
+                Source::Row { table: 4, key: RowKey::from_bytes(std::array::from_fn(|at| 2 << (at % 7))), time_ms: -9 },
                 full,
                 5,
                 "größe",

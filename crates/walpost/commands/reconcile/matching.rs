@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use walpost_core::wal::inserts::RowKey;
+use walpost_postgres::internal::erased::ErasedIds;
 
 use super::Reconcile;
 use super::buckets::{self, Buckets, Entry, Source};
@@ -12,11 +13,13 @@ use crate::compare::{Difference, Kind, Report};
 use crate::exit::{CommandError, Exit};
 use crate::progress;
 
-const KINDS: [Kind; 8] = [
+const KINDS: [Kind; 10] = [
     Kind::Matching,
     Kind::InFlight,
     Kind::DeadLettered,
+    Kind::Erased,
     Kind::Missing,
+    Kind::Unverifiable,
     Kind::Duplicated,
     Kind::Unknown,
     Kind::Altered,
@@ -30,6 +33,10 @@ pub(super) struct Matcher<'a> {
     pub(super) tables: &'a [Readable],
     pub(super) topics: BTreeMap<u32, String>,
     pub(super) dead_letters: EventIds,
+    /// The erased events of each table.
+    pub(super) erased: Vec<ErasedIds>,
+    /// By topic, the time in Unix milliseconds up to which a row without a record may still have been published.
+    pub(super) unverifiable_until: BTreeMap<u32, i64>,
     pub(super) options: &'a Reconcile,
 }
 
@@ -107,8 +114,14 @@ impl Matcher<'_> {
         let ids = self.table_of(row).and_then(|readable| self.dead_letters.get(&readable.table.name));
         let kind = match row.source {
             _ if ids.is_some_and(|ids| ids.contains(&row.label)) => Kind::DeadLettered,
+            _ if self.is_erased(row) => Kind::Erased,
             _ if is_in_flight => Kind::InFlight,
-            Source::Row { table, key } => {
+            Source::Row { time_ms, .. }
+                if self.unverifiable_until.get(&row.topic).is_some_and(|until| time_ms <= *until) =>
+            {
+                Kind::Unverifiable
+            }
+            Source::Row { table, key, .. } => {
                 matched.missing.entry(table).or_default().extend(self.options.publishes.map(|_| key));
                 Kind::Missing
             }
@@ -117,9 +130,12 @@ impl Matcher<'_> {
         matched.report.add(kind, || self.difference(Some(row), None));
     }
 
+    fn is_erased(&self, row: &Entry) -> bool {
+        table_index(row).and_then(|index| self.erased.get(index)).is_some_and(|erased| erased.contains(&row.label))
+    }
+
     fn table_of(&self, row: &Entry) -> Option<&Readable> {
-        let (Source::Row { table, .. } | Source::BadRow { table }) = row.source else { return None };
-        self.tables.get(usize::try_from(table).ok()?)
+        self.tables.get(table_index(row)?)
     }
 
     fn difference(&self, row: Option<&Entry>, record: Option<&Entry>) -> Difference {
@@ -137,4 +153,9 @@ impl Matcher<'_> {
             detail: None,
         }
     }
+}
+
+fn table_index(row: &Entry) -> Option<usize> {
+    let (Source::Row { table, .. } | Source::BadRow { table }) = row.source else { return None };
+    usize::try_from(table).ok()
 }

@@ -12,6 +12,7 @@ use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::session::{self, Cause, Session};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::reads::wall_time;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
 
 use crate::backends::factory;
@@ -45,8 +46,8 @@ pub(super) async fn missing(
         return Ok(0);
     }
     say!(
-        "warning: [reconcile_out_of_order] consumers receive the missing events out of order, after any later events with the same key. An \
-         event also counts as missing if Kafka's retention or compaction has removed it"
+        "warning: [reconcile_out_of_order] consumers receive the missing events out of order, after any later events \
+         with the same key"
     );
     if !is_agreed {
         say!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
@@ -87,7 +88,8 @@ async fn publish(
     let template =
         factory::checkpoint_at(settings, position, None, None, &inspect::server_state(sql, connection).await?);
     let bar = progress::start("publishing", Some(rows.len() as u64));
-    let (selection, start) = (Selection::since(column, since), Cursor::new(position, Vec::new(), 0));
+    let selection = Selection::since(column, wall_time(sql, since, readable.zone.as_deref()).await?);
+    let start = Cursor::new(position, Vec::new(), 0);
     let read = Ordered::open(connection, sql.endpoint(), &readable.table, &selection, start).await?;
     let (rows, exhausted, cursors) = read.into_rows(RowFilter::only(rows.into(), readable.key.clone()));
     let checkpointer =

@@ -27,16 +27,20 @@ use walpost_core::time::Timestamp;
 use walpost_core::wal::session::{Cause, End, Session, SessionError};
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::{inspect, repair};
-use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows, Table, place_of};
+use walpost_postgres::admin::{inspect, repair, setup};
+use walpost_postgres::internal::horizon::sample;
+use walpost_postgres::internal::long_reads::end_slot_creation;
+use walpost_postgres::internal::reads::HeldRows;
+use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
 
 use super::gap::{GapAnalysis, rows};
 use super::{
-    Diagnosis, Fill, Outcome, Repair, checkpoint_error, dead_letters, impossible, options, postgres_error, show,
+    Diagnosis, Fill, Outcome, Repair, backfills, checkpoint_error, dead_letters, impossible, options, postgres_error,
+    show,
 };
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::AnySink;
-use crate::backends::{dlq, factory, orphaned_dlq};
+use crate::backends::{dlq, factory, horizon, orphaned_dlq, patterns};
 use crate::config::Settings;
 use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit};
@@ -55,15 +59,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay before retrying a failed sink reset.
 const RESET_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// A synthetic position before all rows.
+const FIRST_POSITION: Lsn = Lsn::new(1);
+
 /// The next step after an incomplete fill.
 const RERUN_HINT: &str =
     "the checkpoint has not moved, so run this command again (it will duplicate the rows already published)";
 
 /// Previews the fill, or runs it if `--yes` was given.
-pub(super) async fn fill(settings: &Settings, diagnosis: Diagnosis, request: &Repair) -> Outcome {
+pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Repair) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let analysis =
-        GapAnalysis::run(settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
+        GapAnalysis::run(&settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
     let outcome = options::filling(&diagnosis, &analysis, &request.fill).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
     let is_quiet = request.is_agreed && *settings.sink() == Sink::Stdout;
@@ -75,18 +82,17 @@ pub(super) async fn fill(settings: &Settings, diagnosis: Diagnosis, request: &Re
         analysis.order_notes.iter().for_each(|note| complain!("note: {note}"));
     }
     if !request.is_agreed {
-        dead_letters::preview_note(settings).await?.iter().for_each(|note| say!("note: {note}"));
+        dead_letters::preview_note(&settings).await?.iter().for_each(|note| say!("note: {note}"));
         say!("dry run, nothing was changed; to apply, add --yes");
         return Ok(Exit::Success);
     }
     let Some(since) = analysis.since else { return Err(impossible(&analysis.obstacles)) };
-    let tables = analysis.outboxes.into_iter().map(|outbox| outbox.table).collect();
-    let mut filling = Filling::begin(settings, diagnosis, tables, since, &request.fill).await?;
+    let mut filling = Filling::begin(settings, diagnosis, analysis, since, &request.fill).await?;
     let result = filling.run().await;
-    let Filling { sink, count, skipped, dead_lettered, .. } = filling;
+    let Filling { settings, sink, count, skipped, dead_lettered, .. } = filling;
     sink.close(CLOSE_TIMEOUT).await;
     let (position, last) = result?;
-    let message = summary(settings, count, (skipped.len(), dead_lettered.count()), position, last);
+    let message = summary(&settings, count, (skipped.len(), dead_lettered.count()), position, last);
     if is_quiet {
         complain!("{message}");
     } else {
@@ -118,10 +124,10 @@ fn summary(
 }
 
 /// A fill in progress.
-struct Filling<'a> {
-    settings: &'a Settings,
+struct Filling {
+    settings: Settings,
     diagnosis: Diagnosis,
-    tables: Vec<Table>,
+    analysis: GapAnalysis,
     since: Timestamp,
     request: Fill,
     stop: Stop,
@@ -134,53 +140,107 @@ struct Filling<'a> {
     dead_lettered: Arc<SkippedRows>,
 }
 
-impl<'a> Filling<'a> {
+impl Filling {
     /// Opens the sink and locks out other repairs.
     async fn begin(
-        settings: &'a Settings,
+        settings: Settings,
         diagnosis: Diagnosis,
-        tables: Vec<Table>,
+        analysis: GapAnalysis,
         since: Timestamp,
         request: &Fill,
     ) -> Result<Self, CommandError> {
         log::start(settings.log());
         let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-        let sink = AnySink::open_without_transactions(settings)
+        let sink = AnySink::open_without_transactions(&settings)
             .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
-        diagnosis.lock(settings).await?;
+        let is_proven = diagnosis.horizon.is_some() && diagnosis.checkpoint_in_this_history().is_some();
+        diagnosis.lock(&settings, !is_proven || request.skips_bad || !analysis.deferred.is_empty()).await?;
         let (request, skipped) = (request.clone(), BTreeSet::new());
         let dead_lettered = Arc::default();
-        Ok(Self { settings, diagnosis, tables, since, request, stop, sink, count: 0, skipped, dead_lettered })
+        Ok(Self { settings, diagnosis, analysis, since, request, stop, sink, count: 0, skipped, dead_lettered })
     }
 
     /// Runs the fill. Returns the new checkpoint position and the commit time of the last published row.
     async fn run(&mut self) -> Result<(Lsn, Option<Timestamp>), CommandError> {
         // Check this before changing anything, because it can reject the fill.
-        orphaned_dlq::ensure_none(&self.diagnosis.sql, self.settings).await?;
+        orphaned_dlq::ensure_none(&self.diagnosis.sql, &self.settings).await?;
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
-        self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(self.settings).await?));
+        self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(&self.settings).await?));
         let refused = |error| postgres_error(&error);
         let begun = repair::now(&self.diagnosis.sql).await.map_err(refused)?;
         self.mark(begun).await?;
-        let (source, for_standbys) = (self.settings.source(), self.diagnosis.is_for_standbys(self.settings));
+        backfills::restart(&self.diagnosis.sql, &self.settings, &self.analysis.deferred).await.map_err(refused)?;
+        let before_slot = sample(&self.diagnosis.sql).await.map_err(refused)?;
+        let mut stop = self.stop.clone();
+        let (position, held) = tokio::select! {
+            read = self.recreate_slot_and_read() => read?,
+            () = stop.asked() => {
+                end_slot_creation(&self.diagnosis.sql, self.settings.source().slot()).await.map_err(refused)?;
+                return Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0)));
+            }
+        };
+        if !parked.is_empty() {
+            self.locate_dead_letters(&held).await?;
+        }
+        let last = self.publish(&held).await?;
+        self.advance_checkpoint(position, last, begun).await?;
+        let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
+        horizon::store(sql, configured, server.system, before_slot.xid, false).await.map_err(refused)?;
+        Ok((position, last))
+    }
+
+    /// Returns the new slot's position, and the rows of the gap before it.
+    async fn recreate_slot_and_read(&mut self) -> Result<(Lsn, HeldRows), CommandError> {
+        let refused = |error| postgres_error(&error);
+        let source = self.settings.source().clone();
         if self.diagnosis.slot.is_some() {
             repair::drop_slot(&self.diagnosis.sql, source.slot()).await.map_err(refused)?;
         }
-        let endpoint = self.diagnosis.sql.endpoint();
+        let for_standbys = self.diagnosis.is_for_standbys(&self.settings);
+        let endpoint = self.diagnosis.sql.endpoint().clone();
         let slot =
-            NewSlot::create(source.connection(), endpoint, source.slot(), for_standbys).await.map_err(refused)?;
+            NewSlot::create(source.connection(), &endpoint, source.slot(), for_standbys).await.map_err(refused)?;
+        self.analyze_again().await?;
         tracing::info!(
             code = "fill_started",
             position = %slot.consistent,
             since = self.since.to_rfc3339(),
             "recreated the slot; publishing the rows of the gap"
         );
-        if !parked.is_empty() {
-            self.locate_dead_letters(&slot).await?;
+        let gaps = self.analysis.gaps();
+        let held = HeldRows::read(source.connection(), &endpoint, &slot.snapshot, &gaps).await.map_err(refused)?;
+        let held = held.map_err(|table| {
+            let message = format!(
+                "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after the slot \
+                 was created; {RERUN_HINT}"
+            );
+            CommandError::with_message(Exit::SlotAhead, message)
+        })?;
+        Ok((slot.consistent, held))
+    }
+
+    /// Repeats the analysis if it may be outdated. Creating the slot has waited for open transactions, which may have
+    /// added a tenant, a column, or rows that a backfill excludes.
+    async fn analyze_again(&mut self) -> Result<(), CommandError> {
+        let refused = |error| postgres_error(&error);
+        let settings = patterns::expand(self.diagnosis.configured.clone()).await.map_err(refused)?;
+        let facts = setup::facts(&self.diagnosis.sql, &factory::setup(&settings, false)).await.map_err(refused)?;
+        let before = &self.diagnosis.facts;
+        if facts.tables == before.tables
+            && facts.publications == before.publications
+            && self.analysis.deferred.is_empty()
+        {
+            return Ok(());
         }
-        let last = self.publish(&slot).await?;
-        self.advance_checkpoint(slot.consistent, last, begun).await?;
-        Ok((slot.consistent, last))
+        self.diagnosis.facts = facts;
+        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request).await.map_err(refused)?;
+        options::filling(&self.diagnosis, &analysis, &self.request).map_err(|reasons| impossible(&reasons))?;
+        for note in analysis.order_notes.iter().filter(|note| !self.analysis.order_notes.contains(note)) {
+            complain!("note: {note}");
+        }
+        self.settings = settings;
+        self.analysis = analysis;
+        Ok(())
     }
 
     /// Returns the policy for rows that cannot be published.
@@ -198,7 +258,7 @@ impl<'a> Filling<'a> {
         if !parks && !self.dlq_policy().needs_store() {
             return Ok(None);
         }
-        let mut store = AnyDlq::new(self.settings);
+        let mut store = AnyDlq::new(&self.settings);
         let inventory = store.inventory().await.map_err(CommandError::from)?;
         Ok(Some((store, inventory)))
     }
@@ -213,7 +273,7 @@ impl<'a> Filling<'a> {
             }
             // A rerun must start no later than this run, whatever arguments it is given.
             _ => factory::checkpoint_at(
-                self.settings,
+                &self.settings,
                 Lsn::new(1),
                 Some(self.since.min(begun)),
                 None,
@@ -248,37 +308,37 @@ impl<'a> Filling<'a> {
         let server = inspect::server_state(&self.diagnosis.sql, source.connection()).await.map_err(refused)?;
         let commit_time =
             last.or(self.diagnosis.stored.as_ref().and_then(|stored| stored.commit_time)).unwrap_or(self.since);
-        let checkpoint = factory::checkpoint_at(self.settings, consistent, Some(commit_time.min(begun)), None, &server);
+        let checkpoint =
+            factory::checkpoint_at(&self.settings, consistent, Some(commit_time.min(begun)), None, &server);
         self.diagnosis.store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
         Ok(())
     }
 
-    /// Opens a source of the rows since `since`. The receiver gets the end position once all rows have been read.
-    async fn rows(&self, slot: &NewSlot, since: Timestamp) -> Result<(Rows, oneshot::Receiver<Lsn>), CommandError> {
-        let (connection, endpoint) = (self.settings.source().connection(), self.diagnosis.sql.endpoint());
-        let (skipped, dead_lettered) = (self.skipped.clone(), Arc::clone(&self.dead_lettered));
-        let opened = Rows::open(connection, endpoint, &slot.snapshot, &self.tables, since, skipped, dead_lettered);
-        opened.await.map_err(|error| postgres_error(&error))
+    /// Returns a source of the rows from this position on. The receiver gets the end position once all rows have been
+    /// read.
+    fn rows(&self, held: &HeldRows, position: Lsn) -> (Rows, oneshot::Receiver<Lsn>) {
+        let since = Timestamp::from_postgres_micros(i64::try_from(position.get()).unwrap_or(i64::MAX));
+        held.rows(since, self.skipped.clone(), Arc::clone(&self.dead_lettered))
     }
 
     /// Locates the rows of dead letters among the table rows. This must happen before any row with their keys is
     /// published or parked.
-    async fn locate_dead_letters(&self, slot: &NewSlot) -> Result<(), CommandError> {
-        let (table_rows, _) = self.rows(slot, self.since).await?;
+    async fn locate_dead_letters(&self, held: &HeldRows) -> Result<(), CommandError> {
+        let (table_rows, _) = self.rows(held, FIRST_POSITION);
         let mut stop = self.stop.clone();
         tokio::select! {
             result = table_rows.match_dead_letters() => result.map_err(|error| postgres_error(&error)),
             () = stop.asked() => Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0))),
-            error = table_session::server_gone(&self.diagnosis.sql, self.settings) => Err(postgres_error(&error)),
+            error = table_session::server_gone(&self.diagnosis.sql, &self.settings) => Err(postgres_error(&error)),
         }
     }
 
     /// Publishes all rows. Each skipped bad row ends the current session and starts a new one.
-    async fn publish(&mut self, slot: &NewSlot) -> Result<Option<Timestamp>, CommandError> {
+    async fn publish(&mut self, held: &HeldRows) -> Result<Option<Timestamp>, CommandError> {
         let (clock, seed) = (Clock::start(), seed());
-        let mut start = session::Start::at(place_of(self.since), NO_TIMELINE, seed);
+        let mut start = session::Start::at(FIRST_POSITION, NO_TIMELINE, seed);
         loop {
-            let (end, source_error) = self.run_session(slot, start.clone(), clock).await?;
+            let (end, source_error) = self.run_session(held, start.clone(), clock).await?;
             let last = end.commit_time.or(start.commit_time);
             let bad = match (&end.cause, &source_error) {
                 (Cause::Stopped, _) if end.unsettled == 0 && !self.stop.is_asked() => return Ok(last),
@@ -316,17 +376,16 @@ impl<'a> Filling<'a> {
     /// Runs one session until it ends.
     async fn run_session(
         &mut self,
-        slot: &NewSlot,
+        held: &HeldRows,
         mut start: session::Start,
         clock: Clock,
     ) -> Result<(End, Option<PostgresError>), CommandError> {
-        let since = Timestamp::from_postgres_micros(i64::try_from(start.position.get()).unwrap_or(i64::MAX));
-        let table_rows = self.rows(slot, since).await?;
+        let table_rows = self.rows(held, start.position);
         let workers = self.workers(&mut start).await?;
         let outboxes = self.settings.outboxes().clone();
         let mut session = Session::new(self.session_settings(), outboxes, start, clock.now());
-        let server_gone = async { drop(table_session::server_gone(&self.diagnosis.sql, self.settings).await) };
-        let (settings, status) = (self.settings, &SharedStatus::new(clock));
+        let server_gone = async { drop(table_session::server_gone(&self.diagnosis.sql, &self.settings).await) };
+        let (settings, status) = (&self.settings, &SharedStatus::new(clock));
         let context = Context { settings, status, stop: self.stop.clone(), server_gone };
         let (driven, _) = table_session::publish(&mut session, table_rows, &mut self.sink, workers, context).await;
         self.count += session.counters().events.saturating_sub(u64::try_from(driven.end.unsettled).unwrap_or(u64::MAX));
@@ -339,7 +398,7 @@ impl<'a> Filling<'a> {
     /// Returns the relay's session settings without the features that need a stream: the silence timeout and Kafka
     /// transactions.
     fn session_settings(&self) -> session::Settings {
-        let configured = table_session::session_settings(self.settings);
+        let configured = table_session::session_settings(&self.settings);
         session::Settings {
             poison: self.dlq_policy(),
             feedback: feedback::Settings { checkpoint_interval: PROGRESS_INTERVAL, ..configured.feedback },
@@ -358,8 +417,9 @@ impl<'a> Filling<'a> {
             }
             None => None,
         };
-        let describer = crate::runtime::driver::describer_for(self.settings, self.diagnosis.sql.endpoint(), start.seed);
-        let template = factory::checkpoint_at(self.settings, start.position, None, None, &self.diagnosis.server);
+        let describer =
+            crate::runtime::driver::describer_for(&self.settings, self.diagnosis.sql.endpoint(), start.seed);
+        let template = factory::checkpoint_at(&self.settings, start.position, None, None, &self.diagnosis.server);
         let checkpointer = table_session::progress_only(template, |checkpoint| {
             if let Some(time) = checkpoint.commit_time {
                 tracing::info!(code = "fill_progress", until = time.to_rfc3339(), "filling");

@@ -17,11 +17,14 @@ use walpost_postgres::admin::inspect::OutboxSubject;
 use walpost_postgres::admin::repair::{Tally, TracksCommits};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::internal::erased::{self, ErasedIds};
+use walpost_postgres::internal::long_reads;
+use walpost_postgres::internal::reads::{GapTable, Surplus};
 use walpost_postgres::snapshot::{Table, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
-use super::{Diagnosis, Fill, StartState};
-use crate::backends::{schema_check, tables};
+use super::{Diagnosis, Fill, StartState, backfills};
+use crate::backends::{destination, horizon, schema_check, tables};
 use crate::config::Settings;
 
 /// How many times to poll for up-to-date table statistics.
@@ -41,15 +44,42 @@ pub(super) struct GapAnalysis {
     pub(super) deletion_risks: Vec<String>,
     /// Information for the operator that does not prevent the fill.
     pub(super) notes: Vec<String>,
-    /// The notes about the order of updated rows, which are printed even when standard output carries records.
+    /// The notes about order, which are printed even when standard output carries records.
     pub(super) order_notes: Vec<String>,
+    /// The tables that an unfinished backfill publishes instead of the fill.
+    pub(super) deferred: Vec<TableName>,
 }
 
 /// An outbox table and the count of its rows in the gap.
 #[derive(Debug)]
 pub(super) struct OutboxAnalysis {
     pub(super) table: Table,
+    /// The rows to publish. Like `tally`, it is known only if the start of the gap is.
+    pub(super) gap: Option<GapTable>,
     pub(super) tally: Option<Tally>,
+}
+
+/// A readable outbox, with what the analysis knows about it.
+struct Source<'a> {
+    settings: &'a Settings,
+    diagnosis: &'a Diagnosis,
+    outbox: &'a Outbox,
+    shape: &'a inspect::Table,
+    tracked: TracksCommits,
+    /// The router's timestamp column, if it has a timestamp type.
+    fallback: Option<Time>,
+    changes: repair::Changes,
+}
+
+impl Source<'_> {
+    /// Counts the rows, after changing the source of their times if another is given.
+    async fn tally(&self, gap: &mut GapTable, time: Option<Time>) -> Result<(Tally, Surplus), PostgresError> {
+        if let Some(time) = time {
+            gap.table.time = time;
+        }
+        gap.zone = tables::zone_of(self.settings, &gap.table, self.shape);
+        gap.tally(&self.diagnosis.sql, &self.outbox.router.options().table_field_event_id).await
+    }
 }
 
 impl GapAnalysis {
@@ -80,13 +110,19 @@ impl GapAnalysis {
                         those of the gap";
             analysis.deletion_risks.push(risk.to_owned());
         }
-        let tracked = repair::tracks_commits(&diagnosis.sql).await?;
+        let sql = &diagnosis.sql;
+        analysis.obstacles.extend(destination::refusal(sql, settings).await?.as_ref().map(Finding::without_severity));
+        analysis.deletion_risks.extend(lost_files(diagnosis).await?);
+        let tracked = repair::tracks_commits(sql).await?;
+        long_reads::mark(sql).await?;
         for outbox in settings.outboxes().iter() {
-            match analysis.outbox(diagnosis, outbox, fill, tracked).await? {
+            match analysis.outbox(settings, diagnosis, outbox, fill, tracked).await? {
                 Some(analyzed) => analysis.outboxes.push(analyzed),
                 None => analysis.is_partial = true,
             }
         }
+        backfills::defer(&mut analysis, sql, settings).await?;
+        long_reads::unmark(sql).await?;
         Ok(analysis)
     }
 
@@ -106,6 +142,12 @@ impl GapAnalysis {
         self.outboxes.iter().map(|analyzed| analyzed.tally.as_ref().map(|tally| tally.rows)).sum()
     }
 
+    /// Returns the rows that the fill itself publishes.
+    pub(super) fn gaps(&self) -> Vec<GapTable> {
+        let filled = self.outboxes.iter().filter(|outbox| !self.deferred.contains(&outbox.table.name));
+        filled.filter_map(|outbox| outbox.gap.clone()).collect()
+    }
+
     /// Counts the rows before the gap that no checkpoint shows to have been published.
     pub(super) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
         let older = self.outboxes.iter().filter_map(|analyzed| analyzed.tally.as_ref()).map(|tally| tally.older);
@@ -114,6 +156,7 @@ impl GapAnalysis {
 
     async fn outbox(
         &mut self,
+        settings: &Settings,
         diagnosis: &Diagnosis,
         outbox: &Outbox,
         fill: &Fill,
@@ -139,48 +182,102 @@ impl GapAnalysis {
             }
         };
         let Some(access) = access else { return Ok(None) };
-        let mut analyzed =
-            OutboxAnalysis { table: tables::describe(outbox, &access, &shape, publications, time), tally: None };
-        let Some(since) = self.since else { return Ok(Some(analyzed)) };
-        let id = &outbox.router.options().table_field_event_id;
-        let mut tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
-        if analyzed.table.time == Time::Commit && tally.unknown > 0 && tally.older == 0 && !tracked.reaches(since) {
+        let table = tables::describe(outbox, &access, &shape, publications, time);
+        let Some(since) = self.since else { return Ok(Some(OutboxAnalysis { table, gap: None, tally: None })) };
+        let source = Source { settings, diagnosis, outbox, shape: &shape, tracked, fallback, changes: access.changes };
+        self.select(&source, GapTable::new(table, since), fill).await.map(Some)
+    }
+
+    /// Chooses the times and the order of a readable outbox's rows, and counts them.
+    async fn select(
+        &mut self,
+        source: &Source<'_>,
+        mut gap: GapTable,
+        fill: &Fill,
+    ) -> Result<OutboxAnalysis, PostgresError> {
+        let Source { diagnosis, outbox, shape, tracked, .. } = *source;
+        let sql = &diagnosis.sql;
+        let name = &outbox.table;
+        let options = outbox.router.options();
+        gap.horizon = diagnosis.horizon.as_ref().map(|horizon| horizon.xid);
+        gap.selects_by_commit = gap.horizon.is_none() && tracked != TracksCommits::No;
+        gap.key = shape.description.column(&options.table_field_event_key).map(|key| key.name.clone());
+        gap.clock = tables::usual_time_column(shape).map(str::to_owned);
+        let has_ordered_serial = gap.find_serial(sql).await?;
+        let (mut tally, mut surplus) = source.tally(&mut gap, None).await?;
+        let lacks_commit_times =
+            surplus.without_time > 0 || (tally.unknown > 0 && tally.older == 0 && !tracked.reaches(gap.since));
+        if gap.table.time == Time::Commit && lacks_commit_times {
             let unknown = format!(
                 "[fill_commit_times_unknown] the server has no commit time for {} of {name}: track_commit_timestamp \
                  was off during part of the gap",
                 rows(tally.unknown)
             );
-            let Some(time) = fallback.clone() else {
+            if source.fallback.is_none() {
                 self.obstacles.push(format!("{unknown}; name the column that holds the insert time with --by COLUMN"));
-                return Ok(Some(analyzed));
-            };
+                return Ok(OutboxAnalysis { table: gap.table, gap: None, tally: None });
+            }
             self.notes.push(unknown);
-            analyzed.table.time = time;
-            tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
+            (tally, surplus) = source.tally(&mut gap, source.fallback.clone()).await?;
         }
-        let changes = current_changes(diagnosis, outbox, &tally).await?.unwrap_or(access.changes);
-        if analyzed.table.time == Time::Commit && fill.by.is_none() && tally.rows > 0 {
-            let (table, rows) = (&analyzed.table, tally.older + tally.unknown + tally.rows);
-            let candidate = Candidate { outbox, shape: &shape, table, configured: fallback.as_ref(), changes, rows };
-            match candidate.choose(&diagnosis.sql, since).await? {
+        let changes = current_changes(diagnosis, outbox, &tally).await?.unwrap_or(source.changes);
+        let all = tally.older + tally.unknown + tally.rows;
+        let candidate = Candidate { outbox, shape, configured: source.fallback.as_ref(), changes, rows: all };
+        if gap.table.time == Time::Commit && fill.by.is_none() && tally.rows > 0 {
+            match candidate.choose(sql, &gap).await? {
                 Choice::Commit => {}
                 Choice::Column(time, note) => {
-                    analyzed.table.time = time;
-                    tally = repair::tally(&diagnosis.sql, &analyzed.table, id, since).await?;
-                    self.note_order(note);
+                    (tally, surplus) = source.tally(&mut gap, Some(time)).await?;
+                    self.warn(note);
                 }
-                Choice::Unverified(note) => self.note_order(note),
+                Choice::Unverified(note) => self.warn(note),
                 Choice::Refused(obstacle) => self.obstacles.push(obstacle),
             }
         }
-        self.assess(&analyzed.table, &tally, changes);
-        analyzed.tally = Some(tally);
-        Ok(Some(analyzed))
+        if tally.rows > 1 {
+            for note in candidate.choose_sequence(sql, &mut gap, has_ordered_serial, tracked).await? {
+                self.warn(note);
+            }
+        }
+        self.assess(&gap.table, &tally, changes);
+        self.assess_selection(&gap, &tally, surplus, fill.since.is_some() || tracked.reaches(gap.since));
+        let table = gap.table.clone();
+        if let erased @ 1.. = ErasedIds::load(sql, &table).await?.count() {
+            self.notes.push(format!(
+                "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events"
+            ));
+        }
+        // An event may also be erased between this analysis and the read.
+        erased::exclude(sql, &mut gap.table, &options.table_field_event_id).await?;
+        Ok(OutboxAnalysis { table, gap: Some(gap), tally: Some(tally) })
     }
 
-    fn note_order(&mut self, note: String) {
+    /// Adds a note that the operator must see even if standard output carries records.
+    pub(super) fn warn(&mut self, note: String) {
         self.notes.push(note.clone());
         self.order_notes.push(note);
+    }
+
+    /// Checks that the selection has every unpublished row. `has_other_proof` is whether commit times or the operator
+    /// vouch for the start of the gap.
+    fn assess_selection(&mut self, gap: &GapTable, tally: &Tally, surplus: Surplus, has_other_proof: bool) {
+        let name = &gap.table.name;
+        if surplus.earlier > 0 {
+            self.notes.push(format!(
+                "[fill_older_rows] the fill also publishes {} of {name} with an earlier time, because they were \
+                 inserted or updated by transactions that the relay had not settled",
+                rows(surplus.earlier)
+            ));
+        }
+        let Time::Column(column) = &gap.table.time else { return };
+        if gap.horizon.is_none() && !has_other_proof && tally.older > 0 {
+            self.obstacles.push(format!(
+                "[fill_rows_left_out] cannot prove that the {} of {name} with an earlier \"{column}\" were published: \
+                 walpost.horizon has no record of this relay, and a transaction can commit long after the time in its \
+                 rows; add --since TIME, with a time before the start of every transaction that committed in the gap",
+                rows(tally.older)
+            ));
+        }
     }
 
     /// Returns the outbox table if the role can read all of its rows. Otherwise records an obstacle.
@@ -223,9 +320,8 @@ impl GapAnalysis {
         match &table.time {
             Time::Column(column) => {
                 self.notes.push(format!(
-                    "[fill_ordered_by_column] the fill selects and orders the rows of {name} by the column \
-                     \"{column}\", which also becomes the record timestamp. It can miss a row whose transaction \
-                     committed more than the margin after that time"
+                    "[fill_ordered_by_column] the fill orders the rows of {name} by the column \"{column}\", which \
+                     also becomes the record timestamp"
                 ));
                 if tally.unknown > 0 {
                     self.obstacles.push(format!(
@@ -270,6 +366,15 @@ impl GapAnalysis {
             ));
         }
     }
+}
+
+/// Returns a deletion risk if a table or partition has lost its storage since the relay last saw it.
+async fn lost_files(diagnosis: &Diagnosis) -> Result<Option<String>, PostgresError> {
+    let Some(known) = &diagnosis.horizon else { return Ok(None) };
+    let files = horizon::files(&diagnosis.sql, &diagnosis.configured).await?;
+    let risk = "[fill_rows_maybe_deleted] rows may have been removed: an outbox table or partition was truncated, \
+                dropped, detached or rewritten during the gap";
+    Ok(known.files.iter().any(|file| !files.contains(file)).then(|| risk.to_owned()))
 }
 
 /// Returns an outbox's change counts, after waiting for the statistics to include every row in the table. Backends

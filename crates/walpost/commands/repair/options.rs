@@ -129,7 +129,7 @@ pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill
     if !reasons.is_empty() {
         return Err(reasons);
     }
-    let count = analysis.rows().map_or_else(|| "the rows".to_owned(), rows);
+    let count = analysis.rows().filter(|_| analysis.deferred.is_empty()).map_or_else(|| "the rows".to_owned(), rows);
     let loses = match analysis.unverified_older_rows(diagnosis) {
         0 => "loses no row that is still in its table".to_owned(),
         older => format!(

@@ -1,19 +1,20 @@
-//! Chooses the order of a fill when outbox rows have been updated.
+//! Chooses the order of a fill, and reports the keys for which nothing proves it.
 //!
 //! `pg_xact_commit_timestamp(xmin)` is the time of a row's last update, not of its insert. Ordering by it would move
 //! an updated event after later events of the same key.
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::time::Timestamp;
 use walpost_postgres::Error;
-use walpost_postgres::admin::repair::Changes;
-use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::repair::{Changes, TracksCommits};
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
-use walpost_postgres::snapshot::{Table, Time};
+use walpost_postgres::internal::reads::{GapTable, Sequence};
+use walpost_postgres::snapshot::Time;
 
-use crate::commands::hint::quoted;
+use super::gap::rows;
+use crate::commands::counted;
 
 /// The value of `--by` that asks for commit order even though rows were updated. No user column can have this name.
 pub(super) const BY_COMMIT: &str = "xmin";
@@ -31,11 +32,10 @@ pub(super) enum Choice {
     Refused(String),
 }
 
-/// An outbox that would be read in commit order.
+/// An outbox whose order is to be chosen.
 pub(super) struct Candidate<'a> {
     pub(super) outbox: &'a Outbox,
     pub(super) shape: &'a inspect::Table,
-    pub(super) table: &'a Table,
     /// The router's timestamp column, if it has a timestamp type.
     pub(super) configured: Option<&'a Time>,
     pub(super) changes: Changes,
@@ -44,13 +44,11 @@ pub(super) struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    pub(super) async fn choose(&self, sql: &sql::Session, since: Timestamp) -> Result<Choice, Error> {
-        let (name, updates) = (&self.table.name, self.changes.updates);
-        let reordered = self.reordered_rows(sql, since).await?;
-        // A crash or a promotion resets the statistics, and an update that moves a row to another partition counts as
-        // a delete. Then only the rows themselves can show an update.
-        let may_have_moved = self.table.is_partitioned && self.changes.deletes > 0;
-        if updates == 0 && self.changes.inserts >= self.rows && !may_have_moved && reordered > 0 {
+    /// Decides whether commit order is right for an outbox.
+    pub(super) async fn choose(&self, sql: &sql::Session, gap: &GapTable) -> Result<Choice, Error> {
+        let (name, updates) = (&gap.table.name, self.changes.updates);
+        let reordered = self.reordered_rows(sql, gap).await?;
+        if self.is_never_updated(gap) && reordered > 0 {
             return Ok(Choice::Unverified(format!(
                 "[fill_order_differs] the commit order of {reordered} rows of {name} contradicts their timestamp or \
                  id within a key: the fill keeps commit order, which is correct for concurrent writers; if the rows \
@@ -68,16 +66,7 @@ impl Candidate<'_> {
             ),
         };
         let cause = format!("{cause}, and the commit time of an updated row is that of its update");
-        if let Some(time @ Time::Column(column)) = self.configured {
-            if let Some((count, earliest)) = repair::backdated_rows(sql, self.table, time, since).await? {
-                return Ok(Choice::Refused(format!(
-                    "{cause}; [fill_rows_left_out] selecting by \"{column}\" would leave out {count} rows that were \
-                     committed during the gap with an earlier timestamp; to publish them too, add --by {by} --since \
-                     {}; if they are only old rows that were updated, add --by {by}",
-                    earliest.to_rfc3339(),
-                    by = quoted(column)
-                )));
-            }
+        if let Some(time) = self.configured {
             return Ok(Choice::Column(time.clone(), format!("{cause}, so the fill uses table.field.event.timestamp")));
         }
         let accept = format!("to accept the order of the last updates, add --by {BY_COMMIT}");
@@ -96,8 +85,58 @@ impl Candidate<'_> {
         })
     }
 
+    /// Lets a serial column or the commit times correct the order of a time column. Returns the warnings about order.
+    pub(super) async fn choose_sequence(
+        &self,
+        sql: &sql::Session,
+        gap: &mut GapTable,
+        has_ordered_serial: bool,
+        tracked: TracksCommits,
+    ) -> Result<Vec<String>, Error> {
+        let name = gap.table.name.clone();
+        let mut notes = Vec::new();
+        if let Time::Column(column) = gap.table.time.clone() {
+            if has_ordered_serial {
+                gap.sequence = Sequence::Serial;
+            } else if tracked != TracksCommits::No
+                && self.is_never_updated(gap)
+                && gap.rows_without_commit_time(sql).await? == 0
+            {
+                gap.sequence = Sequence::Commit;
+                if let corrected @ 1.. = gap.corrected_rows(sql).await? {
+                    notes.push(format!(
+                        "[fill_order_differs] the commit order of {} of {name} contradicts \"{column}\" within a key: \
+                         the fill keeps commit order, because the statistics show no update; if the rows were updated \
+                         in the last minute, wait and run this command again",
+                        rows(corrected)
+                    ));
+                }
+            }
+        }
+        if let keys @ 1.. = gap.unproven_keys(sql).await? {
+            let cause = match (&gap.table.time, gap.sequence) {
+                (Time::Column(_), Sequence::Time) => "a transaction that started first may have written last",
+                _ => "one statement inserted several rows of a key",
+            };
+            notes.push(format!(
+                "[fill_order_unproven] the events of {} of {name} since {} may arrive out of order: {cause}, and the \
+                 table has no serial column without a cache that shows the order",
+                counted(keys.unsigned_abs(), "key"),
+                gap.since.to_rfc3339()
+            ));
+        }
+        Ok(notes)
+    }
+
+    /// Returns whether the statistics rule out updates. A crash or a promotion resets them, and an update that moves a
+    /// row to another partition counts as a delete.
+    fn is_never_updated(&self, gap: &GapTable) -> bool {
+        let may_have_moved = gap.table.is_partitioned && self.changes.deletes > 0;
+        self.changes.updates == 0 && self.changes.inserts >= self.rows && !may_have_moved
+    }
+
     /// Counts the rows of the gap whose commit order within their key contradicts a timestamp or an integer id.
-    async fn reordered_rows(&self, sql: &sql::Session, since: Timestamp) -> Result<i64, Error> {
+    async fn reordered_rows(&self, sql: &sql::Session, gap: &GapTable) -> Result<i64, Error> {
         let options = self.outbox.router.options();
         let (key, id) = (options.table_field_event_key.as_str(), options.table_field_event_id.as_str());
         let reference = match self.configured {
@@ -106,7 +145,7 @@ impl Candidate<'_> {
             _ => self.timestamp_columns().next(),
         };
         match reference.filter(|_| self.shape.description.column(key).is_some()) {
-            Some(reference) => repair::reordered_rows(sql, self.table, key, reference, since).await,
+            Some(reference) => gap.reordered_rows(sql, key, reference).await,
             None => Ok(0),
         }
     }

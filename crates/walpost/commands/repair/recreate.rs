@@ -17,7 +17,7 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
         say!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
         return Ok(Exit::Success);
     }
-    diagnosis.lock(settings).await?;
+    diagnosis.lock(settings, true).await?;
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
     let adopted = adopted.map_err(|error| checkpoint_error(&error))?;
@@ -40,7 +40,7 @@ pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_
         return Ok(Exit::Success);
     }
     let refused = |error| postgres_error(&error);
-    diagnosis.lock(settings).await?;
+    diagnosis.lock(settings, true).await?;
     let name = settings.source().slot();
     if diagnosis.slot.is_some() {
         repair::drop_slot(&diagnosis.sql, name).await.map_err(refused)?;

@@ -10,6 +10,7 @@ use walpost_postgres::poll::internal::hazards;
 
 use super::relay::{self, Readiness};
 use super::{StatusFormat, guard_warning, report};
+use crate::backends::destination;
 use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::setup::SetupError;
 use crate::commands::dlq::{age, printable};
@@ -45,14 +46,15 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
     let query = async {
         let sql = polled.connect(STATEMENT_TIMEOUT).await?;
         let table = polled.open(&sql, None).await?;
-        Ok::<_, SetupError>((table.summary(&sql).await?, hazards(&sql, &table).await?))
+        let refusal = destination::refusal(&sql, polled.settings).await?;
+        Ok::<_, SetupError>((table.summary(&sql).await?, hazards(&sql, &table).await?, refusal))
     };
     let (summary, relay) = tokio::join!(query, relay::query(polled.settings));
     let mut notes = Vec::new();
     let (summary, mut findings) = match summary {
-        Ok((summary, hazards)) => {
+        Ok((summary, hazards, refusal)) => {
             notes.extend(hazards.iter().map(Finding::without_severity));
-            (Some(summary), Vec::new())
+            (Some(summary), refusal.iter().map(Finding::without_severity).collect())
         }
         Err(error) => (None, CommandError::from(error).coded_messages()),
     };

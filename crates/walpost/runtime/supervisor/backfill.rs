@@ -9,13 +9,11 @@
 //! Every attempt thus selects the same rows, apart from deleted ones, and resumes after the stored cursor.
 
 mod progress;
+mod report;
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use progress::{Progress, ProgressSink};
-use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::port::Source as _;
 use walpost_core::position::NO_TIMELINE;
@@ -31,8 +29,9 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
-use walpost_postgres::retention::coverage::Periods;
-use walpost_postgres::snapshot::{Cursor, Cursors, Ordered, RowFilter, place_of};
+use walpost_postgres::internal::erased::{self, ErasedIds};
+use walpost_postgres::internal::reads::estimated_rows;
+use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Table, place_of};
 use walpost_postgres::wal::stream::Stream;
 use walpost_postgres::{Error as PostgresError, backfill};
 
@@ -43,17 +42,12 @@ use super::stream::main_cause;
 use super::{Supervisor, synchronous};
 use crate::backends::backfill::Pending;
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::dlq;
+use crate::backends::{coverage, dlq};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
-use crate::telemetry::health;
-use crate::telemetry::recorder::Recorder;
 use crate::telemetry::status::SharedStatus;
-
-const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A reason to give up the connection.
 enum Interruption {
@@ -68,6 +62,8 @@ struct Opened {
     claim: backfill::Claim,
     started_at: Timestamp,
     position: Lsn,
+    /// The planner's estimate of all rows, including those of earlier attempts.
+    estimate: Option<u64>,
 }
 
 impl Supervisor {
@@ -78,6 +74,7 @@ impl Supervisor {
         let (sql, mut stop) = (Arc::clone(&connection.sql), self.stop.clone());
         let opened = tokio::select! {
             opened = self.open_backfill(&mut connection, &pending) => Ok(opened),
+            never = report::opening(self.recorder.status()) => match never {},
             () = stop.asked() => return AttemptEnd::StoppedBefore(Unfinished::default()),
             interruption = interrupted(&sql, &self.settings, self.walsender_pid) => Err(interruption),
         };
@@ -105,13 +102,15 @@ impl Supervisor {
         let position = cursor.position;
         tracing::info!(code = "backfill_started", table = %table.name, rows_before = cursor.rows, "starting the backfill");
         let opened = async {
-            let read =
-                Ordered::open(self.settings.source().connection(), sql.endpoint(), table, selection, cursor).await?;
+            let estimate = estimated_rows(sql, table, selection).await?;
+            let unerased = without_erased(sql, pending).await?;
+            let connection = self.settings.source().connection();
+            let read = Ordered::open(connection, sql.endpoint(), &unerased, selection, cursor).await?;
             let claim = backfill::claim(sql, (self.settings.name(), &table.name), selection, started_at).await?;
             let inserts =
                 Inserts::new((table.id, table.name.clone()), pending.readable.key_names(), beginning.position);
             let streamed = read_inserts(stream, inserts, claim.position).await?;
-            Ok(Opened { read, streamed, claim, started_at, position })
+            Ok(Opened { read, streamed, claim, started_at, position, estimate })
         };
         opened.await.map_err(AttemptEnd::Postgres)
     }
@@ -146,7 +145,7 @@ impl Supervisor {
     async fn publish_backfill(&mut self, connection: Connection, pending: &Pending, opened: Opened) -> AttemptEnd {
         // The store stays open, because a checkpoint file is locked only as long as that.
         let Connection { sql, mut stream, store: _store, dlq_store, checkpoint, beginning, .. } = connection;
-        let Opened { read, streamed, claim, started_at, position } = opened;
+        let Opened { read, streamed, claim, started_at, position, estimate } = opened;
         let (rows, exhausted, cursors) = read.into_rows(RowFilter::except(streamed, pending.readable.key.clone()));
         let progress = Progress { sql: Arc::clone(&sql), claim, cursors: cursors.clone(), started_at };
         let is_overtaking = !self.session_settings.poison.is_parking();
@@ -174,10 +173,13 @@ impl Supervisor {
         };
         let context = Context { settings, status, stop: self.stop.clone(), server_gone };
         let mut sink = ProgressSink { sink: &mut self.sink, progress: &progress };
+        let report =
+            report::Report { settings, session: status, table: &pending.backfill.table, cursors: &cursors, estimate };
         let (driven, is_complete) = tokio::select! {
             result = table_session::publish(&mut session, (rows, exhausted), &mut sink, workers, context) => result,
-            never = report(&mut self.recorder, (settings, status), &pending.backfill.table, &cursors) => match never {},
+            never = report.run(&mut self.recorder) => match never {},
         };
+        self.recorder.backfill_ended(&session, &status.read().totals);
         if session.checkpointed_position() > position || *driven.end.lessons != self.bisection {
             self.backoff.reset();
         }
@@ -203,13 +205,22 @@ impl Supervisor {
     }
 }
 
+/// Returns the table without the events that `dlq erase` has removed.
+async fn without_erased(sql: &sql::Session, pending: &Pending) -> Result<Table, PostgresError> {
+    let mut table = pending.readable.table.clone();
+    let events = ErasedIds::load(sql, &table).await?.count();
+    if events > 0 {
+        tracing::info!(code = "erased_events_skipped", table = %table.name, events, "the backfill skips erased events");
+        erased::exclude(sql, &mut table, &pending.id_column).await?;
+    }
+    Ok(table)
+}
+
 /// Marks the backfill as finished.
 async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> Result<AttemptEnd, PostgresError> {
     let Progress { sql, claim, cursors, started_at } = progress;
-    if !claim.is_partial
-        && let Some(periods) = Periods::open(sql, settings.name()).await?
-    {
-        periods.backfilled(table, *started_at).await?;
+    if !claim.is_partial {
+        coverage::backfilled(sql, settings, table, *started_at).await?;
     }
     let cursor = cursors.advance_to(Lsn::new(u64::MAX));
     if !claim.save(sql, &cursor, true).await? {
@@ -280,25 +291,5 @@ async fn interrupted(sql: &sql::Session, settings: &Settings, walsender: Option<
             Interruption::Lost(PostgresError::Connection { phase: Phase::Query, source: Box::new(error) })
         }
         conflict = synchronous::watch(sql, settings.source().connection(), walsender) => Interruption::Synchronous(conflict),
-    }
-}
-
-/// Shows the progress, and any reason for a stall, in the relay's status and its log.
-async fn report(
-    recorder: &mut Recorder,
-    (settings, status): (&Settings, &SharedStatus),
-    table: &TableName,
-    cursors: &Cursors,
-) -> Infallible {
-    let mut logged_at = Instant::now();
-    loop {
-        let rows = cursors.advance_to(Lsn::INVALID).rows;
-        let stalls = health::stalls(&status.read(), status.clock().now(), table_session::limits(settings));
-        recorder.backfilling(&[vec![format!("{rows} rows of {table} are done")], stalls].concat().join("; "));
-        if logged_at.elapsed() >= LOG_INTERVAL {
-            logged_at = Instant::now();
-            tracing::info!(code = "backfill_progress", %table, rows, "backfilling");
-        }
-        sleep(STATUS_INTERVAL).await;
     }
 }

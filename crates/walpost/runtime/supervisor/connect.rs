@@ -18,6 +18,8 @@ use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_core::wal::{session, startup};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased;
+use walpost_postgres::internal::horizon::{self, Sample};
 use walpost_postgres::wal::stream::Stream;
 
 use super::decide::AttemptEnd;
@@ -28,7 +30,9 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::coverage::Occasion;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::orphaned_dlq::LookupError;
-use crate::backends::{backfill, checkpoint, coverage, dlq, factory, orphaned_dlq, patterns, schema_check};
+use crate::backends::{
+    backfill, checkpoint, coverage, destination, dlq, factory, orphaned_dlq, patterns, schema_check,
+};
 use crate::telemetry::events;
 
 /// The statement timeout of the SQL session that inspects the server.
@@ -46,6 +50,8 @@ pub(super) struct Connection {
     pub(super) checkpoint: Checkpoint,
     pub(super) beginning: session::Start,
     pub(super) server: ServerState,
+    /// The first candidate for the horizon.
+    pub(super) sample: Sample,
     /// The backfill that must finish before streaming starts.
     pub(super) backfill: Option<Box<Pending>>,
 }
@@ -99,6 +105,8 @@ impl Supervisor {
     pub(super) async fn connect(&mut self) -> Result<Connection, AttemptEnd> {
         self.prepare().await?;
         let mut observed = self.observe().await?;
+        // Before this relay writes any WAL, so that even the shortest session can pass the sample.
+        let sample = horizon::sample(&observed.sql).await.map_err(AttemptEnd::Postgres)?;
         self.check_outboxes(&observed).await?;
         let stream = self.take_slot(&observed).await?;
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
@@ -110,6 +118,7 @@ impl Supervisor {
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
+                destination::adopt(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)?;
                 // Before the claim, which would hide that there was no checkpoint.
                 let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
                 coverage::update(&sql, &self.settings, start).await.map_err(AttemptEnd::Postgres)?;
@@ -131,12 +140,13 @@ impl Supervisor {
             }
         };
         let (stream, (checkpoint, (dlq_store, inventory))) = taken.map_err(|conflict| self.pause_for(conflict))?;
-        let beginning = self.session_start(&observed, &checkpoint, inventory);
+        let mut beginning = self.session_start(&observed, &checkpoint, inventory);
+        self.skip_erased(&observed, &mut beginning).await?;
         let Observed { sql, store, server, .. } = observed;
         let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
         let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
         let backfill = pending.into_iter().next().map(Box::new);
-        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, backfill })
+        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, backfill })
     }
 
     /// Creates the missing objects once, if `source.create` is set.
@@ -153,6 +163,10 @@ impl Supervisor {
         let source = self.settings.source();
         let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(AttemptEnd::Postgres)?;
         self.check_synchronous_before_connecting(&sql).await?;
+        // A standby must not wait for its turn only to refuse it.
+        if let Some(refusal) = destination::refusal(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)? {
+            return Err(AttemptEnd::Unpublished(refusal));
+        }
         let mut store = factory::store(&self.settings);
         // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
         let slot = inspect::slot_state(&sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
@@ -343,6 +357,17 @@ impl Supervisor {
         let mut dlq_store = AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
         let inventory = dlq_store.inventory().await.map_err(|error| self.classify_dlq_error(error))?;
         Ok((Some(dlq_store), inventory))
+    }
+
+    /// Makes the session treat the erased events after its position as settled, because their dead letters are gone.
+    async fn skip_erased(&self, observed: &Observed, start: &mut session::Start) -> Result<(), AttemptEnd> {
+        let erased = erased::in_stream(&observed.sql, self.settings.name(), &observed.server, start.position);
+        let mut settled = erased.await.map_err(AttemptEnd::Postgres)?;
+        settled.extend(start.settled_ahead.iter());
+        settled.sort_unstable();
+        settled.dedup();
+        start.settled_ahead = settled.into();
+        Ok(())
     }
 
     /// Returns the start state of a session that resumes from this checkpoint.

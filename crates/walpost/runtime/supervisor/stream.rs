@@ -17,6 +17,7 @@ use walpost_postgres::wal::stream::Stream;
 
 use super::connect::Connection;
 use super::decide::AttemptEnd;
+use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
 use super::{Supervisor, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
@@ -32,7 +33,7 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, .. } = connection;
+        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, .. } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let mut session = Session::new(
@@ -43,7 +44,12 @@ impl Supervisor {
         );
         session.set_rate_limit(self.settings.limits().rate());
         self.recorder.streaming(&session);
-        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql).await;
+        let settings = self.settings.clone();
+        let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, sample);
+        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon).await;
+        if driven.end.cause == Cause::Stopped && gap.is_none() {
+            horizon.finish(&session).await;
+        }
         let is_fenced = self.sink.is_fenced();
         self.finish_session(&session, start, &driven.end);
         let is_refusal = |error: &PostgresError| matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable);
@@ -115,6 +121,7 @@ impl Supervisor {
         stream: Stream,
         workers: Workers,
         sql: &sql::Session,
+        horizon: &mut HorizonKeeper<'_>,
     ) -> (Driven<PostgresError>, Option<Finding>, Option<Conflict>) {
         let mut stop = self.stop.clone();
         let mut watcher = sql.watcher();
@@ -148,8 +155,10 @@ impl Supervisor {
                 finding = publications::watch_for_gap(sql, &self.settings, coverage, &mut self.bypasses, &status) => {
                     gap = Some(finding);
                 }
-                never = self.maintenance.run(sql, &self.settings) => match never {},
+                never = self.maintenance.run(sql, &self.settings, &status) => match never {},
+                never = horizon.run(&status) => match never {},
             }
+            horizon.prepare_stop().await;
         };
         let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
         let driven = drive(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock).await;

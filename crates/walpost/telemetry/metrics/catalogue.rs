@@ -77,8 +77,9 @@ metrics! {
     /// Age in seconds of the oldest pending event, or 0 if there is none. While the relay cannot see that event, it is
     /// the upper bound that `walpost_behind_seconds` gives.
     Gauge "walpost_oldest_pending_age_seconds" [] = |facts, to| to.put_known(facts.oldest_pending_seconds());
-    /// Events that wait to be published, excluding dead letters. Poll mode counts the rows that are due or being retried.
-    /// WAL mode counts the received events, and estimates the rest from the number of events per byte of recent WAL.
+    /// Events that wait to be published, excluding dead letters. Poll mode counts the rows that are due or being
+    /// retried. WAL mode counts the received events, and estimates the rest from the number of events per byte of
+    /// recent WAL.
     Gauge "walpost_pending_events" [] = |facts, to| to.put_known(facts.pending_events());
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
@@ -284,6 +285,22 @@ metrics! {
     /// Estimated seconds until the maximum of `[guard]` is reached. Omitted while the backlog is not growing.
     Gauge "walpost_guard_seconds_left" [] = |facts, to| {
         to.put_known(facts.measurements.guard.as_ref().and_then(|guard| Some(guard.time_left?.as_secs_f64())));
+    };
+    /// Rows that the running backfill has published, as of its stored progress. Omitted while none is running.
+    Gauge "walpost_backfill_rows" [] = |facts, to| {
+        to.put_known(facts.measurements.backfill.map(|backfill| number(backfill.rows)));
+    };
+    /// The planner's estimate of all rows of the running backfill. Omitted while none is running.
+    Gauge "walpost_backfill_estimated_rows" [] = |facts, to| {
+        to.put_known(facts.measurements.backfill.and_then(|backfill| backfill.estimate).map(number));
+    };
+    /// Expired rows that the last round of `[retention]` kept, by reason: `unproven`, `dead_letter` or `other_relay`.
+    /// Omitted in poll mode, and before the first round.
+    Gauge "walpost_retention_kept_rows" ["reason"] = |facts, to| {
+        let Some(kept) = facts.measurements.kept_rows else { return };
+        to.of(&["unproven"], number(kept.unproven));
+        to.of(&["dead_letter"], number(kept.dead_letters));
+        to.of(&["other_relay"], number(kept.for_other_relays));
     };
     /// Spans by outcome: `exported`, or `dropped` because the queue was full or the receiver failed. Omitted unless
     /// spans are exported.

@@ -97,6 +97,8 @@ fn full_snapshot_renders_every_metric() {
     facts.measurements.guard =
         Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, drops_slot: false, time_left });
     facts.measurements.spans = Some(Default::default());
+    facts.measurements.kept_rows = Some(Default::default());
+    facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
     let page = Page::parse(&render(&facts)).unwrap();
     let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     shown.retain(|name| !name.starts_with(latency::NAME));

@@ -158,7 +158,7 @@ impl Additions {
 }
 
 /// Adds a schema step, before the step that locks out writers and the slot's steps.
-fn add_step(plan: &mut Plan, sql: String, reason: &str) {
+pub(crate) fn add_step(plan: &mut Plan, sql: String, reason: &str) {
     let index = plan.steps.iter().take_while(|step| step.kind == StepKind::Schema && !step.is_lock()).count();
     plan.steps.insert(index, Step { kind: StepKind::Schema, sql, reason: reason.to_owned() });
 }

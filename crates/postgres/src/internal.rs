@@ -1,0 +1,25 @@
+//! Unstable: only the walpost binary may use this module, and any release can change it.
+
+pub mod destination;
+pub mod erased;
+pub mod horizon;
+pub mod long_reads;
+pub mod support;
+
+/// The proof on which pruning relies, and the steps of a prune that the released types lack.
+pub mod retention {
+    pub use crate::retention::leaves::{Leaf, leaves, schema_move};
+    pub use crate::retention::other_relays::{OtherRelay, has_live_pollers, open_event_ids, other_relays};
+    pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
+    pub use crate::retention::proof::Proof;
+    pub use crate::retention::prune::{pruner, try_lock, unlock};
+    pub use crate::retention::ranges::{Gap, Ranges, Subject, Update};
+    pub use crate::retention::side_effects::{SideEffects, cascading_key};
+}
+
+/// The table reads that the released types lack.
+pub mod reads {
+    pub use crate::snapshot::gap::{GapTable, Sequence, Surplus};
+    pub use crate::snapshot::held::HeldRows;
+    pub use crate::snapshot::{estimated_rows, wall_time};
+}

@@ -1,0 +1,141 @@
+//! Stores in `walpost.horizon` up to which transaction a relay has settled the events.
+//!
+//! The checkpoint is a WAL position, which a table row does not show. The horizon is a transaction ID, which it does.
+//! The table is replicated and restored together with the outbox, so the horizon is valid on any timeline of its
+//! cluster.
+
+use walpost_core::position::SystemIdentifier;
+use walpost_core::protocol::lsn::Lsn;
+
+use super::support::SupportTable;
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, quote_literal};
+use crate::client::sql::{Session, field, lsn};
+use crate::xid;
+
+/// The format version of a row. A row of another version proves nothing.
+pub(crate) const FORMAT_VERSION: i32 = 1;
+
+/// The settings of a transaction that may be lost in a failover, and must not wait for a standby or a lock.
+pub(crate) const BACKGROUND_WRITE: &str = "SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '1s'";
+
+const LOAD: &str = "
+SELECT settled_xid, files FROM walpost.horizon WHERE (relay, format_version, system_identifier) = ($1, $2, $3)";
+
+/// A transaction ID, and a WAL position before which all older transactions have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sample {
+    /// The oldest running transaction, or else the next one.
+    pub xid: i64,
+    /// Once the relay has settled all events before this position, `xid` is its horizon.
+    pub position: Lsn,
+    /// Whether a later transaction has already ended.
+    pub is_held_back: bool,
+}
+
+/// A relay's progress, in terms that a table shows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Horizon {
+    /// The events of all older transactions are settled.
+    pub xid: i64,
+    /// The `relfilenode` of each outbox table and partition at that time.
+    pub files: Vec<u32>,
+}
+
+/// Takes a sample.
+///
+/// # Errors
+/// The session has ended.
+pub async fn sample(session: &Session) -> Result<Sample, Error> {
+    let query = format!(
+        "SELECT {} AS oldest, {} AS next, pg_current_wal_insert_lsn() AS position",
+        xid::OLDEST_RUNNING,
+        xid::NEXT
+    );
+    let row = session.query_one(&query, &[]).await?;
+    let oldest: i64 = field(&row, "oldest")?;
+    Ok(Sample {
+        xid: oldest,
+        position: lsn(&row, "position")?.unwrap_or(Lsn::new(u64::MAX)),
+        is_held_back: oldest < field(&row, "next")?,
+    })
+}
+
+/// Returns the relay's horizon, unless it has none for this cluster or the role cannot use the table.
+///
+/// # Errors
+/// The session has ended.
+pub async fn load(session: &Session, relay: &str, system: SystemIdentifier) -> Result<Option<Horizon>, Error> {
+    if !SupportTable::Horizon.is_usable(session).await? {
+        return Ok(None);
+    }
+    let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION, &system.0.to_string()]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    Ok(Some(Horizon { xid: field(row, "settled_xid")?, files: field(row, "files")? }))
+}
+
+/// Stores the relay's horizon, unless the role cannot use the table. With `releases`, other relays may then prune the
+/// older rows.
+///
+/// # Errors
+/// The session has ended, or the table is locked.
+pub async fn store(
+    session: &Session,
+    relay: &str,
+    system: SystemIdentifier,
+    horizon: &Horizon,
+    releases: bool,
+) -> Result<(), Error> {
+    if !SupportTable::Horizon.is_usable(session).await? {
+        return Ok(());
+    }
+    let relay = quote_literal(relay);
+    let system = system.0;
+    let xid = horizon.xid;
+    let released = if releases { xid } else { 0 };
+    let files = horizon.files.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    let statements = format!(
+        "{BACKGROUND_WRITE};
+         INSERT INTO walpost.horizon AS stored
+         VALUES ({relay}, {FORMAT_VERSION}, '{system}', {xid}, {released}, '{{{files}}}')
+         ON CONFLICT (relay) DO UPDATE
+         SET format_version = excluded.format_version, system_identifier = excluded.system_identifier,
+             settled_xid = excluded.settled_xid, files = excluded.files,
+             released_xid = CASE WHEN {releases} OR stored.system_identifier <> excluded.system_identifier
+                                 THEN excluded.released_xid ELSE stored.released_xid END"
+    );
+    session.execute_batch(&statements).await
+}
+
+/// What a slot shows about the transactions that its reader has not confirmed.
+#[derive(Debug, Clone, Copy)]
+pub struct Backlog {
+    /// The bytes of WAL after the confirmed position.
+    pub bytes: i64,
+    /// The slot's `catalog_xmin`, or 0. No unconfirmed transaction is older.
+    pub oldest_xid: i64,
+}
+
+/// Reads the backlog of a slot without decoding it. Returns `None` if the slot does not exist.
+///
+/// # Errors
+/// The session has ended.
+pub async fn backlog(session: &Session, slot: &SlotName) -> Result<Option<Backlog>, Error> {
+    let query = format!(
+        "SELECT coalesce(pg_current_wal_insert_lsn() - confirmed_flush_lsn, 0)::int8 AS bytes,
+                coalesce({}, 0) AS oldest_xid
+         FROM pg_replication_slots WHERE slot_name = $1",
+        xid::widened("catalog_xmin")
+    );
+    let rows = session.query(&query, &[&slot.as_str()]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    Ok(Some(Backlog { bytes: field(row, "bytes")?, oldest_xid: field(row, "oldest_xid")? }))
+}
+
+/// Returns the 64-bit form of a recent transaction ID.
+///
+/// # Errors
+/// The session has ended.
+pub async fn widen(session: &Session, recent: u32) -> Result<i64, Error> {
+    field(&session.query_one(&format!("SELECT {}", xid::widened(&recent.to_string())), &[]).await?, 0)
+}

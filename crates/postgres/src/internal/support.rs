@@ -1,0 +1,172 @@
+//! Plans the tables that protect a relay's events. A relay publishes without them, and warns.
+
+use crate::admin::inspect;
+use crate::admin::setup::{Plan, Step, StepKind, add_step};
+use crate::client::error::Error;
+use crate::client::identifier::quote_identifier;
+use crate::client::sql::{Session, field};
+
+const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
+
+const PARTITION_DROP: &str = include_str!("../../../../migrations/0016_partition_drop.sql");
+
+const STATE: &str = "
+SELECT n.oid IS NOT NULL AS has_schema,
+       coalesce(has_schema_privilege(n.oid, 'CREATE'), has_database_privilege(current_database(), 'CREATE')) AS may_create,
+       EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'add_partitions'
+                                     AND pg_has_role(proowner, 'USAGE')) AS owns_partition_functions,
+       EXISTS (SELECT FROM pg_proc WHERE pronamespace = n.oid AND proname = 'watch_partition') AS can_watch_partitions
+FROM (SELECT) AS one_row LEFT JOIN pg_namespace n ON n.nspname = 'walpost'";
+
+const WRITERS: &str = "
+SELECT DISTINCT pg_get_userbyid(acl.grantee)::text AS name
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) AS acl
+WHERE n.nspname = 'walpost' AND c.relname::text = ANY ($1) AND acl.privilege_type = 'INSERT'
+  AND acl.grantee <> 0 AND pg_get_userbyid(acl.grantee) <> current_user
+ORDER BY 1";
+
+/// A table in the schema `walpost`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SupportTable {
+    /// See [`horizon`](super::horizon).
+    Horizon,
+    /// See [`Ranges`](super::retention::Ranges).
+    CoverageRange,
+    /// See [`destination`](super::destination).
+    Destination,
+    /// See [`erased`](super::erased).
+    Erased,
+}
+
+impl SupportTable {
+    /// Returns its name, without the schema.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Horizon => "horizon",
+            Self::CoverageRange => "coverage_range",
+            Self::Destination => "destination",
+            Self::Erased => "erased",
+        }
+    }
+
+    /// Returns what walpost needs it for, as a phrase that follows "to".
+    #[must_use]
+    pub fn purpose(self) -> &'static str {
+        match self {
+            Self::Horizon => "find the rows of a gap by their transaction IDs",
+            Self::CoverageRange => "prune after a repair, an update or an attached partition",
+            Self::Destination => "notice a changed sink",
+            Self::Erased => "keep erased events unpublished",
+        }
+    }
+
+    fn sql(self) -> &'static str {
+        match self {
+            Self::Horizon => include_str!("../../../../migrations/0012_horizon.sql"),
+            Self::CoverageRange => include_str!("../../../../migrations/0013_coverage_range.sql"),
+            Self::Destination => include_str!("../../../../migrations/0014_destination.sql"),
+            Self::Erased => include_str!("../../../../migrations/0015_erased.sql"),
+        }
+    }
+
+    /// Returns whether it exists, and the role may read and write it.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn is_usable(self, session: &Session) -> Result<bool, Error> {
+        Ok(inspect::may_write(session, self.name()).await? == Some(true))
+    }
+}
+
+/// What setup is asked to prepare.
+#[derive(Debug, Clone, Default)]
+pub struct Wanted {
+    /// The tables.
+    pub tables: Vec<SupportTable>,
+    /// Whether setup creates the functions that maintain partitions, if they are missing.
+    pub is_partitioned: bool,
+    /// The role that receives the relay's privileges.
+    pub grant_to: Option<String>,
+}
+
+impl Wanted {
+    /// Returns the steps for whatever is missing and the role may create. An upgrade needs no further grant, because
+    /// each role that writes walpost's other tables gets the same privileges on a new one.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn steps(&self, session: &Session) -> Result<Vec<Step>, Error> {
+        let state = session.query_one(STATE, &[]).await?;
+        let may_create: bool = field(&state, "may_create")?;
+        let has_schema: bool = field(&state, "has_schema")?;
+        // CREATE SCHEMA needs a privilege on the database even if the schema exists.
+        let migration = |sql: &str| if has_schema { sql.replace(CREATE_SCHEMA, "") } else { sql.to_owned() };
+        let mut steps = Vec::new();
+        let mut grants = Vec::new();
+        for table in &self.tables {
+            let name = table.name();
+            let exists = inspect::may_write(session, name).await?.is_some();
+            if !exists && !may_create {
+                continue;
+            }
+            if !exists {
+                let mut sql = migration(table.sql());
+                for role in writers(session).await? {
+                    sql.push_str(&format!("{} TO {};\n", grant(name), quote_identifier(&role)));
+                }
+                steps.push(step(sql, format!("creates walpost.{name}, to {}", table.purpose())));
+            }
+            grants.push(grant(name));
+        }
+        let has_functions = self.is_partitioned || field(&state, "owns_partition_functions")?;
+        let can_watch: bool = field(&state, "can_watch_partitions")?;
+        if has_functions && may_create && !can_watch {
+            steps
+                .push(step(migration(PARTITION_DROP), "creates the functions that drop expired partitions".to_owned()));
+        }
+        if has_functions && (may_create || can_watch) {
+            grants.push("GRANT EXECUTE ON FUNCTION walpost.watch_partition, walpost.drop_watched_partition".to_owned());
+        }
+        if let Some(name) = self.grant_to.as_ref().filter(|_| !grants.is_empty()) {
+            grants.push("GRANT USAGE ON SCHEMA walpost".to_owned());
+            let role = quote_identifier(name);
+            let sql = grants.iter().map(|grant| format!("{grant} TO {role}")).collect::<Vec<_>>().join(";\n");
+            steps.push(step(sql, format!("lets the role \"{name}\" use walpost's other objects")));
+        }
+        Ok(steps)
+    }
+
+    /// Adds the [steps](Self::steps) to the plan of WAL mode.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn extend(&self, session: &Session, plan: &mut Plan) -> Result<(), Error> {
+        for step in self.steps(session).await? {
+            add_step(plan, step.sql, &step.reason);
+        }
+        Ok(())
+    }
+}
+
+/// Runs a step in its own transaction.
+///
+/// # Errors
+/// The server rejects a statement.
+pub async fn apply(session: &Session, step: &Step) -> Result<(), Error> {
+    session.execute_batch(&step.sql).await
+}
+
+fn step(sql: String, reason: String) -> Step {
+    Step { kind: StepKind::Schema, sql, reason }
+}
+
+fn grant(table: &str) -> String {
+    format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.{table}")
+}
+
+/// Returns the other roles that run a relay.
+async fn writers(session: &Session) -> Result<Vec<String>, Error> {
+    let tables = ["checkpoint", "dead_letter", "coverage", "backfill", "lease"].as_slice();
+    session.query(WRITERS, &[&tables]).await?.iter().map(|row| field(row, "name")).collect()
+}

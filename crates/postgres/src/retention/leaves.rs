@@ -1,0 +1,120 @@
+//! Reads from the catalog what shows whether rows could enter a table or partition without passing through the stream.
+//!
+//! These queries take no lock on the outbox.
+
+use walpost_core::table::TableName;
+
+use crate::client::error::Error;
+use crate::client::sql::{Session, field};
+use crate::xid;
+
+// The catalog rows of a table's system columns never change, so they show the transaction that created it. ATTACH
+// PARTITION updates the rows of all other columns, so none of those is then left from the creating command.
+//
+// ALTER TABLE creates a new TOAST table when it rewrites the rows, but VACUUM FULL, CLUSTER and TRUNCATE keep it
+// (`swap_toast_by_content` in cluster.c). A table that a publication lists by name cannot be made unlogged.
+const LEAVES: &str = "
+WITH RECURSIVE tree(oid) AS (
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname = $1::text::name AND c.relname = $2::text::name
+    UNION ALL
+    SELECT c.oid FROM tree JOIN pg_inherits i ON i.inhparent = tree.oid
+    JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition
+), link(leaf, parent, writer, is_attached) AS (
+    SELECT oid, oid, NULL::xid, false FROM tree
+    UNION ALL
+    SELECT link.leaf, i.inhparent, i.xmin,
+           NOT EXISTS (SELECT FROM pg_attribute sys JOIN pg_attribute own USING (attrelid)
+                       WHERE attrelid = i.inhrelid AND sys.attnum = -1 AND own.attnum > 0
+                         AND own.xmin = sys.xmin AND own.cmin = sys.cmin)
+    FROM link JOIN pg_inherits i ON i.inhrelid = link.parent
+), links AS (
+    SELECT leaf, coalesce(string_agg(writer::text, ' ' ORDER BY parent), '') AS writers,
+           max(WIDENED(writer)) FILTER (WHERE is_attached) AS attached_xid
+    FROM link GROUP BY leaf
+)
+SELECT c.oid, n.nspname::text AS schema, c.relname::text AS name, c.relfilenode AS file,
+       created.xmin::text::int8 AS created_by, WIDENED(created.xmin) AS created_xid,
+       links.writers AS links, links.attached_xid,
+       CASE WHEN is_listed THEN 0 ELSE coalesce(nullif(c.reltoastrelid, 0), c.relfilenode) END AS storage,
+       CASE WHEN NOT is_listed AND c.relfilenode <> c.oid AND NOT rewriter = created.xmin
+             AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND xmin = rewriter)
+            THEN WIDENED(rewriter) END AS relogged_xid
+FROM links JOIN pg_class c ON c.oid = links.leaf AND c.relkind = 'r'
+JOIN pg_namespace n ON n.oid = c.relnamespace
+JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
+LEFT JOIN pg_attribute toast ON toast.attrelid = c.reltoastrelid AND toast.attnum = -1,
+LATERAL (SELECT coalesce(toast.xmin, c.xmin) AS rewriter,
+                EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid) AS is_listed) AS derived
+ORDER BY c.oid";
+
+// ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
+const SCHEMA_MOVE: &str = "
+SELECT d.xmin::text::int8
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_namespace'::regclass
+JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
+WHERE n.nspname = $1::text::name AND c.relname = $2::text::name AND NOT d.xmin = created.xmin
+  AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid)";
+
+/// A table that stores rows of an outbox: the outbox itself, or one of its partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Leaf {
+    /// Its OID.
+    pub id: u32,
+    /// Its `relfilenode`.
+    pub file: u32,
+    pub(super) name: TableName,
+    /// The 32-bit ID of the transaction that created it. Together with the OID, it is never reused.
+    pub(super) created_by: i64,
+    pub(super) created_xid: i64,
+    /// Changes when the table or one of its ancestors is attached or detached.
+    pub(super) links: String,
+    /// The last transaction that used ATTACH PARTITION on the table or an ancestor.
+    pub(super) attached_xid: Option<i64>,
+    /// Changes when ALTER TABLE rewrites a table that can be made unlogged.
+    pub(super) storage: u32,
+    /// The transaction of the last such rewrite, unless a changed column explains it. It may have been SET LOGGED.
+    pub(super) relogged_xid: Option<i64>,
+}
+
+impl Leaf {
+    /// Returns whether rows may have bypassed the stream in this transaction or a later one.
+    pub(super) fn may_have_bypassed_since(&self, xid: i64) -> bool {
+        self.attached_xid.max(self.relogged_xid).is_some_and(|changed| changed >= xid)
+    }
+}
+
+/// Returns the tables that store the rows of an outbox.
+///
+/// # Errors
+/// The session has ended.
+pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, Error> {
+    let mut query = LEAVES.to_owned();
+    for value in ["writer", "created.xmin", "rewriter"] {
+        query = query.replace(&format!("WIDENED({value})"), &xid::widened(value));
+    }
+    let mut leaves = Vec::new();
+    for row in session.query(&query, &[&outbox.schema, &outbox.table]).await? {
+        leaves.push(Leaf {
+            id: field(&row, "oid")?,
+            file: field(&row, "file")?,
+            name: TableName { schema: field(&row, "schema")?, table: field(&row, "name")? },
+            created_by: field(&row, "created_by")?,
+            created_xid: field(&row, "created_xid")?,
+            links: field(&row, "links")?,
+            attached_xid: field(&row, "attached_xid")?,
+            storage: field(&row, "storage")?,
+            relogged_xid: field(&row, "relogged_xid")?,
+        });
+    }
+    Ok(leaves)
+}
+
+/// Returns the transaction that last moved an outbox to another schema, unless a publication lists the table by name.
+///
+/// # Errors
+/// The session has ended.
+pub async fn schema_move(session: &Session, outbox: &TableName) -> Result<Option<i64>, Error> {
+    session.query(SCHEMA_MOVE, &[&outbox.schema, &outbox.table]).await?.first().map(|row| field(row, 0)).transpose()
+}

@@ -1,0 +1,116 @@
+//! Finds the rows that other relays on the same table still need.
+
+use walpost_core::position::SystemIdentifier;
+use walpost_core::table::TableName;
+
+use crate::admin::inspect;
+use crate::client::error::Error;
+use crate::client::identifier::SlotName;
+use crate::client::sql::{Session, field};
+use crate::dlq::text;
+use crate::internal::horizon;
+use crate::internal::support::SupportTable;
+use crate::snapshot::Table;
+
+// A period's setup starts with the name of the slot.
+const WITH_PERIOD: &str = "
+SELECT relay, split_part(setup, ' ', 1) AS slot FROM walpost.coverage
+WHERE relay <> $1 AND (outbox_schema, outbox_table) = ($2, $3)";
+
+const WITH_RANGES: &str = "SELECT DISTINCT relay FROM walpost.coverage_range WHERE relay <> $1 AND outbox = $2";
+
+const RELEASED: &str = "
+SELECT released_xid FROM walpost.horizon WHERE (relay, format_version, system_identifier) = ($1, $2, $3)";
+
+// The message that describes the row's table has the table's OID in its bytes 2 to 5.
+const OPEN_EVENT_IDS: &str = "
+SELECT DISTINCT coalesce(event_id, '') FROM walpost.dead_letter
+WHERE state IN ('waiting', 'replay', 'drop')
+  AND ((outbox_schema, outbox_table) = ($1, $2) OR substring(relation_message FROM 2 FOR 4) = oidsend($3))";
+
+/// Another relay that publishes the same outbox in WAL mode.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OtherRelay {
+    /// Its name.
+    pub name: String,
+    /// It no longer needs the rows of older transactions, apart from those in `walpost.dead_letter`.
+    pub released_xid: i64,
+}
+
+/// Returns the other relays that have followed this table. One that used `own_slot` is this relay under an earlier
+/// name.
+///
+/// # Errors
+/// The session has ended, or the role cannot read `walpost.coverage`.
+pub async fn other_relays(
+    session: &Session,
+    own_name: &str,
+    own_slot: &SlotName,
+    system: SystemIdentifier,
+    table: &Table,
+) -> Result<Vec<OtherRelay>, Error> {
+    let mut slots = std::collections::BTreeMap::<String, Option<SlotName>>::new();
+    // A relay has no period while it is being repaired.
+    if SupportTable::CoverageRange.is_usable(session).await? {
+        for row in session.query(WITH_RANGES, &[&own_name, &table.id]).await? {
+            slots.insert(field(&row, "relay")?, None);
+        }
+    }
+    for row in session.query(WITH_PERIOD, &[&own_name, &table.name.schema, &table.name.table]).await? {
+        slots.insert(field(&row, "relay")?, SlotName::new(field::<String>(&row, "slot")?).ok());
+    }
+    slots.retain(|_, slot| slot.as_ref() != Some(own_slot));
+    let mut relays = Vec::new();
+    for (name, slot) in slots {
+        let released_xid = released_xid(session, &name, slot.as_ref(), system).await?;
+        relays.push(OtherRelay { name, released_xid });
+    }
+    Ok(relays)
+}
+
+async fn released_xid(
+    session: &Session,
+    relay: &str,
+    slot: Option<&SlotName>,
+    system: SystemIdentifier,
+) -> Result<i64, Error> {
+    if SupportTable::Horizon.is_usable(session).await?
+        && let Some(row) =
+            session.query(RELEASED, &[&relay, &horizon::FORMAT_VERSION, &system.0.to_string()]).await?.first()
+    {
+        return field(row, "released_xid");
+    }
+    let Some(slot) = slot else { return Ok(0) };
+    Ok(horizon::backlog(session, slot).await?.map_or(0, |backlog| backlog.oldest_xid))
+}
+
+/// Returns the event IDs of the table's open dead letters in `walpost.dead_letter`, of any relay. Returns `None` if
+/// the role cannot read them.
+///
+/// # Errors
+/// The session has ended.
+pub async fn open_event_ids(session: &Session, table: &Table) -> Result<Option<Vec<String>>, Error> {
+    match inspect::may_write(session, "dead_letter").await? {
+        None => return Ok(Some(Vec::new())),
+        Some(false) => return Ok(None),
+        Some(true) => {}
+    }
+    let mut ids = Vec::new();
+    for row in session.query(OPEN_EVENT_IDS, &[&table.name.schema, &table.name.table, &table.id]).await? {
+        let bytes = text::read(field(&row, 0)?).unwrap_or_default();
+        ids.push(String::from_utf8_lossy(&bytes).into_owned());
+    }
+    Ok(Some(ids))
+}
+
+/// Returns whether a relay is polling this table.
+///
+/// # Errors
+/// The session has ended.
+pub async fn has_live_pollers(session: &Session, table: &TableName) -> Result<bool, Error> {
+    if inspect::may_write(session, "poller").await? != Some(true) {
+        return Ok(false);
+    }
+    let query = "SELECT EXISTS (SELECT FROM walpost.poller WHERE outbox = $1 AND expires_at > now())";
+    field(&session.query_one(query, &[&table.to_string()]).await?, 0)
+}

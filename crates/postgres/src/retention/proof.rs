@@ -1,0 +1,93 @@
+//! Builds the SQL condition that a row was inserted while the relay followed its table.
+
+use std::collections::BTreeMap;
+
+use super::event_id;
+use super::range::Range;
+use super::ranges::{Ranges, Subject};
+use crate::client::error::Error;
+use crate::client::server_time::ServerTime;
+use crate::client::sql::{Session, field};
+use crate::snapshot::{Table, Time, wall_time};
+use crate::xid;
+
+/// The condition that the row `o` is published as soon as the relay has settled its transaction.
+#[derive(Debug, Clone)]
+pub struct Proof(pub(super) String);
+
+impl Proof {
+    /// Combines the ranges of all leaves. Without stored `ranges`, the period alone proves the rows.
+    ///
+    /// The table's time must be a column if it has a usable one, and `zone` that column's time zone if it lacks one.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn of(
+        session: &Session,
+        ranges: Option<Ranges<'_>>,
+        subject: &Subject,
+        table: &Table,
+        zone: Option<&str>,
+    ) -> Result<Self, Error> {
+        let stored = match ranges {
+            Some(ranges) => ranges.load(subject).await?,
+            None => Vec::new(),
+        };
+        let id = event_id(&subject.id_column);
+        // Most partitions have the same condition.
+        let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for leaf in &subject.leaves {
+            let is_open = |range: &Range| range.is_open(leaf, &subject.period);
+            let derived = Range::derive(leaf, &subject.period, &stored);
+            for range in stored.iter().filter(|range| range.is_of(leaf)).chain(&derived) {
+                let mut condition = range.contains(&id, is_open(range));
+                if !range.is_complete {
+                    condition = format!("{condition} AND {}", is_not_an_old_row(session, range, table, zone).await?);
+                }
+                leaves_by_condition.entry(condition).or_default().push(leaf.id.to_string());
+            }
+        }
+        let mut sql = "false".to_owned();
+        for (condition, leaves) in leaves_by_condition {
+            sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
+        }
+        Ok(Self(format!("(({sql}) IS TRUE)")))
+    }
+}
+
+/// Returns a condition that excludes the unproven rows that a range could not list. An update, a rewrite or a
+/// wraparound can move their transaction IDs into the range, but leaves their time as it is.
+///
+/// The statistics can rule out all three, but they arrive up to ten seconds late. So they decide only where there is no
+/// time column, and for a period from before there were lists.
+async fn is_not_an_old_row(
+    session: &Session,
+    range: &Range,
+    table: &Table,
+    zone: Option<&str>,
+) -> Result<String, Error> {
+    let has_time = table.time != Time::Commit;
+    if (range.is_migrated || !has_time) && !may_have_new_xids(session, range).await? {
+        return Ok("true".to_owned());
+    }
+    if !has_time {
+        return Ok("false".to_owned());
+    }
+    Ok(table.time.compared(">=", wall_time(session, range.began_at, zone).await?))
+}
+
+// A crash resets the statistics. A rewrite, like most other DDL, gives the table's pg_class row a new xmin.
+async fn may_have_new_xids(session: &Session, range: &Range) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT greatest(pg_postmaster_start_time(), pg_stat_get_bgwriter_stat_reset_time(),
+                         (SELECT stats_reset FROM pg_stat_database WHERE datname = current_database())) > $3
+                OR NOT current_setting('track_counts')::bool
+                OR pg_stat_get_tuples_updated($1) > 0
+                OR NOT EXISTS (SELECT FROM pg_class WHERE oid = $1 AND {} < $2)
+                OR {} >= {}",
+        xid::widened("xmin"),
+        xid::NEXT,
+        xid::EPOCH
+    );
+    field(&session.query_one(&query, &[&range.leaf, &range.from_xid, &ServerTime(range.began_at)]).await?, 0)
+}

@@ -1,0 +1,113 @@
+//! A range of transaction IDs in which a relay has published the inserts into one table or partition.
+
+use tokio_postgres::Row;
+use walpost_core::time::Timestamp;
+
+use super::coverage::Period;
+use super::leaves::Leaf;
+use crate::client::error::Error;
+use crate::client::server_time::ServerTime;
+use crate::client::sql::field;
+use crate::xid;
+
+/// A row of `walpost.coverage_range`, or one that could be stored there.
+#[derive(Debug, Clone)]
+pub(super) struct Range {
+    /// The ID of the stored row, if it lists unproven rows.
+    pub(super) list: Option<i64>,
+    /// The ID of the stored row.
+    pub(super) id: Option<i64>,
+    pub(super) leaf: u32,
+    pub(super) created_by: i64,
+    pub(super) period_xid: i64,
+    pub(super) links: String,
+    pub(super) storage: u32,
+    pub(super) from_xid: i64,
+    pub(super) until_xid: i64,
+    pub(super) began_at: Timestamp,
+    /// Whether the list has every row that was unproven when the range began.
+    pub(super) is_complete: bool,
+    pub(super) is_migrated: bool,
+}
+
+impl Range {
+    pub(super) fn read(row: &Row) -> Result<Self, Error> {
+        let id = field(row, "id")?;
+        Ok(Self {
+            list: field::<bool>(row, "has_list")?.then_some(id),
+            id: Some(id),
+            leaf: field(row, "leaf")?,
+            created_by: field(row, "created_by")?,
+            period_xid: field(row, "period_xid")?,
+            links: field(row, "links")?,
+            storage: field(row, "storage")?,
+            from_xid: field(row, "from_xid")?,
+            until_xid: field(row, "until_xid")?,
+            began_at: field::<ServerTime>(row, "began_at")?.0,
+            is_complete: field(row, "is_complete")?,
+            is_migrated: field(row, "is_migrated")?,
+        })
+    }
+
+    /// Returns the range that the period and the catalog prove for a leaf that has no open range among the `stored`
+    /// ones.
+    pub(super) fn derive(leaf: &Leaf, period: &Period, stored: &[Self]) -> Option<Self> {
+        let mut of_period = stored.iter().filter(|range| range.period_xid == period.since_xid).peekable();
+        let is_migration = of_period.peek().is_none();
+        let is_broken = of_period.any(|range| range.is_of(leaf)) || leaf.may_have_bypassed_since(period.since_xid);
+        // A partition that was created in place has received all its rows through the outbox.
+        let is_new = leaf.created_xid > period.since_xid;
+        if is_broken || !(is_new || is_migration) {
+            return None;
+        }
+        let is_all_published = is_new || period.is_backfilled;
+        Some(Self {
+            list: None,
+            id: None,
+            leaf: leaf.id,
+            created_by: leaf.created_by,
+            period_xid: period.since_xid,
+            links: leaf.links.clone(),
+            storage: leaf.storage,
+            from_xid: if is_all_published { 0 } else { period.since_xid },
+            until_xid: 0,
+            began_at: period.since,
+            is_complete: is_all_published || !period.had_rows,
+            is_migrated: !is_new,
+        })
+    }
+
+    pub(super) fn is_of(&self, leaf: &Leaf) -> bool {
+        self.leaf == leaf.id && self.created_by == leaf.created_by
+    }
+
+    /// Returns whether the relay has followed the leaf without a break since the range began.
+    pub(super) fn is_open(&self, leaf: &Leaf, period: &Period) -> bool {
+        let may_be_relogged = self.storage != leaf.storage && leaf.relogged_xid.is_some();
+        self.is_of(leaf) && self.period_xid == period.since_xid && self.links == leaf.links && !may_be_relogged
+    }
+
+    /// Returns the condition that the row `o` was written within the range, and is not on its list. `id` is the SQL
+    /// expression for the event ID.
+    pub(super) fn contains(&self, id: &str, is_open: bool) -> String {
+        let mut conditions = vec!["true".to_owned()];
+        if self.from_xid > 0 {
+            conditions.push(format!("{} >= {}", xid::of_row(), self.from_xid));
+        }
+        if !is_open {
+            conditions.push(format!("{} < {}", xid::of_row(), self.until_xid));
+        }
+        if let Some(list) = self.list {
+            // Another process may have replaced the range, and its list must not look empty then.
+            let stored = format!("FROM walpost.coverage_range AS stored WHERE stored.id = {list}");
+            conditions.push(format!("EXISTS (SELECT {stored})"));
+            conditions.push(format!("{} NOT IN (SELECT unnest(stored.unproven_ids) {stored})", hashed(id)));
+        }
+        conditions.join(" AND ")
+    }
+}
+
+/// Returns the hash by which a list names an event. A collision only keeps a row.
+pub(super) fn hashed(id: &str) -> String {
+    format!("hashtextextended({id} COLLATE \"C\", 0)")
+}

@@ -1,0 +1,283 @@
+//! Keeps the ranges in `walpost.coverage_range`.
+//!
+//! A range is open only during the [period](super::coverage) in which it began. Whatever ends a period therefore closes
+//! its ranges, even an older walpost that does not know them.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
+
+use super::coverage::Period;
+use super::event_id;
+use super::leaves::Leaf;
+use super::range::{Range, hashed};
+use crate::admin::inspect;
+use crate::client::error::Error;
+use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::sql::{Session, field};
+use crate::internal::horizon::BACKGROUND_WRITE;
+use crate::internal::support::SupportTable;
+use crate::xid;
+
+/// The format version of a row. A row of another version proves nothing.
+const FORMAT_VERSION: i32 = 1;
+
+/// The most rows that a range lists as unproven. The list then takes 1.6 MB.
+const MAX_LISTED: i64 = 200_000;
+
+/// The time limit for listing the rows of one leaf. A migration may wait for that read, and writers behind it.
+const LIST_TIMEOUT: &str = "1s";
+
+/// How long a new range waits for the transactions that are writing to its leaf.
+const WRITERS_LIMIT: Duration = Duration::from_secs(1);
+const WRITERS_INTERVAL: Duration = Duration::from_millis(50);
+
+const LOAD: &str = "
+SELECT id, leaf, created_by, period_xid, links, storage, from_xid, until_xid, began_at, is_complete, is_migrated,
+       unproven_ids <> '{}' AS has_list
+FROM walpost.coverage_range WHERE (relay, format_version, outbox, scope) = ($1, $2, $3, $4)";
+
+const COLUMNS: &str = "relay, format_version, outbox, scope, period_xid, leaf, created_by, links, storage, \
+                       from_xid, until_xid, began_at, unproven_ids, is_complete, is_migrated";
+
+/// An outbox as a relay follows it now.
+#[derive(Debug, Clone)]
+pub struct Subject {
+    /// The OID of the outbox.
+    pub outbox: u32,
+    /// Its tables.
+    pub leaves: Vec<Leaf>,
+    /// Its current period.
+    pub period: Period,
+    /// The caller's description of what "published" means: the destination, the ID column and the row filter.
+    pub scope: String,
+    /// The column for the `id` header.
+    pub id_column: String,
+}
+
+/// The circumstances of an [update](Ranges::update).
+#[derive(Debug, Clone, Copy)]
+pub struct Update {
+    /// The relay's horizon, which must have been sampled before the subject was read.
+    pub horizon: Option<i64>,
+    /// Whether the period has just begun.
+    pub is_new_period: bool,
+    /// No leaf is read after this time. A later update begins the remaining ranges.
+    pub deadline: Instant,
+}
+
+/// Rows that a new range cannot prove.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Gap {
+    /// The table or partition.
+    pub leaf: TableName,
+    /// Their number, if it is known.
+    pub rows: Option<i64>,
+}
+
+/// The ranges of one relay.
+#[derive(Debug, Clone, Copy)]
+pub struct Ranges<'a> {
+    session: &'a Session,
+    relay: &'a str,
+}
+
+impl<'a> Ranges<'a> {
+    /// Returns the relay's ranges, or `None` if the table is missing or the role cannot write it.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn open(session: &'a Session, relay: &'a str) -> Result<Option<Self>, Error> {
+        Ok(SupportTable::CoverageRange.is_usable(session).await?.then_some(Self { session, relay }))
+    }
+
+    pub(super) async fn load(&self, subject: &Subject) -> Result<Vec<Range>, Error> {
+        let rows = self.session.query(LOAD, &[&self.relay, &FORMAT_VERSION, &subject.outbox, &subject.scope]).await?;
+        rows.iter().map(Range::read).collect()
+    }
+
+    /// Extends the open ranges to the horizon, and begins a range for each leaf that has none. Returns the rows that
+    /// have become unproven, apart from those that the outbox had when the relay first followed it.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn update(&self, subject: &Subject, update: Update) -> Result<Vec<Gap>, Error> {
+        let stored = self.load(subject).await?;
+        let mut statements = Vec::new();
+        let mut unlisted = Vec::new();
+        for leaf in &subject.leaves {
+            let open = stored.iter().filter(|range| range.is_open(leaf, &subject.period));
+            let open: Vec<String> = open.filter_map(|range| range.id).map(|id| id.to_string()).collect();
+            if !open.is_empty() {
+                statements.extend(update.horizon.map(|horizon| extend(&open, leaf, horizon)));
+                continue;
+            }
+            match Range::derive(leaf, &subject.period, &stored).filter(|_| !update.is_new_period) {
+                Some(range) => {
+                    statements.push(self.insert(subject, leaf, &range, update.horizon));
+                    // A list proves the later rows without the help of their time.
+                    unlisted.extend((!range.is_complete).then_some(leaf));
+                }
+                None => unlisted.push(leaf),
+            }
+        }
+        if !statements.is_empty() {
+            self.write(&statements.join(";")).await?;
+        }
+        let mut gaps = Vec::new();
+        if unlisted.is_empty() {
+            return Ok(gaps);
+        }
+        let has_no_old_writer = self.await_writers(&unlisted).await?;
+        for leaf in unlisted.into_iter().take_while(|_| Instant::now() < update.deadline) {
+            let rows = self.begin(subject, leaf, &stored, has_no_old_writer).await?;
+            if rows != Some(0) && !stored.is_empty() {
+                gaps.push(Gap { leaf: leaf.name.clone(), rows });
+            }
+        }
+        Ok(gaps)
+    }
+
+    /// Records that a backfill has published all rows of each leaf whose range began before it started.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn backfilled(&self, subject: &Subject, started_at: Timestamp) -> Result<(), Error> {
+        let stored = self.load(subject).await?;
+        let is_open = |range: &Range| subject.leaves.iter().any(|leaf| range.is_open(leaf, &subject.period));
+        let covered = stored.iter().filter(|range| is_open(range) && range.began_at <= started_at);
+        let ids: Vec<i64> = covered.filter_map(|range| range.id).collect();
+        let update = "UPDATE walpost.coverage_range SET from_xid = 0, unproven_ids = '{}', is_complete = true
+                      WHERE id = ANY ($1)";
+        self.session.query(update, &[&ids]).await.map(drop)
+    }
+
+    /// Deletes the ranges of all other tables than these leaves.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn retain(&self, leaves: &[u32]) -> Result<(), Error> {
+        let relay = quote_literal(self.relay);
+        let leaves = leaves.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        self.write(&format!(
+            "DELETE FROM walpost.coverage_range WHERE relay = {relay} AND leaf <> ALL ('{{{leaves}}}')"
+        ))
+        .await
+    }
+
+    /// Waits briefly for the transactions that may have written to these leaves during a break, because no list can
+    /// include their rows before they commit. Returns whether they have ended.
+    async fn await_writers(&self, leaves: &[&Leaf]) -> Result<bool, Error> {
+        let tables: Vec<TableName> = leaves.iter().map(|leaf| leaf.name.clone()).collect();
+        let deadline = Instant::now() + WRITERS_LIMIT;
+        let mut open = inspect::writers(self.session, &tables).await?;
+        while !open.is_empty() && Instant::now() < deadline {
+            sleep(WRITERS_INTERVAL).await;
+            let current = inspect::writers(self.session, &tables).await?;
+            open.retain(|writer| current.contains(writer));
+        }
+        Ok(open.is_empty())
+    }
+
+    /// Begins a range now, and lists the rows that the earlier ranges do not prove. Returns their number if it is
+    /// known.
+    async fn begin(
+        &self,
+        subject: &Subject,
+        leaf: &Leaf,
+        stored: &[Range],
+        has_no_old_writer: bool,
+    ) -> Result<Option<i64>, Error> {
+        let id = event_id(&subject.id_column);
+        let earlier: Vec<&Range> = stored.iter().filter(|range| range.is_of(leaf) && range.is_complete).collect();
+        let is_proven: String = earlier.iter().map(|range| format!(" OR ({})", range.contains(&id, false))).collect();
+        let replaced: Vec<String> = earlier.iter().filter_map(|range| range.id).map(|id| id.to_string()).collect();
+        let statements = format!(
+            "SET LOCAL statement_timeout = '{LIST_TIMEOUT}'; SET LOCAL row_security = off;
+             LOCK TABLE {outbox} IN ACCESS SHARE MODE;
+             WITH unproven AS (
+                 SELECT coalesce(array_agg(hash), '{{}}') AS ids, count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
+                 FROM (SELECT {hash} AS hash FROM {outbox} AS o
+                       WHERE o.tableoid = {leaf} AND {bounds} AND NOT (false{is_proven}) LIMIT {MAX_LISTED}) AS listed
+             ), replaced AS (
+                 DELETE FROM walpost.coverage_range WHERE id = ANY ('{{{replaced}}}') AND (SELECT is_all FROM unproven)
+             )
+             INSERT INTO walpost.coverage_range ({COLUMNS})
+             SELECT {key}, CASE WHEN is_all THEN 0 ELSE pg_current_xact_id()::text::int8 END, {oldest},
+                    clock_timestamp(), ids, is_all, false
+             FROM unproven",
+            outbox = quote_table(&subject.period.table),
+            hash = hashed(&id),
+            leaf = leaf.id,
+            bounds = self.bounds(leaf).await?,
+            replaced = replaced.join(","),
+            key = self.key(subject, leaf),
+            oldest = xid::OLDEST_RUNNING,
+        );
+        match self.write(&statements).await {
+            // The leaf is too large or locked, or the role cannot read it.
+            Err(Error::Server { .. }) => self.begin_without_list(subject, leaf).await.map(|()| None),
+            result => result.and(self.count_listed(leaf).await),
+        }
+    }
+
+    async fn begin_without_list(&self, subject: &Subject, leaf: &Leaf) -> Result<(), Error> {
+        let key = self.key(subject, leaf);
+        self.write(&format!(
+            "INSERT INTO walpost.coverage_range ({COLUMNS})
+             VALUES ({key}, pg_current_xact_id()::text::int8, 0, clock_timestamp(), '{{}}', false, false)"
+        ))
+        .await
+    }
+
+    /// Returns the condition by which the server skips the other partitions. The role may have a privilege only on the
+    /// outbox itself, so it cannot read the leaf directly.
+    async fn bounds(&self, leaf: &Leaf) -> Result<String, Error> {
+        let query = "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')";
+        let bounds: String = field(&self.session.query_one(query, &[&leaf.id]).await?, 0)?;
+        Ok(format!("({bounds})"))
+    }
+
+    async fn count_listed(&self, leaf: &Leaf) -> Result<Option<i64>, Error> {
+        let query = "SELECT cardinality(unproven_ids)::int8 FROM walpost.coverage_range
+                     WHERE (relay, leaf) = ($1, $2) ORDER BY id DESC LIMIT 1";
+        let count: i64 = field(&self.session.query_one(query, &[&self.relay, &leaf.id]).await?, 0)?;
+        Ok(Some(count).filter(|count| *count < MAX_LISTED))
+    }
+
+    fn insert(&self, subject: &Subject, leaf: &Leaf, range: &Range, horizon: Option<i64>) -> String {
+        let Range { from_xid, is_complete, is_migrated, .. } = range;
+        let key = self.key(subject, leaf);
+        let until_xid = horizon.unwrap_or(0);
+        let began_at = range.began_at.to_rfc3339();
+        format!(
+            "INSERT INTO walpost.coverage_range ({COLUMNS})
+             VALUES ({key}, {from_xid}, {until_xid}, '{began_at}', '{{}}', {is_complete}, {is_migrated})"
+        )
+    }
+
+    /// Returns the values of the first nine [`COLUMNS`].
+    fn key(&self, subject: &Subject, leaf: &Leaf) -> String {
+        let Leaf { id, created_by, storage, .. } = leaf;
+        let relay = quote_literal(self.relay);
+        let outbox = subject.outbox;
+        let scope = quote_literal(&subject.scope);
+        let period = subject.period.since_xid;
+        let links = quote_literal(&leaf.links);
+        format!("{relay}, {FORMAT_VERSION}, {outbox}, {scope}, {period}, {id}, {created_by}, {links}, {storage}")
+    }
+
+    async fn write(&self, statements: &str) -> Result<(), Error> {
+        self.session.execute_batch(&format!("{BACKGROUND_WRITE}; {statements}")).await
+    }
+}
+
+fn extend(ids: &[String], leaf: &Leaf, horizon: i64) -> String {
+    format!(
+        "UPDATE walpost.coverage_range SET until_xid = greatest(until_xid, {horizon}), storage = {} WHERE id IN ({})",
+        leaf.storage,
+        ids.join(", ")
+    )
+}

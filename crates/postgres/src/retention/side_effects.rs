@@ -1,0 +1,87 @@
+//! Detects a deletion that changes other outbox rows, through a foreign key, a trigger or a rule.
+
+use walpost_core::table::TableName;
+
+use super::leaves::leaves;
+use crate::client::error::Error;
+use crate::client::identifier::quote_table;
+use crate::client::sql::{Session, field};
+use crate::internal::support::SupportTable;
+
+const CASCADING_KEY: &str = "
+SELECT conname::text FROM pg_constraint
+WHERE contype = 'f' AND conrelid = confrelid AND confrelid = $1::text::regclass AND confdeltype IN ('c', 'n', 'd')
+ORDER BY 1 LIMIT 1";
+
+/// Counts the rows that a transaction deletes or updates in the tables of some outboxes.
+#[derive(Debug, Clone)]
+pub struct SideEffects {
+    /// The OIDs of the tables, as an array literal.
+    tables: String,
+}
+
+impl SideEffects {
+    /// Watches these outboxes, and those of all relays in `walpost.coverage_range`.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn watch(session: &Session, outboxes: &[TableName]) -> Result<Self, Error> {
+        let mut tables = std::collections::BTreeSet::<u32>::new();
+        for outbox in outboxes {
+            tables.extend(leaves(session, outbox).await?.iter().map(|leaf| leaf.id));
+        }
+        if SupportTable::CoverageRange.is_usable(session).await? {
+            for row in session.query("SELECT DISTINCT leaf FROM walpost.coverage_range", &[]).await? {
+                tables.insert(field(&row, "leaf")?);
+            }
+        }
+        let tables = tables.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        Ok(Self { tables: format!("'{{{tables}}}'::oid[]") })
+    }
+
+    /// Returns the statements to run at the start of the transaction. The server's counters may still include earlier
+    /// transactions, so these statements note them.
+    pub(crate) fn start(&self) -> String {
+        format!(
+            "SET CONSTRAINTS ALL IMMEDIATE; SELECT set_config('walpost.changed_rows', {}::text, true)",
+            self.count()
+        )
+    }
+
+    /// Returns whether the open transaction may have changed more than this many rows.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn exceed(&self, session: &Session, deleted: u64) -> Result<bool, Error> {
+        // Bit 8 of tgtype stands for DELETE. Foreign keys are triggers too.
+        let query = format!(
+            "SELECT CASE WHEN current_setting('track_counts')::bool
+                         THEN {count} - current_setting('walpost.changed_rows')::int8 > {deleted}
+                         ELSE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY ({tables}) AND tgtype & 8 = 8) END",
+            count = self.count(),
+            tables = self.tables
+        );
+        let mut rows = session.stream(&query, &[]).await?;
+        let mut is_exceeded = true;
+        while let Some(row) = rows.next().await? {
+            is_exceeded = field(&row, 0)?;
+        }
+        Ok(is_exceeded)
+    }
+
+    fn count(&self) -> String {
+        format!(
+            "(SELECT coalesce(sum(pg_stat_get_xact_tuples_deleted(id) + pg_stat_get_xact_tuples_updated(id)), 0)
+              FROM unnest({}) AS id)",
+            self.tables
+        )
+    }
+}
+
+/// Returns the name of a foreign key by which deleting a row of this table deletes or updates others in it.
+///
+/// # Errors
+/// The session has ended, or the table does not exist.
+pub async fn cascading_key(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
+    session.query(CASCADING_KEY, &[&quote_table(table)]).await?.first().map(|row| field(row, 0)).transpose()
+}

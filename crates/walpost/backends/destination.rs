@@ -1,0 +1,103 @@
+//! Keeps a changed sink from consuming events that the previous one still expects.
+//!
+//! A slot and a polled table each have one position, whichever sink reads from it. Events that go to `stdout` or `null`
+//! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
+
+use std::time::Duration;
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::destination::{self, Destination};
+use walpost_postgres::retention::coverage::Periods;
+
+use crate::backends::coverage;
+use crate::backends::setup::postgres_error;
+use crate::config::Settings;
+use crate::config::settings::Sink;
+use crate::exit::CommandError;
+use crate::telemetry::events;
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns an error if the sink must not be used without a confirmation, and a warning if it has changed otherwise.
+pub(crate) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+    let current = current(settings);
+    let Some(previous) = previous(sql, settings).await?.filter(|previous| *previous != current) else {
+        return Ok(None);
+    };
+    let source = source(settings);
+    let moved = format!("the events of {source} went to {}, and would now go to {}", previous.place, current.place);
+    if is_broker(&previous) && !is_broker(&current) {
+        let message = format!("[sink_change_unconfirmed] {moved}, so the broker would never receive them");
+        let remedy = "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at \
+                      records, use a second relay with its own name and slot";
+        return Ok(Some(Finding::error("sink.type", message, remedy)));
+    }
+    let message = format!("[sink_changed] {moved}, and earlier events are not published again");
+    Ok(Some(Finding::warning("sink", message, "")))
+}
+
+/// Returns the error for a change that needs a confirmation.
+pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+    Ok(change(sql, settings).await?.filter(|finding| finding.severity == Severity::Error))
+}
+
+/// Records the sink of a relay that is about to publish, and logs a change. The caller has checked for a [`refusal`].
+pub(crate) async fn adopt(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    match change(sql, settings).await? {
+        Some(finding) => events::finding(&finding),
+        None if destination::load(sql, &source(settings)).await?.is_some() => return Ok(()),
+        None => {}
+    }
+    destination::store(sql, &source(settings), &current(settings)).await
+}
+
+/// Records the sink during setup. A source that is not new keeps the one that it had.
+pub(crate) async fn set_up(sql: &sql::Session, settings: &Settings, is_new: bool) -> Result<(), PostgresError> {
+    let previous = previous(sql, settings).await?.filter(|_| !is_new);
+    destination::store(sql, &source(settings), &previous.unwrap_or_else(|| current(settings))).await
+}
+
+/// Records the configured sink, whatever the previous one was.
+pub(crate) async fn confirm(settings: &Settings) -> Result<(), CommandError> {
+    let confirm = async {
+        let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+        destination::store(&sql, &source(settings), &current(settings)).await?;
+        // Without walpost.destination, the periods are the only record.
+        if !settings.is_polling() && refusal(&sql, settings).await?.is_some() {
+            coverage::end_all(&sql, settings).await?;
+        }
+        Ok(())
+    };
+    confirm.await.map_err(|error| postgres_error(&error))
+}
+
+fn current(settings: &Settings) -> Destination {
+    Destination { sink: settings.sink().word().to_owned(), place: settings.sink().place() }
+}
+
+async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Destination>, PostgresError> {
+    let stored = destination::load(sql, &source(settings)).await?;
+    if stored.is_some() || settings.is_polling() {
+        return Ok(stored);
+    }
+    // Earlier releases recorded the sink type only in walpost.coverage.
+    let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(None) };
+    let periods = periods.load().await?;
+    let sink = periods.iter().find_map(|period| coverage::sink_of(period, settings));
+    let other = sink.filter(|sink| *sink != settings.sink().word());
+    Ok(other.map(|sink| Destination { sink: sink.to_owned(), place: sink.to_owned() }))
+}
+
+fn is_broker(destination: &Destination) -> bool {
+    ![Sink::Stdout.word(), Sink::Null.word()].contains(&destination.sink.as_str())
+}
+
+/// Names what holds the position. The relay's name does not, because a renamed relay continues from its slot.
+fn source(settings: &Settings) -> String {
+    match settings.outboxes().first().filter(|_| settings.is_polling()) {
+        Some(outbox) => format!("table {}", outbox.table),
+        None => format!("slot {}", settings.source().slot()),
+    }
+}

@@ -1,0 +1,50 @@
+//! Chooses the tables that protect a relay's events, and reports those that are missing.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::support::SupportTable;
+
+use crate::config::Settings;
+
+/// Returns the tables that this relay uses. `has_coverage` is whether `walpost.coverage` exists or is being created.
+pub(crate) fn tables(settings: &Settings, has_coverage: bool) -> Vec<SupportTable> {
+    let mut tables = vec![SupportTable::Destination];
+    if settings.is_polling() {
+        return tables;
+    }
+    if settings.checkpoint().is_beside_the_slot() {
+        tables.push(SupportTable::Horizon);
+        tables.extend(has_coverage.then_some(SupportTable::CoverageRange));
+    }
+    tables.extend(settings.dead_letter().is_used().then_some(SupportTable::Erased));
+    tables
+}
+
+/// Warns about each table that is missing, or that the role cannot read and write.
+pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let has_coverage = inspect::may_write(sql, "coverage").await? == Some(true);
+    let mut unusable = Vec::new();
+    for table in tables(settings, has_coverage) {
+        if !table.is_usable(sql).await? {
+            unusable.push(table);
+        }
+    }
+    if unusable.is_empty() {
+        return Ok(Vec::new());
+    }
+    let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");
+    let purposes = unusable.iter().map(|table| table.purpose()).collect::<Vec<_>>().join(", or ");
+    let message = format!("[support_table_missing] missing or not writable, so walpost cannot {purposes}");
+    Ok(vec![Finding::warning(subject, message, remedy(sql).await?)])
+}
+
+/// Returns the next step for a table that the role cannot use.
+pub(crate) async fn remedy(sql: &sql::Session) -> Result<String, PostgresError> {
+    let role = inspect::role(sql).await?.name;
+    let is_plain = role.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    let role = if is_plain { role } else { quote_identifier(&role) };
+    Ok(format!("as the owner of the outbox, run: walpost init --grant-to {role}"))
+}

@@ -1,0 +1,60 @@
+//! Keeps a fill from overtaking an unfinished backfill.
+//!
+//! A backfill publishes every row of its table that the stream does not bring, and that includes the rows of a gap. The
+//! fill therefore leaves such a table to the backfill. The backfill starts again, because those rows may sort before
+//! its cursor.
+
+use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::client::sql;
+
+use super::gap::{GapAnalysis, rows};
+use crate::backends::backfill;
+use crate::config::Settings;
+
+/// Finds the tables whose backfill is unfinished, and checks that each backfill would publish the gap.
+pub(super) async fn defer(
+    analysis: &mut GapAnalysis,
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<(), PostgresError> {
+    for pending in backfill::pending(sql, settings, false).await? {
+        let pending = match pending {
+            Ok(pending) => pending,
+            Err(finding) => {
+                analysis.obstacles.push(finding.without_severity());
+                continue;
+            }
+        };
+        let name = &pending.backfill.table;
+        let gap =
+            analysis.outboxes.iter().find(|outbox| outbox.table.name == *name).and_then(|outbox| outbox.gap.as_ref());
+        if let Some((gap, condition)) = gap.zip(pending.backfill.selection.condition.as_deref())
+            && let excluded @ 1.. = gap.unpublished_rows_without(sql, condition).await?
+        {
+            analysis.obstacles.push(format!(
+                "[fill_backfill_unfinished] the backfill of {name} has not finished, and its `where` excludes {} of \
+                 the gap, which a fill would publish ahead of older rows; widen `where` under [outbox.backfill]",
+                rows(excluded)
+            ));
+        }
+        analysis.warn(format!(
+            "[fill_backfill_unfinished] the backfill of {name} has not finished, so the fill leaves that table to it. \
+             The relay starts the backfill again, with duplicates, and publishes the rows of the gap in its order"
+        ));
+        analysis.deferred.push(name.clone());
+    }
+    Ok(())
+}
+
+/// Makes the backfills of these tables start again.
+pub(super) async fn restart(
+    sql: &sql::Session,
+    settings: &Settings,
+    tables: &[TableName],
+) -> Result<(), PostgresError> {
+    for table in tables {
+        sql.execute_batch(&backfill::restart_statement(settings, table)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! Advances the relay's [horizon](crate::backends::horizon) while it streams, and extends the ranges for pruning to it.
+//!
+//! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
+//! that position.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::position::SystemIdentifier;
+use walpost_core::wal::session::Session;
+use walpost_postgres::Error;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::horizon::{Sample, sample};
+
+use crate::backends::coverage::{self, Occasion};
+use crate::backends::horizon;
+use crate::config::Settings;
+use crate::telemetry::status::SharedStatus;
+
+/// The time between two samples while events arrive, and while none do.
+const INTERVAL: Duration = Duration::from_secs(5);
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
+
+/// How often to check whether the relay has passed the sample. The first check waits too, for the first events.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a stopping relay waits for a last sample, and for storing it.
+const LAST_SAMPLE_LIMIT: Duration = Duration::from_millis(500);
+const LAST_STORE_LIMIT: Duration = Duration::from_secs(2);
+
+/// Keeps the horizon during one session.
+pub(super) struct HorizonKeeper<'a> {
+    sql: &'a sql::Session,
+    settings: &'a Settings,
+    system: SystemIdentifier,
+    /// The samples that are not stored yet, oldest first.
+    pending: Vec<Sample>,
+}
+
+impl<'a> HorizonKeeper<'a> {
+    pub(super) fn new(sql: &'a sql::Session, settings: &'a Settings, system: SystemIdentifier, first: Sample) -> Self {
+        Self { sql, settings, system, pending: vec![first] }
+    }
+
+    pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
+        let mut sampled_at = Instant::now();
+        let mut events_at_sample = None;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let Some((durable, open_dead_letters)) = status.durable() else { continue };
+            if let Some(&oldest) = self.pending.first() {
+                if durable >= oldest.position {
+                    self.store(oldest, open_dead_letters).await;
+                    self.pending.clear();
+                }
+                continue;
+            }
+            let events = status.lock().totals.counters.events;
+            let interval = if events_at_sample == Some(events) { IDLE_INTERVAL } else { INTERVAL };
+            if sampled_at.elapsed() >= interval
+                && let Ok(sample) = sample(self.sql).await
+            {
+                sampled_at = Instant::now();
+                // An open transaction keeps the sample from covering the events so far.
+                events_at_sample = (!sample.is_held_back).then_some(events);
+                self.pending.push(sample);
+            }
+        }
+    }
+
+    /// Takes a last sample, before the session stops reading.
+    pub(super) async fn prepare_stop(&mut self) {
+        if let Ok(Ok(sample)) = timeout(LAST_SAMPLE_LIMIT, sample(self.sql)).await {
+            self.pending.push(sample);
+        }
+    }
+
+    /// Stores the latest sample that a stopped session has passed.
+    pub(super) async fn finish(self, session: &Session) {
+        if let Some(&passed) = self.pending.iter().rfind(|sample| sample.position <= session.durable_position()) {
+            // An earlier horizon is valid too.
+            let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters())).await;
+        }
+    }
+
+    async fn store(&self, sample: Sample, open_dead_letters: u64) {
+        let Self { sql, settings, system, .. } = *self;
+        if !settings.checkpoint().is_beside_the_slot() {
+            return;
+        }
+        // Another relay's prune can read the DLQ table, but not this relay's DLQ topic.
+        let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
+        let stored: Result<(), Error> = async {
+            horizon::store(sql, settings, system, sample.xid, releases).await?;
+            coverage::update(sql, settings, Occasion::Settled { horizon: sample.xid }).await
+        }
+        .await;
+        if let Err(error) = stored {
+            tracing::debug!(reason = chain(&error), "cannot store the horizon");
+        }
+    }
+}
