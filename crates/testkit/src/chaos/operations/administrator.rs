@@ -216,20 +216,18 @@ impl Round<'_> {
         self.database.disconnect_standby()?;
         self.pause(random.millis(0, 400))?;
         let session = self.database.session()?;
-        if hangs {
-            self.database.walpost.stall();
+        let lost = self.application.write_once(&Transaction::new(MAIN, "failover", ROWS_DURING_LAG))?;
+        if let Some(last) = lost.last().filter(|_| hangs) {
+            // Only the later IDs are used again.
+            session.run(&format!("BEGIN; SELECT FROM app.outbox WHERE event_id = '{last}' FOR SHARE SKIP LOCKED"))?;
         }
-        self.application.write_once(&Transaction::new(MAIN, "failover", ROWS_DURING_LAG))?;
-        if hangs {
-            session.run("BEGIN; SELECT FROM app.outbox WHERE status = 'pending' FOR SHARE SKIP LOCKED")?;
-            self.database.walpost.pass();
-        }
-        self.pause(Duration::from_millis(600))?;
+        self.pause(Duration::from_secs(1))?;
         self.database.promote_standby()?;
         self.history.has_failed_over = true;
         self.application.write_once(&Transaction::new(MAIN, "failover", ROWS_DURING_LAG))?;
         self.database.walpost.pass();
-        self.history.end_step(Outcome::Succeeded, &format!("promoted at {:.1?}", self.clock.now()));
+        let hang = if hangs { ", after a hang" } else { "" };
+        self.history.end_step(Outcome::Succeeded, &format!("promoted at {:.1?}{hang}", self.clock.now()));
         Ok(())
     }
 }
