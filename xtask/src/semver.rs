@@ -24,10 +24,7 @@ pub(crate) fn run() -> Result<()> {
     let root = services_folder().join(format!("cargo-semver-checks-{VERSION}"));
     let program = root.join("bin/cargo-semver-checks");
     if !program.exists() {
-        // An optimized build takes much longer than it saves.
-        let install = ["install", "--locked", "--debug", "--version", VERSION, "cargo-semver-checks", "--root"];
-        let root = root.display().to_string();
-        run_cargo(&[&install[..], &[&root]].concat(), &[("CARGO_PROFILE_DEV_DEBUG", "false")])?;
+        install(&root.display().to_string())?;
     }
     let mut command = Command::new(&program);
     // The version number stays the same, so the tool cannot infer that only additions are allowed.
@@ -41,4 +38,12 @@ pub(crate) fn run() -> Result<()> {
         "cargo-semver-checks found a breaking change since {BASELINE}, or could not run: {status}"
     );
     Ok(())
+}
+
+/// Builds without optimization, which the tool's own `dev` profile turns on for its 400 dependencies.
+fn install(root: &str) -> Result<()> {
+    let install = ["install", "--locked", "--root", root, "--version", VERSION, "cargo-semver-checks"];
+    let profile =
+        ["--debug", "--config", r#"profile.dev.package."*".opt-level=0"#, "--config", "profile.dev.debug=false"];
+    run_cargo(&[&install[..], &profile].concat(), &[])
 }
