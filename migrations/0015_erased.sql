@@ -19,3 +19,6 @@ CREATE TABLE IF NOT EXISTS walpost.erased (
 );
 
 COMMENT ON TABLE walpost.erased IS 'Events that walpost dlq erase has removed. Deleting a row lets walpost publish it.';
+
+-- Every role that may publish rows must see which ones are erased.
+GRANT SELECT ON walpost.erased TO PUBLIC;

@@ -130,19 +130,16 @@ fn assert_round_passes(seed: u64) {
 }
 
 #[test]
-#[ignore = "slow: a round of operations"]
 fn operations_with_a_backfill_a_migration_and_a_fill() {
     assert_round_passes(43);
 }
 
 #[test]
-#[ignore = "slow: a round of operations"]
 fn operations_with_an_erasure_and_renamed_tenants() {
     assert_round_passes(148);
 }
 
 #[test]
-#[ignore = "slow: a round of operations"]
 fn operations_in_poll_mode_with_a_failover_and_a_changed_sink() {
     assert_round_passes(18);
 }

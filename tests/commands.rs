@@ -552,7 +552,7 @@ impl Drop for Redirected {
 #[test]
 fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
     let mut rig = Rig::ready("unread", &["public.outbox"]);
-    rig.configure(|config| config.stdout());
+    rig.use_stdout();
     let (reader, writer) = std::io::pipe().unwrap();
     let relay = Redirected::start(&rig, &["run"], writer);
     rig.insert("key", 0, 1);

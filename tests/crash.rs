@@ -116,7 +116,8 @@ fn graceful_stop_confirms_all_published_rows() {
 /// Starts a relay whose standard output is not read, and gives it more rows than a pipe can buffer.
 fn stuck_relay(label: &str, stop_timeout_ms: &str) -> (Rig, Relay) {
     let mut rig = Rig::ready(label, &["public.outbox"]);
-    rig.configure(|config| config.stdout().set("stop", "timeout_ms", stop_timeout_ms));
+    rig.use_stdout();
+    rig.configure(|config| config.set("stop", "timeout_ms", stop_timeout_ms));
     let relay = rig.start_streaming();
     relay.stall_output(true);
     rig.insert("key", 0, 5_000);

@@ -39,7 +39,8 @@ fn wait_until_confirmed(rig: &Rig, limit: Duration) {
 fn row_of_200_mb_needs_at_most_three_times_its_size() {
     let mut rig = Rig::ready("row_200_mb", &["public.outbox"]);
     rig.follow_idle_wal();
-    rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
+    rig.use_stdout();
+    rig.configure(|config| config.set("sink", "type", r#""null""#));
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE_ROW_BYTES);
     wait_until_confirmed(&rig, 2 * LIMIT);

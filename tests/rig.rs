@@ -228,6 +228,12 @@ impl Rig {
         self.walpost.configure(&self.config).unwrap();
     }
 
+    /// Selects the stdout sink, as if the rig had been set up with it.
+    pub(crate) fn use_stdout(&mut self) {
+        self.sql("DELETE FROM walpost.destination; DELETE FROM walpost.coverage; DELETE FROM walpost.coverage_range");
+        self.configure(Config::stdout);
+    }
+
     /// Makes the slot advance past the WAL of other tables within a second, however little there is.
     pub(crate) fn follow_idle_wal(&mut self) {
         self.configure(|config| {

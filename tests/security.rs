@@ -71,7 +71,8 @@ pub(crate) fn guarded(label: &str) -> (Rig, String) {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), shared_kafka(), label, &["public.outbox"]);
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!("{}; {}; {}", create_role(&role), grants(&role), grants(BY_SOCKET)));
-    rig.configure(|config| config.stdout().set("log", "level", VERBOSE_LOG));
+    rig.use_stdout();
+    rig.configure(|config| config.set("log", "level", VERBOSE_LOG));
     (rig, role)
 }
 

@@ -207,3 +207,16 @@ fn closes_its_transaction_while_it_waits_for_the_broker() {
     relay.wait_for_log("[backfill_finished] … 10001", LIMIT).unwrap();
     stop(relay);
 }
+
+#[test]
+fn warns_if_it_resumes_without_its_condition() {
+    let (mut rig, _) = events_rig("backfill_where_removed");
+    insert(&rig, "old", 2, "1 day");
+    rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
+    rig.init();
+    let relay = rig.database.name();
+    rig.sql(&format!(
+        "INSERT INTO walpost.backfill VALUES ('{relay}', 'public', 'events', 1, '{{id}}', true, '{{1}}', 1)"
+    ));
+    assert!(catch_up(&rig).log.says("[backfill_where_removed] … DELETE FROM walpost.backfill"));
+}

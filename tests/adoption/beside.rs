@@ -1,7 +1,7 @@
 //! A prune beside other relays, other prunes, the application and its migrations.
 
 use walpost_testkit::relay::{Config, Says};
-use walpost_testkit::servers::shared_kafka;
+use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::prune::{archive_directory, archived};
 use super::{catch_up, events_rig, insert, keys, prune_published, stop};
@@ -189,4 +189,68 @@ fn a_renamed_table_keeps_the_rows_of_its_dead_letters_and_gets_a_warning() {
     stop(relay);
     prune_published(&rig).assert_success();
     assert_eq!(rig.value("SELECT count(*) FROM renamed"), "1");
+}
+
+#[test]
+fn refuses_to_prune_while_a_backfill_is_unfinished() {
+    let (mut rig, _) = events_rig("beside_backfill");
+    rig.init();
+    insert(&rig, "published", 1, "0");
+    catch_up(&rig);
+    rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
+    rig.init();
+    prune_published(&rig).assert_said(4, &["[prune_unproven] … its backfill has not finished"]);
+    catch_up(&rig);
+    rig.sql("INSERT INTO walpost.backfill VALUES ('other', 'public', 'events', 1, '{id}', false)");
+    prune_published(&rig).assert_said(4, &["[prune_unproven] … \"other\" has not finished its backfill"]);
+    rig.sql("UPDATE walpost.backfill SET finished_at = now()");
+    prune_published(&rig).assert_said(0, &["removed 1 row"]);
+}
+
+#[test]
+fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
+    let mut rig = Rig::empty("beside_modes");
+    let use_mode = |rig: &mut Rig, mode: &str| {
+        let name = format!("{}_{mode}", rig.database.name());
+        let config = Config::new(&rig.database.url(), &name).stdout().set("source", "mode", &format!("{mode:?}"));
+        let router = [("table.field.event.key", "aggregate_id"), ("route.by.field", "aggregate_id")];
+        rig.configure(|_| config.outbox("public.outbox", &router));
+    };
+    use_mode(&mut rig, "poll");
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    use_mode(&mut rig, "wal");
+    rig.init();
+    rig.sql("SELECT walpost.enqueue('order', key, 'E', '{}') FROM unnest(ARRAY['good', 'not a topic']) AS key");
+    catch_up(&rig);
+    prune_published(&rig).assert_said(4, &["[prune_unproven] … poll mode", "DELETE FROM walpost.destination"]);
+    use_mode(&mut rig, "poll");
+    rig.sql("UPDATE outbox SET status = 'sent', sent_at = now()");
+    prune_published(&rig).assert_said(4, &["[prune_unproven] … dead letters"]);
+    rig.sql("DELETE FROM walpost.destination WHERE source = 'table public.outbox'");
+    use_mode(&mut rig, "wal");
+    catch_up(&rig);
+    prune_published(&rig).assert_said(0, &["removed 1 row"]);
+}
+
+#[test]
+fn warns_if_nothing_can_end_a_long_read() {
+    let (mut rig, _) = events_rig("beside_unwatched");
+    rig.sql(
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END';
+         CREATE TRIGGER slow AFTER DELETE ON events EXECUTE FUNCTION slow()",
+    );
+    rig.init();
+    insert(&rig, "published", 1, "0");
+    catch_up(&rig);
+    let role = format!("{}_role", rig.database.name());
+    rig.sql(&format!("CREATE ROLE {role} SUPERUSER LOGIN"));
+    let url = shared_postgres().url_for(&role, None, rig.database.name());
+    rig.configure(|config| config.set("source", "url", &format!("{url:?}")));
+    let prune = rig.walpost.begin(&["prune", "--older-than", "published", "--yes"]).unwrap();
+    let sessions = format!("FROM pg_stat_activity WHERE usename = '{role}'");
+    eventually("the deletion", || rig.value(&format!("SELECT count(*) {sessions} AND wait_event = 'PgSleep'")) == "1");
+    rig.sql(&format!("ALTER ROLE {role} NOLOGIN"));
+    rig.sql(&format!("SELECT pg_terminate_backend(pid) {sessions} AND wait_event IS DISTINCT FROM 'PgSleep'"));
+    prune.wait_for_log("[read_unwatched]", LIMIT).unwrap();
+    rig.sql(&format!("SELECT pg_terminate_backend(pid) {sessions}"));
 }

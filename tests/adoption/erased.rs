@@ -1,6 +1,7 @@
 //! Nothing publishes an event that `walpost dlq erase` has removed.
 
-use walpost_testkit::relay::Says;
+use walpost_testkit::relay::{Config, Says};
+use walpost_testkit::servers::shared_kafka;
 
 use super::{catch_up, counts, events_rig, ids, insert, records, stop};
 use crate::dead_letters::wait_for_open;
@@ -72,8 +73,41 @@ fn route_selects_one_meaning_of_a_key() {
     wait_for_open(&rig, 3);
     let erase = |more: &[&str]| rig.call(&[&["dlq", "erase", "--key", "42"], more].concat());
     erase(&[]).assert_said(0, &["[dlq_erase_ambiguous]", "--route"]);
-    erase(&["--route", "typo", "--yes"]).assert_said(0, &["erased 0 dead letters"]);
+    erase(&["--route", "typo", "--yes"])
+        .assert_said(0, &["[dlq_no_match] … customer! … order!", "erased 0 dead letters"]);
     erase(&["--route", "customer!", "--yes"]).assert_said(0, &["erased 1 dead letter"]);
     assert_eq!(rig.sql("SELECT route, state FROM walpost.dead_letter"), [["order!", "waiting"], ["order!", "waiting"]]);
     stop(relay);
+}
+
+#[test]
+fn an_event_stays_erased_if_its_table_was_renamed_before() {
+    let (mut rig, topic) = events_rig("erased_renamed");
+    rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
+    rig.init();
+    rig.sql("INSERT INTO events (aggregateid, headers) VALUES ('person', '1')");
+    catch_up(&rig);
+    rig.sql("UPDATE events SET headers = NULL; ALTER TABLE events RENAME TO renamed");
+    let config = Config::new(&rig.database.url(), rig.database.name()).kafka(shared_kafka().bootstrap());
+    rig.configure(|_| config.outbox("public.renamed", &[("route.topic.replacement", &topic)]));
+    let relay = rig.start_streaming();
+    rig.call(&["dlq", "erase", "--key", "person", "--yes"]).assert_said(0, &["erased 1 dead letter"]);
+    stop(relay);
+    assert_eq!(counts(&rig.call(&["reconcile", "--since", "1h", "--json"])), "erased=1");
+}
+
+#[test]
+fn another_role_sees_the_erased_events_or_publishes_nothing() {
+    let mut rig = with_erased_events("erased_role", |_| ());
+    let role = rig.database.name().to_owned();
+    rig.sql(&format!(
+        "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role};
+         GRANT ALL ON events, walpost.checkpoint, walpost.dead_letter TO {role}"
+    ));
+    rig.walpost.set_variable("WALPOST_SOURCE__URL", &rig.database.endpoint().url_for(&role, None, &role));
+    let publish = ["reconcile", "--since", "1h", "--publish-missing", "--yes"];
+    rig.call(&publish).assert_said(0, &["nothing to publish"]);
+    rig.sql("REVOKE SELECT ON walpost.erased FROM PUBLIC");
+    rig.call(&publish).assert_said(4, &["[support_table_missing] … walpost.erased"]);
+    assert_only_the_other_event(&rig);
 }

@@ -84,6 +84,7 @@ fn partitioned(label: &str) -> Rig {
 fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
     for (leave, come_back) in [
         ("ALTER TABLE rest SET UNLOGGED", "ALTER TABLE rest SET LOGGED"),
+        ("ALTER TABLE rest SET UNLOGGED", "ALTER TABLE rest SET LOGGED; ALTER TABLE events ALTER payload DROP DEFAULT"),
         ("ALTER TABLE events DETACH PARTITION rest", "ALTER TABLE events ATTACH PARTITION rest DEFAULT"),
     ] {
         let rig = partitioned("proof_bypassed");
@@ -100,14 +101,26 @@ fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
 }
 
 #[test]
-fn prunes_partitions_after_a_migration_that_rewrites_them() {
-    for migration in ["VACUUM FULL events", "ALTER TABLE events ALTER payload TYPE varchar(9) USING payload || ''"] {
-        let rig = partitioned("proof_rewritten");
-        add(&rig, "events", "published");
-        rig.sql(migration);
-        catch_up(&rig);
-        prune_published(&rig).assert_said(0, &["removed 1 row"]);
-    }
+fn keeps_rows_that_were_loaded_into_a_new_unlogged_partition() {
+    let rig = partitioned("proof_loaded");
+    rig.sql(
+        "CREATE UNLOGGED TABLE new PARTITION OF events FOR VALUES IN ('loaded');
+         INSERT INTO events (aggregateid) VALUES ('loaded');
+         ALTER TABLE new SET LOGGED",
+    );
+    assert!(catch_up(&rig).log.says("[rows_unproven] … public.new"));
+    prune_published(&rig).assert_said(0, &["removed 0 rows"]);
+}
+
+#[test]
+fn prunes_old_and_new_partitions_after_vacuum_full() {
+    let rig = partitioned("proof_rewritten");
+    rig.sql("CREATE TABLE new PARTITION OF events FOR VALUES IN ('new')");
+    add(&rig, "events", "old");
+    add(&rig, "events", "new");
+    rig.sql("VACUUM FULL events");
+    catch_up(&rig);
+    prune_published(&rig).assert_said(0, &["removed 2 rows"]);
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn refuses_a_topic_that_does_not_exist() {
 
 #[test]
 fn reads_a_local_time_column_in_its_zone() {
-    let (mut rig, _) = events_rig("reconcile_zone");
+    let (mut rig, topic) = events_rig("reconcile_zone");
     rig.sql("ALTER TABLE events ALTER created_at TYPE timestamp, ALTER created_at SET DEFAULT now() AT TIME ZONE 'America/Denver'");
     rig.configure(|config| config.outbox_key("time_zone", r#""America/Denver""#));
     rig.init();
@@ -104,4 +104,23 @@ fn reads_a_local_time_column_in_its_zone() {
     catch_up(&rig);
     assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1");
     rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["0 rows to remove"]);
+    rig.sql(&format!("ALTER DATABASE {} SET TimeZone = 'America/Denver'", rig.database.name()));
+    rig.configure(|config| config.outbox("public.events", &[("route.topic.replacement", &topic)]));
+    rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["warning: [time_zone_unset]"]);
+    reconcile(&rig, &["--ignore", "unknown"]).assert_said(0, &["[time_zone_unset]"]);
+}
+
+#[test]
+fn a_deleted_record_is_unverifiable_and_a_later_row_is_missing() {
+    let mut rig = Rig::empty("reconcile_deleted");
+    rig.sql("CREATE TABLE events (id int PRIMARY KEY, aggregateid text, payload text, created_at timestamptz)");
+    let topic = rig.add_table("public.events", "events", &[("table.field.event.timestamp", "created_at")]);
+    rig.sql("INSERT INTO events VALUES (3, 'key', '', now())");
+    rig.init();
+    rig.sql("INSERT INTO events VALUES (1, 'key', '', now() - interval '50 min')");
+    rig.sql("INSERT INTO events VALUES (2, 'key', '', now() - interval '40 min')");
+    catch_up(&rig);
+    let first = &records(&rig)[0];
+    shared_kafka().delete_records(&topic, first.partition, 1).unwrap();
+    assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1 missing=1 unverifiable=1");
 }

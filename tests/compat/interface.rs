@@ -85,7 +85,8 @@ fn add_json_fields(names: &mut Names) {
         }
     };
     let mut rig = Rig::ready("interface", &["public.outbox"]);
-    rig.configure(|config| config.stdout().set("log", "format", r#""json""#).unset("log", "level"));
+    rig.use_stdout();
+    rig.configure(|config| config.set("log", "format", r#""json""#).unset("log", "level"));
     let relay = rig.start();
     wait_until_ready(&relay);
     rig.insert("good", 0, 1);

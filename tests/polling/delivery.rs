@@ -101,6 +101,7 @@ fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
     const BACKLOG: i64 = 8_000;
     for (label, analyzes_backlog) in [("poll_plan_empty", false), ("poll_plan_full", true)] {
         let mut rig = Polling::ready(label);
+        rig.sql("DELETE FROM walpost.destination");
         rig.configure(|config| config.stdout().set("sink", "type", r#""null""#).set("poll", "batch_rows", "100"));
         rig.sql(&format!(
             "ALTER TABLE outbox SET (autovacuum_enabled = off); CREATE INDEX ON outbox (status); \
@@ -150,6 +151,7 @@ fn unordered_instances_claim_each_row_once_and_take_over_expired_claims() {
 #[test]
 fn large_rows_do_not_fill_the_memory() {
     let mut rig = Polling::ready("poll_large");
+    rig.sql("DELETE FROM walpost.destination");
     rig.configure(|config| {
         config.stdout().set("sink", "type", r#""null""#).set("limits", "in_flight_bytes", "8000000")
     });

@@ -208,3 +208,20 @@ fn notices_a_partition_that_was_truncated_or_dropped_in_the_gap() {
         preview.assert_said(4, &["[fill_rows_maybe_deleted] … truncated"]);
     }
 }
+
+#[test]
+fn a_key_ends_with_its_newest_event_although_an_old_row_was_updated() {
+    let mut rig = Rig::empty("fill_updated_old");
+    rig.sql(&format!(
+        "CREATE TABLE outbox ({SERIAL}, {COLUMNS});
+         INSERT INTO outbox (aggregateid, payload, created_at) VALUES
+             ('k', 'first', now() - interval '9 days'), ('k', 'second', now() - interval '8 days'),
+             ('k', 'third', now() - interval '7 days'), ('other', 'other', now() - interval '7 days')"
+    ));
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
+    publish_one_row_and_lose_the_slot(&rig, "outbox");
+    rig.sql("UPDATE outbox SET payload = 'changed' WHERE payload = 'second'");
+    let ended = fill(&rig, BY_COLUMN);
+    ended.assert_said(0, &["[fill_older_rows]"]);
+    assert_eq!(payloads(&ended), ["changed", "third"]);
+}

@@ -87,7 +87,7 @@ impl Matrix {
         let made = Command::new("sh").args(["-c", MAKE_CERTIFICATES]).current_dir(&directory).output().unwrap();
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
         let mut rig = Rig::ready_on(server.endpoint(), shared_kafka(), label, &["public.outbox"]);
-        rig.configure(|config| config.stdout());
+        rig.use_stdout();
         let roles = ["by_certificate", "plain_only", "tls_only", "trusted", "by_password"];
         rig.sql(&roles.map(|role| format!("CREATE ROLE {role} SUPERUSER LOGIN PASSWORD 'secret';")).concat());
         Self { rig, directory, server }

@@ -137,7 +137,8 @@ fn reports_pause_while_sink_is_blocked() {
     let postgres = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "blocked", &["public.outbox"]);
     // The session outlasts the test, so only a report before its end can be seen.
-    rig.configure(|config| config.stdout().set("stop", "timeout_ms", "600000"));
+    rig.use_stdout();
+    rig.configure(|config| config.set("stop", "timeout_ms", "600000"));
     let relay = rig.start_streaming();
     relay.stall_output(true);
     rig.insert("key", 0, 2000);

@@ -60,6 +60,7 @@ fn an_upgraded_relay_publishes_and_warns_until_init_has_added_its_tables() {
     let owner = rig.database.url();
     let own = shared_postgres().url_for(&role, None, &role);
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &own);
+    rig.call(&["init"]).assert_said(0, &["warning: [support_table_missing]"]);
     let relay = rig.start_streaming();
     rig.insert("key", 0, 3);
     rig.assert_delivered(Repeats::Forbidden);

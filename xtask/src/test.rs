@@ -28,8 +28,17 @@ const WITH_SLOW: &[&str] = &["--include-ignored", "--skip", SOAK];
 
 /// The tests that `--full` runs on each other PostgreSQL version: delivery, catalog queries, slot states and polling.
 /// Compression does not depend on the version.
-const ON_OTHER_VERSIONS: &[&str] =
-    &["delivery::", "describing::catalog_", "slot::", "polling::", "--skip", "events_arrive_by_every_codec"];
+const ON_OTHER_VERSIONS: &[&str] = &[
+    "delivery::",
+    "describing::catalog_",
+    "describing::renames",
+    "repair::proof",
+    "adoption::beside",
+    "slot::",
+    "polling::",
+    "--skip",
+    "events_arrive_by_every_codec",
+];
 
 /// The tests that depend on the optional features. TLS is among them, because the AWS SDK brings another TLS provider.
 const WITH_FEATURES: &[&str] =

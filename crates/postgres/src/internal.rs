@@ -8,8 +8,10 @@ pub mod support;
 
 /// The proof on which pruning relies, and the steps of a prune that the released types lack.
 pub mod retention {
-    pub use crate::retention::leaves::{Leaf, leaves, schema_move};
-    pub use crate::retention::other_relays::{OtherRelay, has_live_pollers, open_event_ids, other_relays};
+    pub use crate::retention::leaves::{Leaf, has_moved_during, leaves};
+    pub use crate::retention::other_relays::{
+        OtherRelay, backfilling_relays, has_live_pollers, open_event_ids, other_relays,
+    };
     pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
     pub use crate::retention::proof::Proof;
     pub use crate::retention::prune::{pruner, try_lock, unlock};

@@ -17,7 +17,7 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::{Gap, Ranges, Subject, Update, leaves, schema_move};
+use walpost_postgres::internal::retention::{Gap, Ranges, Subject, Update, has_moved_during, leaves};
 use walpost_postgres::retention::coverage::{Period, Periods};
 
 use crate::backends::{factory, tables};
@@ -57,18 +57,22 @@ pub(crate) async fn publications_on(
 }
 
 /// Describes everything that must stay the same during an outbox's period.
-pub(crate) async fn setup_of(
+fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) -> String {
+    let entries = Coverage::of(publications, &factory::subject(settings)).fingerprint(&outbox.table);
+    // Dead letters name their rows by the ID column.
+    let id = &outbox.router.options().table_field_event_id;
+    format!("{} {} {id} {entries}", settings.source().slot(), settings.sink().word())
+}
+
+/// Returns whether nothing that could make the relay skip rows has changed since the outbox's period began.
+pub(crate) async fn is_unchanged(
     sql: &sql::Session,
     settings: &Settings,
     publications: &[Publication],
     outbox: &Outbox,
-) -> Result<String, PostgresError> {
-    let entries = Coverage::of(publications, &factory::subject(settings)).fingerprint(&outbox.table);
-    // Dead letters name their rows by the ID column.
-    let id = &outbox.router.options().table_field_event_id;
-    // Leaving a published schema and returning to it changes no entry.
-    let moved = schema_move(sql, &outbox.table).await?.map(|xid| format!(" moved:{xid}")).unwrap_or_default();
-    Ok(format!("{} {} {id} {entries}{moved}", settings.source().slot(), settings.sink().word()))
+    period: &Period,
+) -> Result<bool, PostgresError> {
+    Ok(period.setup == setup_of(settings, publications, outbox) && !has_moved_during(sql, period).await?)
 }
 
 /// Returns the sink type of a period, if it was begun with the configured slot.
@@ -107,16 +111,18 @@ pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Oc
     let mut begun = Vec::new();
     for outbox in &outboxes {
         let table = &outbox.table;
-        let setup = setup_of(sql, settings, &publications, outbox).await?;
         let period = stored.iter().find(|period| period.table == *table);
-        let valid = period.filter(|period| period.setup == setup && continues(period.awaits_start, occasion));
+        let valid = match period.filter(|period| continues(period.awaits_start, occasion)) {
+            Some(period) if is_unchanged(sql, settings, &publications, outbox, period).await? => Some(period),
+            _ => None,
+        };
         match (valid, occasion) {
             (Some(Period { awaits_start: Some(_), .. }), Occasion::Start { .. }) => periods.confirm(table).await?,
             (Some(_), _) => {}
             // Whoever ended the period is about to skip rows.
             (None, Occasion::Settled { .. }) if period.is_none() => {}
             (None, _) => {
-                periods.begin(table, &setup, occasion.awaited_start()).await?;
+                periods.begin(table, &setup_of(settings, &publications, outbox), occasion.awaited_start()).await?;
                 begun.push(table);
             }
         }

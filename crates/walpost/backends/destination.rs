@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
@@ -31,7 +32,7 @@ pub(crate) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Op
     if is_broker(&previous) && !is_broker(&current) {
         let message = format!("[sink_change_unconfirmed] {moved}, so the broker would never receive them");
         let remedy = "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at \
-                      records, use a second relay with its own name and slot";
+                      records, use a test database";
         return Ok(Some(Finding::error("sink.type", message, remedy)));
     }
     let message = format!("[sink_changed] {moved}, and earlier events are not published again");
@@ -97,7 +98,12 @@ fn is_broker(destination: &Destination) -> bool {
 /// Names what holds the position. The relay's name does not, because a renamed relay continues from its slot.
 fn source(settings: &Settings) -> String {
     match settings.outboxes().first().filter(|_| settings.is_polling()) {
-        Some(outbox) => format!("table {}", outbox.table),
+        Some(outbox) => polled_source(&outbox.table),
         None => format!("slot {}", settings.source().slot()),
     }
+}
+
+/// Returns the name under which a polled table's destination is stored.
+pub(crate) fn polled_source(table: &TableName) -> String {
+    format!("table {table}")
 }

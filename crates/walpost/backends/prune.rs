@@ -3,6 +3,7 @@
 //! [`walpost_postgres::retention`] describes the proof.
 
 pub(crate) mod archive;
+mod other_readers;
 mod poll;
 mod target;
 
@@ -254,6 +255,7 @@ impl Inspector<'_> {
         criteria.id_column.clone_from(&subject.id_column);
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
         let slowest_relay = self.slowest_relay(&table).await?;
+        other_readers::in_wal_mode(sql, settings, &table.name, slowest_relay.as_ref()).await?;
         criteria.dead_letters = self.dead_letters(&table, slowest_relay.as_ref()).await?;
         let ranges = Ranges::open(sql, settings.name()).await?;
         let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
@@ -280,19 +282,15 @@ impl Inspector<'_> {
         if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
             return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
         }
-        let setup = coverage::setup_of(sql, settings, &self.publications, outbox).await?;
         let (cause, remedy) = match self.periods.iter().find(|period| period.table == *table) {
             None if !settings.checkpoint().is_beside_the_slot() => {
                 ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
             }
             None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
-            Some(period) if period.setup != setup => {
+            Some(period) if !coverage::is_unchanged(sql, settings, &self.publications, outbox, period).await? => {
                 ("the publication, schema, slot, sink type or ID column differs from what the relay last used", START)
             }
             Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
-            Some(_) if retention::has_live_pollers(sql, table).await? => {
-                ("a relay in poll mode also publishes the table", "prune with that relay's configuration, or stop it")
-            }
             Some(period) => match coverage::subject(sql, settings, &self.publications, outbox, period.clone()).await? {
                 Some(subject) => return Ok(subject),
                 None => ("no publication has the table", "run: walpost check"),
@@ -317,7 +315,7 @@ impl Inspector<'_> {
         };
         let of_renamed = self.settled.dead_letters.iter().filter(|(name, _)| !is_known(name));
         ids.extend(of_renamed.flat_map(|(_, ids)| ids).cloned().collect::<BTreeSet<_>>());
-        match (retention::open_event_ids(self.sql, table).await?, other) {
+        match (retention::open_event_ids(self.sql, &table.name, table.id).await?, other) {
             (Some(in_table), _) => ids.extend(in_table),
             (None, None) => {}
             (None, Some(OtherRelay { name, .. })) => {

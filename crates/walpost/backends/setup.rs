@@ -267,6 +267,11 @@ impl Preparation {
         Ok(())
     }
 
+    /// Warns about the tables that the role could neither create nor use.
+    pub(crate) async fn missing_support(&self, settings: &Settings) -> Result<Vec<Finding>, SetupError> {
+        Ok(support::findings(&self.sql, settings).await?)
+    }
+
     /// Checks each router against its table, or against the reference table if the plan creates it.
     fn router_errors(&self, settings: &Settings) -> Vec<Finding> {
         let reference = self.setup.with_outbox.then(setup::reference_table);

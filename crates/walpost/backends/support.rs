@@ -5,6 +5,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::SupportTable;
 
 use crate::config::Settings;
@@ -41,10 +42,22 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     Ok(vec![Finding::warning(subject, message, remedy(sql).await?)])
 }
 
+/// Returns an error if events may have been erased, and the role cannot see which.
+pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
+    if erased::access(sql).await? != Some(false) {
+        return Ok(None);
+    }
+    let role = quote_identifier(&inspect::role(sql).await?.name);
+    let message = "[support_table_missing] the role cannot read the table, so it could publish erased events";
+    let remedy =
+        format!("as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.erased TO {role}");
+    Ok(Some(Finding::error("walpost.erased", message, remedy)))
+}
+
 /// Returns the next step for a table that the role cannot use.
 pub(crate) async fn remedy(sql: &sql::Session) -> Result<String, PostgresError> {
     let role = inspect::role(sql).await?.name;
     let is_plain = role.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
     let role = if is_plain { role } else { quote_identifier(&role) };
-    Ok(format!("as the owner of the outbox, run: walpost init --grant-to {role}"))
+    Ok(format!("run: walpost init --grant-to {role}, with the owner's URL in WALPOST_SOURCE__URL"))
 }

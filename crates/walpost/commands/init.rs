@@ -48,6 +48,11 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
         if with_enqueue {
             poll::add_enqueue(settings, true).await?;
         }
+        if preparation.plan.is_empty() {
+            for finding in preparation.missing_support(settings).await? {
+                say!("-- warning: {}", finding.without_severity());
+            }
+        }
         say!("-- dry run: nothing was changed");
         preparation.check_privileges()?;
         return Ok(Exit::Success);
@@ -66,6 +71,9 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
     }
     for warning in preparation.warnings(settings).await {
         say!("note: {warning}");
+    }
+    for finding in preparation.missing_support(settings).await? {
+        say!("warning: {}", finding.without_severity());
     }
     match position {
         Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),

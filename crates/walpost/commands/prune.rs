@@ -12,8 +12,9 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
-use crate::backends::polled::Polled;
+use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
+use crate::backends::schema_check::local_time;
 use crate::backends::setup::SetupError;
 use crate::backends::{dlq_admin, long_reads, orphaned_dlq, slot_copy};
 use crate::config::Settings;
@@ -44,6 +45,9 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
     let request = Request { older_than, by: options.by.as_deref(), archive };
     let work = async {
+        if !older_than.is_zero() {
+            print_time_zone_warnings(&settings).await?;
+        }
         match Polled::of(&settings) {
             Some(polled) => run_polled(polled, request, options.is_agreed).await?,
             None => run(&settings, request, options.is_agreed).await?,
@@ -55,6 +59,15 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
         say!("dry run, nothing was changed; to apply, add --yes");
     }
     Ok(Exit::Success)
+}
+
+/// In the wrong time zone, rows expire hours too early or too late.
+async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError> {
+    let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+    for finding in local_time::of_outboxes(&sql, settings).await? {
+        say!("warning: {}", finding.without_severity());
+    }
+    Ok(())
 }
 
 async fn run_polled(polled: Polled<'_>, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {

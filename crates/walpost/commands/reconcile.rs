@@ -41,9 +41,10 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 use super::counted;
 use crate::backends::dlq_admin::EventIds;
 use crate::backends::polled::Polled;
+use crate::backends::schema_check::local_time;
 use crate::backends::setup::SetupError;
 use crate::backends::tables::Readable;
-use crate::backends::{backfill, coverage, dlq_admin, long_reads, patterns, slot_copy};
+use crate::backends::{backfill, coverage, dlq_admin, long_reads, patterns, slot_copy, support};
 use crate::compare::{self, Fingerprint, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
@@ -76,6 +77,11 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
     let settings = &patterns::expand(configured.clone()).await?;
     let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let tables = &open_tables(sql, settings, options.by.as_deref()).await?;
+    if options.publishes.is_some()
+        && let Some(finding) = support::hidden_erasures(sql).await?
+    {
+        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+    }
     let (unknown_since, note) = unknown_since(settings, &options, repair::now(sql).await?);
     options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
     let options = &options;
@@ -123,6 +129,12 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
     let (topics, since) = (counted(report.topics.len() as u64, "topic"), options.since.to_rfc3339());
     say!("compared the rows of {} since {since} with {topics}", counted(tables.len() as u64, "table"));
     report.print();
+    if options.include_unverifiable {
+        say!(
+            "warning: [reconcile_unverifiable] Kafka may already have had and removed these events; on a compacted topic, \
+             an old event replaces the latest value of its key"
+        );
+    }
     let published = match options.publishes {
         Some(is_agreed) => publish::missing(sql, settings, (tables, missing), options.since, is_agreed).await?,
         None => 0,
@@ -139,6 +151,7 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
 /// Returns the usual harmless causes of the differences, and the tables that were left out.
 async fn notes(sql: &sql::Session, settings: &Settings, report: &Report) -> Result<Vec<String>, SetupError> {
     let mut notes: Vec<_> = patterns::unpublished(sql, settings).await?.iter().map(Finding::without_severity).collect();
+    notes.extend(local_time::of_outboxes(sql, settings).await?.iter().map(Finding::without_severity));
     if report.count(Kind::Unknown) > 0 {
         notes.push("the events of pruned rows count as unknown; shorten --since, or add --ignore unknown".to_owned());
     }

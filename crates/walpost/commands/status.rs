@@ -28,7 +28,7 @@ pub(crate) use watch::watch;
 
 use super::Outcome;
 use crate::backends::polled::Polled;
-use crate::backends::{destination, schema_check};
+use crate::backends::{backfill, destination, schema_check};
 use crate::config::Settings;
 use crate::exit::Exit;
 use crate::telemetry::events;
@@ -80,6 +80,7 @@ struct Database {
     role: Option<String>,
     /// The error message if the relay would refuse the configured sink.
     sink_change: Option<String>,
+    is_backfilling: bool,
     dlq: DlqStatus,
 }
 
@@ -146,6 +147,8 @@ async fn query_database(settings: &Settings) -> Result<Database, Error> {
         filters,
         role,
         sink_change,
+        // `check` reports a progress table that cannot be read.
+        is_backfilling: backfill::is_under_way(&sql, settings).await.unwrap_or(false),
         dlq,
     })
 }
@@ -197,6 +200,10 @@ fn add_database_findings(settings: &Settings, database: &Database, relay: &Readi
     findings.extend(database.role.clone());
     findings.extend(database.sink_change.clone());
     findings.extend(database.dlq.finding(settings));
+    if database.is_backfilling && matches!(relay, Readiness::NotQueried) {
+        findings
+            .push("[backfilling] streaming starts after the backfill; its progress is in walpost.backfill".to_owned());
+    }
     let Some(slot) = &database.usage.slot else { return };
     // A relay that responds but is not ready reports its own reason.
     if slot.active_pid.is_none() && refusal.is_none() && relay.reasons().is_empty() {

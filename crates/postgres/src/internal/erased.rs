@@ -10,7 +10,6 @@ use walpost_core::position::{Identity, SystemIdentifier};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use super::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field, lsn};
@@ -21,12 +20,14 @@ const FORMAT_VERSION: i32 = 1;
 
 const RECORD: &str = "
 INSERT INTO walpost.erased
-SELECT $1, (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-            WHERE n.nspname = event.outbox_schema::name AND c.relname = event.outbox_table::name),
-       event.outbox_schema, event.outbox_table, event.id_sha256, $2, $3, event.timeline, event.commit_lsn::pg_lsn, event.ordinal
-FROM unnest($4::text[], $5::text[], $6::bytea[], $7::int8[], $8::text[], $9::int8[])
-    AS event (outbox_schema, outbox_table, id_sha256, timeline, commit_lsn, ordinal)
+SELECT $1, outbox, outbox_schema, outbox_table, id_sha256, $2, $3, timeline, commit_lsn::pg_lsn, ordinal
+FROM unnest($4::oid[], $5::text[], $6::text[], $7::bytea[], $8::int8[], $9::text[], $10::int8[])
+    AS event (outbox, outbox_schema, outbox_table, id_sha256, timeline, commit_lsn, ordinal)
 ON CONFLICT (relay, system_identifier, commit_lsn, ordinal, timeline) DO UPDATE SET id_sha256 = excluded.id_sha256";
+
+const ACCESS: &str = "
+SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname = 'erased'";
 
 const IN_STREAM: &str = "
 SELECT timeline, commit_lsn, ordinal FROM walpost.erased
@@ -37,12 +38,12 @@ WHERE (relay, system_identifier) = ($1, $2) AND commit_lsn >= $3::text::pg_lsn A
 pub struct ErasedIds(BTreeSet<Vec<u8>>);
 
 impl ErasedIds {
-    /// Reads the hashes. There are none if the role cannot use the table.
+    /// Reads the hashes. There are none if the role cannot read the table.
     ///
     /// # Errors
     /// The session has ended.
     pub async fn load(session: &Session, table: &Table) -> Result<Self, Error> {
-        if !SupportTable::Erased.is_usable(session).await? {
+        if access(session).await? != Some(true) {
             return Ok(Self::default());
         }
         let rows = session.query(&hashes_of(table), &[]).await?;
@@ -62,11 +63,25 @@ impl ErasedIds {
     }
 }
 
-/// Records that the events of these dead letters must never be published.
+/// Returns whether the role may read the table, or `None` if it does not exist.
+///
+/// # Errors
+/// The session has ended.
+pub async fn access(session: &Session) -> Result<Option<bool>, Error> {
+    session.query(ACCESS, &[]).await?.first().map(|row| field(row, 0)).transpose()
+}
+
+/// Records that the events of these dead letters must never be published. `outboxes` has the OID of each one's table.
 ///
 /// # Errors
 /// The table is missing or cannot be written.
-pub async fn record(session: &Session, relay: &str, system: SystemIdentifier, entries: &[Listed]) -> Result<(), Error> {
+pub async fn record(
+    session: &Session,
+    relay: &str,
+    system: SystemIdentifier,
+    entries: &[Listed],
+    outboxes: &[Option<u32>],
+) -> Result<(), Error> {
     let schemas: Vec<&str> = entries.iter().map(|entry| entry.outbox.schema.as_str()).collect();
     let tables: Vec<&str> = entries.iter().map(|entry| entry.outbox.table.as_str()).collect();
     let hashes: Vec<Option<Vec<u8>>> = entries.iter().map(|entry| entry.event_id.as_deref().map(hash)).collect();
@@ -78,7 +93,18 @@ pub async fn record(session: &Session, relay: &str, system: SystemIdentifier, en
     session
         .query(
             RECORD,
-            &[&FORMAT_VERSION, &relay, &system, &schemas, &tables, &hashes, &timelines, &positions, &ordinals],
+            &[
+                &FORMAT_VERSION,
+                &relay,
+                &system,
+                &outboxes,
+                &schemas,
+                &tables,
+                &hashes,
+                &timelines,
+                &positions,
+                &ordinals,
+            ],
         )
         .await
         .map(drop)
@@ -94,7 +120,7 @@ pub async fn in_stream(
     server: &ServerState,
     position: Lsn,
 ) -> Result<Vec<Identity>, Error> {
-    if !SupportTable::Erased.is_usable(session).await? {
+    if access(session).await? != Some(true) {
         return Ok(Vec::new());
     }
     let mut identities = Vec::new();
@@ -112,12 +138,12 @@ pub async fn in_stream(
     Ok(identities)
 }
 
-/// Makes every read of this table leave out the erased events, unless the role cannot use `walpost.erased`.
+/// Makes every read of this table leave out the erased events, unless the role cannot read `walpost.erased`.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn exclude(session: &Session, table: &mut Table, id_column: &str) -> Result<(), Error> {
-    if !SupportTable::Erased.is_usable(session).await? {
+    if access(session).await? != Some(true) {
         return Ok(());
     }
     let hashes = hashes_of(table);

@@ -41,21 +41,25 @@ pub(crate) fn mark_transaction() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS)
 }
 
-/// Terminates the marked sessions that have blocked another process for a while. Returns the PID of such a process.
+/// Terminates the marked sessions that have blocked another process for a while. Passes the PID of that process to
+/// `report` first, so that the caller knows the cause when its read fails.
 ///
 /// # Errors
 /// The session has ended.
-pub async fn end_blocking(session: &Session) -> Result<Option<i32>, Error> {
+pub async fn end_blocking(session: &Session, report: impl Fn(i32)) -> Result<(), Error> {
     let query = format!(
-        "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks),
-         blocking AS MATERIALIZED (
-             SELECT waiter.pid AS waiter, reader.pid AS reader FROM locks waiter, ({}) AS reader
-             WHERE NOT waiter.granted AND waiter.waitstart < clock_timestamp() - interval '{PATIENCE}'
-               AND reader.pid = ANY (pg_blocking_pids(waiter.pid)))
-         SELECT waiter, pg_terminate_backend(reader) FROM blocking",
+        "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+         SELECT DISTINCT ON (reader.pid) waiter.pid AS waiter, reader.pid AS reader FROM locks waiter, ({}) AS reader
+         WHERE NOT waiter.granted AND waiter.waitstart < clock_timestamp() - interval '{PATIENCE}'
+           AND reader.pid = ANY (pg_blocking_pids(waiter.pid))",
         marked("locks")
     );
-    session.query(&query, &[]).await?.first().map(|row| field(row, "waiter")).transpose()
+    let terminate = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader WHERE pid = $1", marked("pg_locks"));
+    for row in session.query(&query, &[]).await? {
+        report(field(&row, "waiter")?);
+        session.query(&terminate, &[&field::<i32>(&row, "reader")?]).await?;
+    }
+    Ok(())
 }
 
 /// Terminates all marked sessions, and returns whether there were any.

@@ -4,6 +4,7 @@
 
 use walpost_core::table::TableName;
 
+use super::coverage::Period;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::xid;
@@ -12,7 +13,8 @@ use crate::xid;
 // PARTITION updates the rows of all other columns, so none of those is then left from the creating command.
 //
 // ALTER TABLE creates a new TOAST table when it rewrites the rows, but VACUUM FULL, CLUSTER and TRUNCATE keep it
-// (`swap_toast_by_content` in cluster.c). A table that a publication lists by name cannot be made unlogged.
+// (`swap_toast_by_content` in cluster.c). The original TOAST table is therefore older than the table's current file.
+// A table that a publication lists by name cannot be made unlogged.
 const LEAVES: &str = "
 WITH RECURSIVE tree(oid) AS (
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -37,8 +39,8 @@ SELECT c.oid, n.nspname::text AS schema, c.relname::text AS name, c.relfilenode 
        created.xmin::text::int8 AS created_by, WIDENED(created.xmin) AS created_xid,
        links.writers AS links, links.attached_xid,
        CASE WHEN is_listed THEN 0 ELSE coalesce(nullif(c.reltoastrelid, 0), c.relfilenode) END AS storage,
-       CASE WHEN NOT is_listed AND c.relfilenode <> c.oid AND NOT rewriter = created.xmin
-             AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND xmin = rewriter)
+       CASE WHEN NOT is_listed AND c.relfilenode <> c.oid
+             AND NOT (rewriter = created.xmin AND c.reltoastrelid BETWEEN 1 AND c.relfilenode)
             THEN WIDENED(rewriter) END AS relogged_xid
 FROM links JOIN pg_class c ON c.oid = links.leaf AND c.relkind = 'r'
 JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -50,7 +52,7 @@ ORDER BY c.oid";
 
 // ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
 const SCHEMA_MOVE: &str = "
-SELECT d.xmin::text::int8
+SELECT WIDENED(d.xmin)
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_namespace'::regclass
 JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
@@ -74,7 +76,7 @@ pub struct Leaf {
     pub(super) attached_xid: Option<i64>,
     /// Changes when ALTER TABLE rewrites a table that can be made unlogged.
     pub(super) storage: u32,
-    /// The transaction of the last such rewrite, unless a changed column explains it. It may have been SET LOGGED.
+    /// The transaction of the last such rewrite. The catalog does not show whether it was SET LOGGED.
     pub(super) relogged_xid: Option<i64>,
 }
 
@@ -111,10 +113,14 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
     Ok(leaves)
 }
 
-/// Returns the transaction that last moved an outbox to another schema, unless a publication lists the table by name.
+/// Returns whether an outbox that no publication lists by name has moved to another schema during its period. Leaving a
+/// published schema and returning to it changes nothing else in the catalog.
 ///
 /// # Errors
 /// The session has ended.
-pub async fn schema_move(session: &Session, outbox: &TableName) -> Result<Option<i64>, Error> {
-    session.query(SCHEMA_MOVE, &[&outbox.schema, &outbox.table]).await?.first().map(|row| field(row, 0)).transpose()
+pub async fn has_moved_during(session: &Session, period: &Period) -> Result<bool, Error> {
+    let query = SCHEMA_MOVE.replace("WIDENED(d.xmin)", &xid::widened("d.xmin"));
+    let rows = session.query(&query, &[&period.table.schema, &period.table.table]).await?;
+    let Some(row) = rows.first() else { return Ok(false) };
+    Ok(field::<i64>(row, 0)? >= period.since_xid)
 }

@@ -28,6 +28,9 @@ SELECT DISTINCT coalesce(event_id, '') FROM walpost.dead_letter
 WHERE state IN ('waiting', 'replay', 'drop')
   AND ((outbox_schema, outbox_table) = ($1, $2) OR substring(relation_message FROM 2 FOR 4) = oidsend($3))";
 
+const UNFINISHED_BACKFILLS: &str = "
+SELECT relay FROM walpost.backfill WHERE (outbox_schema, outbox_table) = ($1, $2) AND finished_at IS NULL ORDER BY 1";
+
 /// Another relay that publishes the same outbox in WAL mode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OtherRelay {
@@ -89,18 +92,33 @@ async fn released_xid(
 ///
 /// # Errors
 /// The session has ended.
-pub async fn open_event_ids(session: &Session, table: &Table) -> Result<Option<Vec<String>>, Error> {
+pub async fn open_event_ids(session: &Session, table: &TableName, id: u32) -> Result<Option<Vec<String>>, Error> {
     match inspect::may_write(session, "dead_letter").await? {
         None => return Ok(Some(Vec::new())),
         Some(false) => return Ok(None),
         Some(true) => {}
     }
     let mut ids = Vec::new();
-    for row in session.query(OPEN_EVENT_IDS, &[&table.name.schema, &table.name.table, &table.id]).await? {
+    for row in session.query(OPEN_EVENT_IDS, &[&table.schema, &table.table, &id]).await? {
         let bytes = text::read(field(&row, 0)?).unwrap_or_default();
         ids.push(String::from_utf8_lossy(&bytes).into_owned());
     }
     Ok(Some(ids))
+}
+
+/// Returns the relays that have started a backfill of this table and not finished it, or `None` if the role cannot read
+/// them.
+///
+/// # Errors
+/// The session has ended.
+pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<Option<Vec<String>>, Error> {
+    match inspect::may_write(session, "backfill").await? {
+        None => return Ok(Some(Vec::new())),
+        Some(false) => return Ok(None),
+        Some(true) => {}
+    }
+    let rows = session.query(UNFINISHED_BACKFILLS, &[&table.schema, &table.table]).await?;
+    rows.iter().map(|row| field(row, "relay")).collect::<Result<_, _>>().map(Some)
 }
 
 /// Returns whether a relay is polling this table.

@@ -6,6 +6,9 @@
 //! causes a duplicate. A row is also selected if its time is not before the start of the gap, so that an operator can
 //! start earlier.
 //!
+//! An update can make an old row look unsettled. The later rows of its key are then selected too, so that the key does
+//! not end with an old event.
+//!
 //! # Order
 //!
 //! Rows are sorted by time, and those of one transaction by `cmin`, the statement number. A time column usually holds
@@ -226,6 +229,26 @@ impl GapTable {
     }
 
     fn is_selected(&self) -> String {
+        let mut conditions = vec![self.is_in_gap()];
+        conditions.extend(self.follows_an_earlier_row());
+        conditions.join(" OR ")
+    }
+
+    /// Returns the condition that an unsettled row of the same key has an earlier time.
+    fn follows_an_earlier_row(&self) -> Option<String> {
+        let key = self.key.as_deref().map(column).filter(|_| self.table.time != Time::Commit)?;
+        let time = self.time();
+        let is_earlier = format!("{key} IS NOT NULL AND {time} < {}", self.since.postgres_micros());
+        let earlier_rows = self.table.source_where([is_earlier, self.is_unsettled()?]);
+        // The server builds this object once. It would repeat a correlated subquery for every row.
+        let first_times = format!(
+            "SELECT jsonb_object_agg(key, first_time)
+             FROM (SELECT {key}::text AS key, min({time}) AS first_time {earlier_rows} GROUP BY 1) AS keys"
+        );
+        Some(format!("{time} >= (({first_times}) ->> {key}::text)::int8"))
+    }
+
+    fn is_in_gap(&self) -> String {
         let mut conditions = vec![format!("{} >= {}", self.time(), self.since.postgres_micros())];
         conditions.extend(self.is_unsettled());
         if self.selects_by_commit {

@@ -29,6 +29,7 @@ impl PolledTarget {
         let sql = polled.connect(sql::BULK_TIMEOUT).await?;
         let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
         super::require_delete(&sql, polled.outbox).await?;
+        super::other_readers::in_poll_mode(&sql, &polled.outbox.table).await?;
         if let Some(other) = cascade_to_events(&sql, &table).await? {
             let message = format!(
                 "[prune_cascade] cannot prune {}: ON DELETE CASCADE would also delete rows of {other}, which may be \

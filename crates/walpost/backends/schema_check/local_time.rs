@@ -61,8 +61,8 @@ pub(crate) async fn of_table(
     }
     let Some(zone) = default_zone(settings.source().connection(), &outbox.table).await? else { return Ok(None) };
     let message = format!(
-        "[time_zone_unset] the database or a writing role has the time zone {zone}, but walpost takes the times in {} \
-         for UTC, because their type has no zone",
+        "[time_zone_unset] the database or a writing role has the time zone {zone}, but walpost reads {} as UTC, \
+         because the type has no zone",
         columns.join(" and ")
     );
     let remedy = match time_zone::find(&zone) {

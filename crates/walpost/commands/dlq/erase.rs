@@ -6,10 +6,12 @@
 //! Before that, it records the events in `walpost.erased`. Their dead letters were all that kept a restarted relay, a
 //! fill or `reconcile` from publishing them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
+use walpost_core::protocol::pgoutput::Message;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -67,6 +69,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     let mut admin = AnyDlqAdmin::open(settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
     let mut entries = list(&admin, &options.filter()).await?;
+    options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
     let mut matches = Matches::default();
     for entry in &entries {
@@ -84,11 +87,12 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         say!("dry run, nothing was erased; to apply, add --yes");
         return reject_incomplete(&admin);
     }
-    record(settings, &entries).await?;
+    record(settings, &mut admin, &entries).await?;
     let filter = options.narrowed(entries.iter().map(|entry| entry.id));
     let open = drop_open(&mut admin, &filter, options.wait).await?;
     // The relay may have parked more rows of the key before they were marked.
-    record(settings, &list(&admin, &filter).await?).await?;
+    let later = list(&admin, &filter).await?;
+    record(settings, &mut admin, &later).await?;
     say!("erased {}", counted(admin.erase_ended(&filter).await?.unsigned_abs(), "dead letter"));
     reject_incomplete(&admin)?;
     if open > 0 {
@@ -117,7 +121,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Vec<Listed>, Comma
 }
 
 /// Records that the events of these dead letters must never be published. Creates the table if it is missing.
-async fn record(settings: &Settings, entries: &[Listed]) -> Result<(), SetupError> {
+async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]) -> Result<(), SetupError> {
     if entries.is_empty() {
         return Ok(());
     }
@@ -135,7 +139,21 @@ async fn record(settings: &Settings, entries: &[Listed]) -> Result<(), SetupErro
         return Err(CommandError::with_message(Exit::SourceRefused, message).into());
     }
     let system = inspect::server_state(&sql, connection).await?.system;
-    Ok(erased::record(&sql, settings.name(), system, entries).await?)
+    let mut outboxes = Vec::new();
+    for entry in entries {
+        // An entry that cannot be read is still recorded, under the name of its table.
+        let shown = admin.show(entry.id).await.unwrap_or_default();
+        outboxes.push(shown.and_then(|(_, dead_letter)| table_oid(&dead_letter)));
+    }
+    Ok(erased::record(&sql, settings.name(), system, entries, &outboxes).await?)
+}
+
+/// Returns the OID of a dead letter's table, which may have been renamed since.
+fn table_oid(dead_letter: &DeadLetter) -> Option<u32> {
+    match Message::parse(&dead_letter.row.relation) {
+        Ok(Message::Relation(relation)) => Some(relation.id),
+        _ => None,
+    }
 }
 
 /// A mistyped outbox must not look like a successful erasure.
@@ -185,6 +203,7 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
     let table = polled.open(&sql, None).await?;
     let mut rows = table.blocking(&sql, &options.filter()).await?;
+    options.warn_about_route(rows.iter().map(|row| row.route.as_deref()));
     rows.retain(|row| options.has_route(row.route.as_deref()));
     let filter = options.narrowed(rows.iter().map(|row| row.id));
     let mut matches = Matches::default();
@@ -216,6 +235,16 @@ impl Erase {
         Filter { key: Some(self.key.clone()), outbox: self.outbox.clone(), ..Filter::default() }
     }
 
+    /// Names the key's routes if `--route` matches none of them, because a mistyped route must not look like an
+    /// erasure.
+    fn warn_about_route<'a>(&self, routes: impl Iterator<Item = Option<&'a str>>) {
+        let routes: BTreeSet<Option<&str>> = routes.collect();
+        if !routes.is_empty() && !routes.iter().any(|route| self.has_route(*route)) {
+            let routes: Vec<String> = routes.iter().map(|route| quoted(route.unwrap_or("NULL"))).collect();
+            say!("warning: [dlq_no_match] --route matches nothing; the key has these routes: {}", routes.join(", "));
+        }
+    }
+
     fn has_route(&self, route: Option<&str>) -> bool {
         self.route.is_none() || self.route.as_deref() == route
     }
@@ -244,7 +273,8 @@ impl Matches {
     fn print(&self, options: &Erase, noun: &str) {
         let total = self.0.values().map(|(open, ended)| open + ended).sum();
         let outbox = options.outbox.as_ref().map(|outbox| format!(" in {outbox}")).unwrap_or_default();
-        say!("found {} with the key {}{}", counted(total, noun), quoted(&options.key), printable(&outbox));
+        let route = options.route.as_ref().map(|route| format!(" and the route {}", quoted(route))).unwrap_or_default();
+        say!("found {} with the key {}{route}{}", counted(total, noun), quoted(&options.key), printable(&outbox));
         for ((outbox, route), (open, ended)) in &self.0 {
             let route = route.as_ref().map(|route| format!(", route {route}")).unwrap_or_default();
             let open = (*open > 0).then(|| format!("{open} open (will never be published)"));

@@ -64,6 +64,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
     let mut remaining = polled.findings(&sql).await?;
+    remaining.extend(crate::backends::support::findings(&sql, polled.settings).await?);
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
         say!("note: {}", finding.without_severity());

@@ -42,14 +42,14 @@ pub(super) async fn unverifiable(
     for (number, topic) in topics {
         let (until, cause) = match removals(reader, kafka, topic).await.map_err(|error| read_error(&error))? {
             Removals::None => continue,
-            Removals::Before(time_ms) => (time_ms.saturating_add(margin_ms), "its older records were deleted"),
-            Removals::Compacted => (i64::MAX, "it is compacted"),
-            Removals::Unknown => (i64::MAX, "without the DescribeConfigs ACL, it may be compacted"),
+            Removals::Before(time_ms) => (time_ms.saturating_add(margin_ms), "Kafka has deleted its older records"),
+            Removals::Compacted => (i64::MAX, "that topic is compacted"),
+            Removals::Unknown => (i64::MAX, "without the DescribeConfigs ACL, compaction cannot be ruled out"),
         };
         unverifiable.until.insert(*number, until);
         unverifiable.notes.push(format!(
-            "[reconcile_unverifiable] an event may have been published although the topic {topic} lacks it: {cause}; \
-             --publish-missing leaves such events out unless you add --include-unverifiable"
+            "[reconcile_unverifiable] an event that is not in {topic} may still have been published: {cause}; \
+             --publish-missing leaves such events out, because an old event could replace a newer one"
         ));
     }
     Ok(unverifiable)

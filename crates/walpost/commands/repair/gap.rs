@@ -24,7 +24,7 @@ use walpost_postgres::snapshot::{Table, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
 use super::{Diagnosis, Fill, StartState, backfills};
-use crate::backends::{destination, horizon, schema_check, tables};
+use crate::backends::{destination, horizon, schema_check, support, tables};
 use crate::config::Settings;
 
 /// How many times to poll for up-to-date table statistics.
@@ -112,6 +112,7 @@ impl GapAnalysis {
         }
         let sql = &diagnosis.sql;
         analysis.obstacles.extend(destination::refusal(sql, settings).await?.as_ref().map(Finding::without_severity));
+        analysis.obstacles.extend(support::hidden_erasures(sql).await?.as_ref().map(Finding::without_severity));
         analysis.deletion_risks.extend(lost_files(diagnosis).await?);
         let tracked = repair::tracks_commits(sql).await?;
         long_reads::mark(sql).await?;
@@ -243,7 +244,7 @@ impl GapAnalysis {
         self.assess_selection(&gap, &tally, surplus, fill.since.is_some() || tracked.reaches(gap.since));
         let table = gap.table.clone();
         if let erased @ 1.. = ErasedIds::load(sql, &table).await?.count() {
-            self.notes.push(format!(
+            self.warn(format!(
                 "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events"
             ));
         }
@@ -263,9 +264,10 @@ impl GapAnalysis {
     fn assess_selection(&mut self, gap: &GapTable, tally: &Tally, surplus: Surplus, has_other_proof: bool) {
         let name = &gap.table.name;
         if surplus.earlier > 0 {
-            self.notes.push(format!(
-                "[fill_older_rows] the fill also publishes {} of {name} with an earlier time, because they were \
-                 inserted or updated by transactions that the relay had not settled",
+            self.warn(format!(
+                "[fill_older_rows] the fill also publishes {} of {name} with an earlier time: those that an unsettled \
+                 transaction inserted or updated, and the later rows of their keys. They have their current values, so \
+                 first delete any published rows that you have since blanked or changed",
                 rows(surplus.earlier)
             ));
         }

@@ -78,7 +78,9 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
 pub(super) fn print_tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) {
     let (Some(since), Some(tally)) = (analysis.since, &outbox.tally) else { return };
     let name = &outbox.table.name;
-    say!("            {} of {name} since {}", rows(tally.rows), since.to_rfc3339());
+    let has_earlier_rows = tally.span.is_some_and(|(first, _)| first < since);
+    let earlier = if has_earlier_rows { ", or of transactions that were not settled" } else { "" };
+    say!("            {} of {name} since {}{earlier}", rows(tally.rows), since.to_rfc3339());
     if let Some((first, last)) = tally.span {
         say!("              from {} to {}", first.to_rfc3339(), last.to_rfc3339());
     }

@@ -40,13 +40,15 @@ use super::decide::AttemptEnd;
 use super::progress::Unfinished;
 use super::stream::main_cause;
 use super::{Supervisor, synchronous};
-use crate::backends::backfill::Pending;
+use crate::backends::backfill::{Pending, restart_statement};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::{coverage, dlq};
 use crate::config::Settings;
+use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
+use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
 /// A reason to give up the connection.
@@ -219,8 +221,15 @@ async fn without_erased(sql: &sql::Session, pending: &Pending) -> Result<Table, 
 /// Marks the backfill as finished.
 async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> Result<AttemptEnd, PostgresError> {
     let Progress { sql, claim, cursors, started_at } = progress;
+    let has_condition = |backfill: &Backfill| backfill.table == *table && backfill.selection.condition.is_some();
     if !claim.is_partial {
         coverage::backfilled(sql, settings, table, *started_at).await?;
+    } else if !settings.backfills().iter().any(has_condition) {
+        events::warning(&format!(
+            "[backfill_where_removed] the backfill of {table} began with a `where` condition, and has not published the \
+             rows that it excluded until then; to publish all rows, run this and restart the relay: {}",
+            restart_statement(settings, table)
+        ));
     }
     let cursor = cursors.advance_to(Lsn::new(u64::MAX));
     if !claim.save(sql, &cursor, true).await? {

@@ -286,7 +286,7 @@ metrics! {
     Gauge "walpost_guard_seconds_left" [] = |facts, to| {
         to.put_known(facts.measurements.guard.as_ref().and_then(|guard| Some(guard.time_left?.as_secs_f64())));
     };
-    /// Rows that the running backfill has published, as of its stored progress. Omitted while none is running.
+    /// Rows that the running backfill has published. Omitted while none is running.
     Gauge "walpost_backfill_rows" [] = |facts, to| {
         to.put_known(facts.measurements.backfill.map(|backfill| number(backfill.rows)));
     };

@@ -3,7 +3,6 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rdkafka::ClientConfig;
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
@@ -12,6 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::metadata::{Metadata, MetadataTopic};
 use rdkafka::types::RDKafkaErrorCode;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use super::KafkaEndpoint;
 use super::probe::{Probe, Rejection};
@@ -137,6 +137,20 @@ impl KafkaEndpoint {
                 .into_iter()
                 .try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))?;
             wait_for(admin, |metadata| metadata.topics().iter().all(|topic| topic.name() != name))
+        })
+    }
+
+    /// Deletes a partition's records before this offset.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`KafkaEndpoint::create_topic`].
+    pub fn delete_records(&self, topic: &str, partition: i32, offset: i64) -> Result<()> {
+        self.run_admin(&format!("cannot delete records of topic {topic}"), async |admin, options| {
+            let mut offsets = TopicPartitionList::new();
+            offsets.add_partition_offset(topic, partition, Offset::Offset(offset))?;
+            let results = admin.delete_records(&offsets, options).await?;
+            results.elements().iter().try_for_each(rdkafka::topic_partition_list::TopicPartitionListElem::error)
         })
     }
 

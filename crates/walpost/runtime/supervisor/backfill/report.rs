@@ -32,13 +32,15 @@ impl Report<'_> {
         let Self { settings, session, table, cursors, .. } = *self;
         let mut logged_at = Instant::now();
         let mut delivered = 0;
+        let rows_before = cursors.advance_to(Lsn::INVALID).rows;
         loop {
             let now = session.clock().now();
             let snapshot = session.read();
             if std::mem::replace(&mut delivered, snapshot.totals.delivered) != delivered {
                 recorder.status().measurements().backfill_advanced_at = Some(now);
             }
-            let rows = cursors.advance_to(Lsn::INVALID).rows;
+            // The cursor stands still among rows with equal order_by values.
+            let rows = cursors.advance_to(Lsn::INVALID).rows.max(rows_before + delivered);
             let estimate = self.estimate.map(|estimate| estimate.max(rows));
             recorder.backfill_progress(BackfillProgress { rows, estimate }, &snapshot.totals);
             let total = estimate.map(|estimate| format!(", of about {estimate}")).unwrap_or_default();
