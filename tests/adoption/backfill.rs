@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::Relay;
+use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::shared_kafka;
 
 use super::{catch_up, events_rig, ids, insert, records, stop};

@@ -74,6 +74,8 @@ fn instance_with_another_sink_key_or_ordering_is_refused_until_the_others_stop()
     ];
     for (setting, config) in others {
         rig.configure(|_| config);
+        // A recorded sink would cause another refusal first.
+        rig.sql("DELETE FROM walpost.destination");
         rig.call(&["check"]).assert_said(0, &["[poll_settings_differ]", setting]);
         rig.start().wait(LIMIT).unwrap().assert_said(4, &["[poll_settings_differ]", setting, "stop all instances"]);
     }

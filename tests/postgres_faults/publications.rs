@@ -4,7 +4,7 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use super::slots::{fill_and_resume, while_relay_is_frozen, with_time_column};
+use super::slots::{fill_and_resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::{value, wait_for_value, wait_until_ready};
@@ -278,6 +278,7 @@ fn exits_when_publication_is_dropped_and_fill_recovers() {
     let Watched { rig, relay } = Watched::start(with_time_column("dropped"));
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
+    wait_for_horizon(&rig);
     let name = rig.database.name();
     rig.sql(&format!("DROP PUBLICATION {name}"));
     rig.insert("lost", 0, 10);

@@ -21,11 +21,18 @@ pub(super) fn with_time_column(label: &str) -> Rig {
     rig
 }
 
+/// Waits until the stored horizon has passed all rows, so that a later fill does not publish them again.
+pub(super) fn wait_for_horizon(rig: &Rig) {
+    let has_passed = "SELECT max(settled_xid) > (SELECT max(xmin::text::int8) FROM outbox) FROM walpost.horizon";
+    eventually("a horizon after the rows", || rig.value(has_passed) == "t");
+}
+
 /// Freezes the relay, terminates its walsender, runs `action`, and resumes the relay. Waits for a checkpoint first, so
 /// that a later fill duplicates nothing.
 pub(super) fn while_relay_is_frozen(rig: &Rig, relay: &Relay, action: impl FnOnce()) {
     let is_checkpointed = "SELECT (commit_time >= (SELECT max(made) FROM outbox)) IS TRUE FROM walpost.checkpoint";
     eventually("a checkpoint after the rows", || rig.value(is_checkpointed) == "t");
+    wait_for_horizon(rig);
     relay.sigstop().unwrap();
     let walsender = rig.walsender().unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));

@@ -6,7 +6,7 @@ use walpost_testkit::relay::Ended;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::publications::has_filters_and_schemas;
-use super::slots::{fill, fill_and_resume};
+use super::slots::{fill, fill_and_resume, wait_for_horizon};
 use crate::rig::{LIMIT, Rig};
 use crate::telemetry::wait_until_ready;
 use crate::wording;
@@ -44,6 +44,7 @@ fn assert_exits(rig: &Rig, inject: impl FnOnce(), patterns: &[&str]) -> Ended {
     wait_until_ready(&relay);
     rig.insert("key", 1, 10);
     rig.assert_delivered(Repeats::Forbidden);
+    wait_for_horizon(rig);
     inject();
     let after_bad_row = rig.value("SELECT pg_current_wal_insert_lsn()");
     rig.insert("key", 11, 10);

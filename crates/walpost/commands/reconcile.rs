@@ -139,13 +139,18 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
         Some(is_agreed) => publish::missing(sql, settings, (tables, missing), options.since, is_agreed).await?,
         None => 0,
     };
+    Ok(conclude(&report, published))
+}
+
+/// Prints how many differences are left after publishing, and returns the exit code.
+fn conclude(report: &Report, published: u64) -> Exit {
     let left = report.total().saturating_sub(published);
     match left {
         0 if report.is_empty() => say!("the tables have no rows in that period, so nothing was compared"),
         0 => say!("the topics match the tables"),
         _ => say!("found {}", counted(left, "difference")),
     }
-    Ok(if left == 0 { Exit::Success } else { Exit::Findings })
+    if left == 0 { Exit::Success } else { Exit::Findings }
 }
 
 /// Returns the usual harmless causes of the differences, and the tables that were left out.
