@@ -214,7 +214,7 @@ fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
         let name = format!("{}_{mode}", rig.database.name());
         let config = Config::new(&rig.database.url(), &name).stdout().set("source", "mode", &format!("{mode:?}"));
         let router = [("table.field.event.key", "aggregate_id"), ("route.by.field", "aggregate_id")];
-        rig.configure(|_| config.outbox("public.outbox", &router));
+        rig.configure(|_| config.outbox("public.outbox", if mode == "wal" { &router } else { &[] }));
     };
     use_mode(&mut rig, "poll");
     rig.call(&["init", "--with-outbox"]).assert_success();
