@@ -119,7 +119,7 @@ pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Oc
         match (valid, occasion) {
             (Some(Period { awaits_start: Some(_), .. }), Occasion::Start { .. }) => periods.confirm(table).await?,
             (Some(_), _) => {}
-            // Whoever ended the period is about to skip rows.
+            // A command has ended the period, because it is about to skip rows.
             (None, Occasion::Settled { .. }) if period.is_none() => {}
             (None, _) => {
                 periods.begin(table, &setup_of(settings, &publications, outbox), occasion.awaited_start()).await?;
