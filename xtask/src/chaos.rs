@@ -21,13 +21,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     if options.contains(&"--postgres") {
         install(&[Need::PostgresVersions])?;
     }
-    let mut build = vec!["build", "--quiet", "--locked"];
-    build.extend(is_release.then_some("--release"));
-    if other_binary.is_none() {
-        run_cargo(&[&build[..], &["--package", "walpost"]].concat(), &[])?;
-    }
-    let program = ["--package", "walpost-testkit", "--features", "clients", "--bin", harness];
-    run_cargo(&[&build[..], &program].concat(), &[])?;
+    build(harness, is_release, other_binary.is_none())?;
     let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
     let directory =
         xtask.parent().and_then(|directory| directory.parent()).context("cannot locate cargo's target directory")?;
@@ -42,6 +36,20 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     }
     let status = interrupt::run(command.arg(built(harness)).arg(walpost).args(options))?;
     if status.success() { Ok(()) } else { bail!("the chaos run failed: {status}") }
+}
+
+fn build(harness: &str, is_release: bool, needs_walpost: bool) -> Result<()> {
+    let build = ["build", "--quiet", "--locked"];
+    if !is_release {
+        // With the integration tests, cargo selects the features of `cargo xtask test`, and so reuses that build.
+        let targets = ["--workspace", "--test", "integration", "--bin", "walpost", "--bin", harness];
+        return run_cargo(&[&build[..], &targets].concat(), &[]);
+    }
+    if needs_walpost {
+        run_cargo(&[&build[..], &["--release", "--package", "walpost"]].concat(), &[])?;
+    }
+    let program = ["--release", "--package", "walpost-testkit", "--features", "clients", "--bin", harness];
+    run_cargo(&[&build[..], &program].concat(), &[])
 }
 
 /// Removes a flag from the options, and returns whether it was there.
