@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says};
-use walpost_testkit::servers::shared_kafka;
+use walpost_testkit::servers::{Signal, shared_kafka};
 
 use super::{catch_up, events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
@@ -193,6 +193,21 @@ fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
     shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
     relay.wait_for_log("[backfill_finished] … 10001", LIMIT).unwrap();
     assert_eq!(ids(&records(&rig)).into_iter().collect::<BTreeSet<_>>().len(), 10_001);
+    stop(relay);
+}
+
+#[test]
+fn yields_to_a_migration_while_the_relay_is_frozen() {
+    let (rig, relay, topic) = stalled("backfill_frozen");
+    let watchers =
+        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    eventually("the watcher", || rig.value(watchers) == "1");
+    relay.signal(Signal::Stop).unwrap();
+    rig.sql("SET lock_timeout = '60s'; ALTER TABLE outbox ADD note text");
+    relay.signal(Signal::Continue).unwrap();
+    relay.wait_for_log("[read_yielded]", LIMIT).unwrap();
+    shared_kafka().create_topic(&topic, PARTITIONS).unwrap();
+    relay.wait_for_log("[backfill_finished] … 10001", LIMIT).unwrap();
     stop(relay);
 }
 

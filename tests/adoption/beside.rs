@@ -1,6 +1,6 @@
 //! A prune beside other relays, other prunes, the application and its migrations.
 
-use walpost_testkit::relay::{Config, Says};
+use walpost_testkit::relay::{Config, Relay, Says};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::prune::{archive_directory, archived};
@@ -153,9 +153,9 @@ fn creates_no_partition_beside_a_large_default_partition() {
     stop(relay);
 }
 
-#[test]
-fn a_long_read_yields_to_a_migration() {
-    let (rig, _) = events_rig("beside_migration");
+/// Creates an outbox with a published row, whose deletion takes ten minutes.
+fn with_a_slow_deletion(label: &str) -> Rig {
+    let (rig, _) = events_rig(label);
     rig.sql(
         "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END';
          CREATE TRIGGER slow AFTER DELETE ON events EXECUTE FUNCTION slow()",
@@ -163,10 +163,22 @@ fn a_long_read_yields_to_a_migration() {
     rig.init();
     insert(&rig, "published", 1, "0");
     catch_up(&rig);
+    rig
+}
+
+/// Starts a prune, and waits until it is deleting the row and its watcher is looping on the server.
+fn begin_slow_prune(rig: &Rig) -> Relay {
     let prune = rig.walpost.begin(&["prune", "--older-than", "published", "--yes"]).unwrap();
     let sleeping =
         "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
-    eventually("the deletion", || rig.value(sleeping) == "1");
+    eventually("the deletion and its watcher", || rig.value(sleeping) == "2");
+    prune
+}
+
+#[test]
+fn a_long_read_yields_to_a_migration() {
+    let rig = with_a_slow_deletion("beside_migration");
+    let prune = begin_slow_prune(&rig);
     rig.sql("SET lock_timeout = '60s'; ALTER TABLE events ADD note text");
     prune.wait(LIMIT).unwrap().assert_said(12, &["[read_yielded]"]);
     assert_eq!(keys(&rig), "published");
@@ -226,6 +238,12 @@ fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
     use_mode(&mut rig, "poll");
     rig.sql("UPDATE outbox SET status = 'sent', sent_at = now()");
     prune_published(&rig).assert_said(4, &["[prune_unproven] … dead letters"]);
+    let role = format!("{}_role", rig.database.name());
+    rig.sql(&format!("CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA walpost TO {role}"));
+    rig.sql(&format!("GRANT ALL ON outbox, walpost.lease, walpost.poller TO {role}"));
+    let url = shared_postgres().url_for(&role, None, rig.database.name());
+    rig.configure(|config| config.set("source", "url", &format!("{url:?}")));
+    prune_published(&rig).assert_said(4, &["[prune_unproven] … cannot use walpost."]);
     rig.sql("DELETE FROM walpost.destination WHERE source = 'table public.outbox'");
     use_mode(&mut rig, "wal");
     catch_up(&rig);
@@ -234,23 +252,15 @@ fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
 
 #[test]
 fn warns_if_nothing_can_end_a_long_read() {
-    let (mut rig, _) = events_rig("beside_unwatched");
-    rig.sql(
-        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END';
-         CREATE TRIGGER slow AFTER DELETE ON events EXECUTE FUNCTION slow()",
-    );
-    rig.init();
-    insert(&rig, "published", 1, "0");
-    catch_up(&rig);
+    let mut rig = with_a_slow_deletion("beside_unwatched");
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!("CREATE ROLE {role} SUPERUSER LOGIN"));
     let url = shared_postgres().url_for(&role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &format!("{url:?}")));
-    let prune = rig.walpost.begin(&["prune", "--older-than", "published", "--yes"]).unwrap();
+    let prune = begin_slow_prune(&rig);
     let sessions = format!("FROM pg_stat_activity WHERE usename = '{role}'");
-    eventually("the deletion", || rig.value(&format!("SELECT count(*) {sessions} AND wait_event = 'PgSleep'")) == "1");
     rig.sql(&format!("ALTER ROLE {role} NOLOGIN"));
-    rig.sql(&format!("SELECT pg_terminate_backend(pid) {sessions} AND wait_event IS DISTINCT FROM 'PgSleep'"));
+    rig.sql(&format!("SELECT pg_terminate_backend(pid) {sessions} AND query LIKE 'DO %'"));
     prune.wait_for_log("[read_unwatched]", LIMIT).unwrap();
     rig.sql(&format!("SELECT pg_terminate_backend(pid) {sessions}"));
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 
-use walpost_testkit::relay::{Says, toml_string};
+use walpost_testkit::relay::{Config, Says, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::{catch_up, events_rig, insert, keys, prune_published, stop};
@@ -98,6 +98,33 @@ fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
         prune_published(&rig).assert_success();
         assert_eq!(keys(&rig), "bypassed", "{leave}");
     }
+}
+
+#[test]
+fn reports_a_partition_that_was_detached_while_the_relay_was_stopped() {
+    let rig = partitioned("proof_detached");
+    rig.sql("ALTER TABLE events DETACH PARTITION rest");
+    assert!(catch_up(&rig).log.says("[outbox_partition_detached] … public.rest"));
+    assert!(!catch_up(&rig).log.says("[outbox_partition_detached]"));
+}
+
+#[test]
+fn reports_the_rows_of_an_outbox_that_was_missing_from_the_configuration() {
+    let (mut rig, topic) = events_rig("proof_unconfigured");
+    rig.sql(&format!("CREATE TABLE other ({COLUMNS})"));
+    rig.add_table("public.other", "other", &[]);
+    rig.init();
+    catch_up(&rig);
+    let name = rig.database.name().to_owned();
+    let config = Config::new(&rig.database.url(), &name).kafka(shared_kafka().bootstrap());
+    let router = [("route.topic.replacement", topic.as_str())];
+    rig.configure(|_| config.outbox("public.other", &router));
+    add(&rig, "events", "skipped");
+    catch_up(&rig);
+    rig.configure(|config| config.outbox("public.events", &router));
+    assert!(catch_up(&rig).log.says("[rows_unproven] … public.events"));
+    prune_published(&rig).assert_success();
+    assert_eq!(keys(&rig), "skipped");
 }
 
 #[test]

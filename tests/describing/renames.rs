@@ -96,6 +96,7 @@ fn running_relay_follows_renames_into_and_within_a_pattern() {
     run(&rig, &[rename("staging", "tenant_b"), insert("tenant_b", "2")]);
     rig.sql(&format!("BEGIN; {} {} COMMIT", rename("tenant_a", "tenant_c"), insert("tenant_c", "3")));
     assert_published(&relay, &["1@tenant_a", "2@tenant_b", "3@tenant_c"]);
+    relay.wait_for_log("[rows_before_rename] … tenant_b.outbox", LIMIT).unwrap();
     run(&rig, &[swap("tenant_b", "tenant_c"), insert("tenant_b", "4"), insert("tenant_c", "5")]);
     assert_published(&relay, &["1@tenant_a", "2@tenant_b", "3@tenant_c", "4@tenant_b", "5@tenant_c"]);
     relay.stop(LIMIT).unwrap().assert_success();

@@ -10,7 +10,7 @@ pub mod support;
 pub mod retention {
     pub use crate::retention::leaves::{Leaf, has_moved_during, leaves};
     pub use crate::retention::other_relays::{
-        OtherRelay, backfilling_relays, has_live_pollers, open_event_ids, other_relays,
+        OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
     pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
     pub use crate::retention::proof::Proof;

@@ -152,12 +152,18 @@ async fn update_ranges(
         }
         followed.push(subject);
     }
-    // An outbox that is unpublished for a while keeps its ranges.
-    if followed.len() < settings.outboxes().len() {
-        return Ok(());
+    let detached = ranges.forget_former_leaves(&followed).await?;
+    // A running relay reports a detach when it happens.
+    if matches!(occasion, Occasion::Start { .. }) {
+        for partition in detached {
+            tracing::warn!(
+                code = "outbox_partition_detached",
+                partition,
+                "a partition was detached while the relay was stopped; rows that are inserted into it are not published"
+            );
+        }
     }
-    let leaves: Vec<u32> = followed.iter().flat_map(|subject| &subject.leaves).map(|leaf| leaf.id).collect();
-    ranges.retain(&leaves).await
+    Ok(())
 }
 
 fn log_gap(table: &TableName, gap: &Gap) {

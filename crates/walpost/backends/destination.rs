@@ -12,10 +12,10 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
 use walpost_postgres::retention::coverage::Periods;
 
-use crate::backends::coverage;
 use crate::backends::setup::postgres_error;
+use crate::backends::{backfill, coverage};
 use crate::config::Settings;
-use crate::config::settings::Sink;
+use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
 use crate::telemetry::events;
 
@@ -36,7 +36,17 @@ pub(crate) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Op
         return Ok(Some(Finding::error("sink.type", message, remedy)));
     }
     let message = format!("[sink_changed] {moved}, and earlier events are not published again");
-    Ok(Some(Finding::warning("sink", message, "")))
+    Ok(Some(Finding::warning("sink", message, backfill_remedy(settings))))
+}
+
+/// A backfill keeps its progress, so the new sink lacks the rows that it has already published.
+fn backfill_remedy(settings: &Settings) -> String {
+    let restart = |configured: &Backfill| backfill::restart_statement(settings, &configured.table);
+    let statements: Vec<String> = settings.backfills().iter().map(restart).collect();
+    if statements.is_empty() {
+        return String::new();
+    }
+    format!("to backfill the new sink from the start, run this and restart the relay: {}", statements.join("; "))
 }
 
 /// Returns the error for a change that needs a confirmation.

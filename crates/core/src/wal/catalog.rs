@@ -126,6 +126,9 @@ impl Catalog {
         let index = self.outboxes.iter().position(|outbox| outbox.table == name).or_else(by_oid).or_else(by_pattern);
         // A table that is an outbox only by its current name repeats its earlier name after any other change.
         let is_renamed = !self.current_names.was_sent_as(relation.id, &name);
+        if index.is_some() && matches!(self.relations.get(&relation.id), Some(Entry::Other)) {
+            self.current_names.report_adoption(name.clone());
+        }
         self.watch(relation, name, index);
         match index {
             Some(index) => {

@@ -100,7 +100,7 @@ impl Snapshot {
     }
 }
 
-/// A change of name that the stream did not report, and that an operator should know of.
+/// A change of name that an operator should know of.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rename {
     /// An outbox has a name that no outbox is configured for. Its rows are still published on this connection.
@@ -114,5 +114,10 @@ pub enum Rename {
     Untraceable {
         /// The last known name.
         before: TableName,
+    },
+    /// A table whose changes were skipped has become an outbox.
+    Adopted {
+        /// The current name.
+        now: TableName,
     },
 }

@@ -2,14 +2,15 @@
 //!
 //! A read blocks no writer by itself. But a migration that needs an exclusive lock waits for the read, and every insert
 //! then waits behind the migration. A session that may read for long therefore carries a mark, which is a shared
-//! advisory lock, and a second session terminates it as soon as anything has waited for it.
+//! advisory lock, and a second session terminates it as soon as anything has waited for it. That second session loops
+//! on the server, so it also works while this process is frozen or cut off.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
 
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 
 /// The first key of the advisory lock: "walp" in ASCII.
 const CLASS: u32 = 0x7761_6c70;
@@ -19,6 +20,12 @@ static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std
 
 /// Longer than the lock timeouts of walpost's own statements, which must not end its reads.
 const PATIENCE: &str = "600 ms";
+
+/// The pause between two checks on the server.
+const CHECK_INTERVAL: &str = "250 ms";
+
+/// The SQLSTATE with which the server's loop returns the PID of the waiting process. A `DO` block has no result.
+const YIELDED: &str = "WP001";
 
 /// Marks a session until it ends or is [unmarked](unmark). The session must not go through a pooler.
 ///
@@ -41,25 +48,41 @@ pub(crate) fn mark_transaction() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS)
 }
 
-/// Terminates the marked sessions that have blocked another process for a while. Passes the PID of that process to
-/// `report` first, so that the caller knows the cause when its read fails.
+/// Waits until no session is marked, and then returns `None`. If a marked session blocks another process for a while,
+/// terminates all marked sessions instead, and returns the PID of that process.
 ///
 /// # Errors
-/// The session has ended.
-pub async fn end_blocking(session: &Session, report: impl Fn(i32)) -> Result<(), Error> {
-    let query = format!(
-        "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
-         SELECT DISTINCT ON (reader.pid) waiter.pid AS waiter, reader.pid AS reader FROM locks waiter, ({}) AS reader
-         WHERE NOT waiter.granted AND waiter.waitstart < clock_timestamp() - interval '{PATIENCE}'
-           AND reader.pid = ANY (pg_blocking_pids(waiter.pid))",
-        marked("locks")
+/// The session has ended, or the role cannot use PL/pgSQL.
+pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> {
+    let marked = marked();
+    // The commit releases the snapshot, which would otherwise delay VACUUM and CREATE INDEX CONCURRENTLY.
+    let statement = format!(
+        "DO $$
+         DECLARE
+             waiter integer;
+         BEGIN
+             LOOP
+                 SET LOCAL search_path = pg_catalog;
+                 EXIT WHEN NOT EXISTS ({marked});
+                 SELECT pid INTO waiter FROM pg_locks
+                 WHERE NOT granted AND waitstart < clock_timestamp() - interval '{PATIENCE}'
+                   AND pg_blocking_pids(pid) && ARRAY({marked});
+                 IF FOUND THEN
+                     PERFORM pg_terminate_backend(pid) FROM ({marked}) AS reader;
+                     RAISE 'walpost ended a read that blocked another process'
+                     USING ERRCODE = '{YIELDED}', DETAIL = waiter;
+                 END IF;
+                 PERFORM pg_sleep_for('{CHECK_INTERVAL}');
+                 COMMIT;
+             END LOOP;
+         END $$"
     );
-    let terminate = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader WHERE pid = $1", marked("pg_locks"));
-    for row in session.query(&query, &[]).await? {
-        report(field(&row, "waiter")?);
-        session.query(&terminate, &[&field::<i32>(&row, "reader")?]).await?;
+    match session.execute_batch(&statement).await {
+        Err(Error::Server { error, .. }) if error.sqlstate.as_deref() == Some(YIELDED) => {
+            Ok(error.detail.and_then(|pid| pid.parse().ok()))
+        }
+        result => result.map(|()| None),
     }
-    Ok(())
 }
 
 /// Terminates all marked sessions, and returns whether there were any.
@@ -67,7 +90,7 @@ pub async fn end_blocking(session: &Session, report: impl Fn(i32)) -> Result<(),
 /// # Errors
 /// The session has ended.
 pub async fn end_all(session: &Session) -> Result<bool, Error> {
-    let query = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader", marked("pg_locks"));
+    let query = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader", marked());
     Ok(!session.query(&query, &[]).await?.is_empty())
 }
 
@@ -81,9 +104,9 @@ pub async fn end_slot_creation(session: &Session, slot: &SlotName) -> Result<(),
     session.query(query, &[&slot.as_str()]).await.map(drop)
 }
 
-fn marked(locks: &str) -> String {
+fn marked() -> String {
     format!(
-        "SELECT pid FROM {locks} WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({CLASS}, {}, 2)",
+        "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({CLASS}, {}, 2)",
         *PROCESS
     )
 }

@@ -121,6 +121,16 @@ pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<
     rows.iter().map(|row| field(row, "relay")).collect::<Result<_, _>>().map(Some)
 }
 
+/// Returns whether any publication includes this table, so that a relay in WAL mode could stream it.
+///
+/// # Errors
+/// The session has ended.
+pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result<bool, Error> {
+    let query =
+        "SELECT EXISTS (SELECT FROM pg_publication_tables WHERE (schemaname::text, tablename::text) = ($1, $2))";
+    field(&session.query_one(query, &[&table.schema, &table.table]).await?, 0)
+}
+
 /// Returns whether a relay is polling this table.
 ///
 /// # Errors

@@ -39,6 +39,12 @@ SELECT id, leaf, created_by, period_xid, links, storage, from_xid, until_xid, be
        unproven_ids <> '{}' AS has_list
 FROM walpost.coverage_range WHERE (relay, format_version, outbox, scope) = ($1, $2, $3, $4)";
 
+const FORMER_LEAVES: &str = "
+SELECT string_agg(stored.id::text, ', ') AS ids, class.oid::regclass::text AS name
+FROM walpost.coverage_range AS stored LEFT JOIN pg_class AS class ON class.oid = stored.leaf
+WHERE stored.relay = $1 AND stored.leaf <> ALL ($3) AND (stored.outbox = ANY ($2) OR class.oid IS NULL)
+GROUP BY class.oid";
+
 const COLUMNS: &str = "relay, format_version, outbox, scope, period_xid, leaf, created_by, links, storage, \
                        from_xid, until_xid, began_at, unproven_ids, is_complete, is_migrated";
 
@@ -154,17 +160,27 @@ impl<'a> Ranges<'a> {
         self.session.query(update, &[&ids]).await.map(drop)
     }
 
-    /// Deletes the ranges of all other tables than these leaves.
+    /// Deletes the ranges of dropped tables, and of the partitions that have left these outboxes. Returns the names of
+    /// those partitions.
+    ///
+    /// An outbox that is no longer configured keeps its ranges, so that they reveal its missed rows if it returns.
     ///
     /// # Errors
     /// The session has ended.
-    pub async fn retain(&self, leaves: &[u32]) -> Result<(), Error> {
-        let relay = quote_literal(self.relay);
-        let leaves = leaves.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-        self.write(&format!(
-            "DELETE FROM walpost.coverage_range WHERE relay = {relay} AND leaf <> ALL ('{{{leaves}}}')"
-        ))
-        .await
+    pub async fn forget_former_leaves(&self, subjects: &[Subject]) -> Result<Vec<String>, Error> {
+        let outboxes: Vec<u32> = subjects.iter().map(|subject| subject.outbox).collect();
+        let leaves: Vec<u32> = subjects.iter().flat_map(|subject| &subject.leaves).map(|leaf| leaf.id).collect();
+        let rows = self.session.query(FORMER_LEAVES, &[&self.relay, &outboxes, &leaves]).await?;
+        let mut ids = Vec::new();
+        let mut detached = Vec::new();
+        for row in &rows {
+            ids.push(field::<&str>(row, "ids")?);
+            detached.extend(field::<Option<String>>(row, "name")?);
+        }
+        if !ids.is_empty() {
+            self.write(&format!("DELETE FROM walpost.coverage_range WHERE id IN ({})", ids.join(", "))).await?;
+        }
+        Ok(detached)
     }
 
     /// Waits briefly for the transactions that may have written to these leaves during a break, because no list can

@@ -43,13 +43,24 @@ pub(super) async fn in_wal_mode(
 
 /// Checks a prune in poll mode.
 pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Result<(), SetupError> {
-    if let Some(relay) = retention::backfilling_relays(sql, table).await?.unwrap_or_default().first() {
+    let Some(access) = repair::outbox(sql, table).await? else { return Ok(()) };
+    let backfilling = retention::backfilling_relays(sql, table).await?;
+    let dead_letters = retention::open_event_ids(sql, table, access.id).await?;
+    if let Some(relay) = backfilling.iter().flatten().next() {
         return Err(unfinished_backfill(table, relay));
     }
-    let Some(access) = repair::outbox(sql, table).await? else { return Ok(()) };
-    if retention::open_event_ids(sql, table, access.id).await?.is_some_and(|ids| !ids.is_empty()) {
+    if dead_letters.as_ref().is_some_and(|ids| !ids.is_empty()) {
         let cause = "a relay in WAL mode has open dead letters of the table";
         return Err(unproven(table, cause, "replay or drop them with that relay's configuration"));
+    }
+    let hidden = match (backfilling, dead_letters) {
+        (None, _) => "walpost.backfill",
+        (_, None) => "walpost.dead_letter",
+        _ => return Ok(()),
+    };
+    if retention::is_in_a_publication(sql, table).await? {
+        let cause = format!("a relay in WAL mode may need its rows, but the role cannot use {hidden} to find out");
+        return Err(unproven(table, &cause, &format!("grant it all privileges on {hidden}")));
     }
     Ok(())
 }

@@ -245,7 +245,8 @@ impl GapAnalysis {
         let table = gap.table.clone();
         if let erased @ 1.. = ErasedIds::load(sql, &table).await?.count() {
             self.warn(format!(
-                "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events"
+                "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events. \
+                 If the table's IDs have been restarted since, first delete its rows from walpost.erased"
             ));
         }
         // An event may also be erased between this analysis and the read.

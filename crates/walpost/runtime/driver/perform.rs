@@ -181,5 +181,11 @@ fn log_rename(rename: &Rename) {
              the relay read them; PostgreSQL 14 and 15 do not report a schema's earlier names. If the schema had an \
              outbox's name for a while, the rows from that time were not published, so insert them into an outbox again"
         ),
+        Rename::Adopted { now } => tracing::warn!(
+            code = "rows_before_rename",
+            table = %now,
+            "a table has been renamed to an outbox's name, but the rows that the relay read before that were skipped; \
+             if they are events, insert them again"
+        ),
     }
 }

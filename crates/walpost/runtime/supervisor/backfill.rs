@@ -212,7 +212,12 @@ async fn without_erased(sql: &sql::Session, pending: &Pending) -> Result<Table, 
     let mut table = pending.readable.table.clone();
     let events = ErasedIds::load(sql, &table).await?.count();
     if events > 0 {
-        tracing::info!(code = "erased_events_skipped", table = %table.name, events, "the backfill skips erased events");
+        tracing::warn!(
+            code = "erased_events_skipped",
+            table = %table.name,
+            events,
+            "the backfill skips any rows with the IDs of erased events, even if the table's IDs were restarted since"
+        );
         erased::exclude(sql, &mut table, &pending.id_column).await?;
     }
     Ok(table)

@@ -74,6 +74,13 @@ impl Names {
         self.watched.get(&relation).is_some_and(|watched| watched.shape.table_name() == *name)
     }
 
+    /// Reports that a table has become an outbox after some of its changes were skipped.
+    pub(super) fn report_adoption(&mut self, now: TableName) {
+        if self.is_enabled {
+            self.renames.push(Rename::Adopted { now });
+        }
+    }
+
     /// Reports a skipped table whose schema was changed after this transaction began. The schema may have had an
     /// outbox's name and been renamed back.
     fn report_later_change(&mut self, relation: u32, xid: u32) {
@@ -156,7 +163,7 @@ impl Catalog {
     fn apply_current_name(&mut self, relation: u32) {
         let names = &mut self.current_names;
         let Some(watched) = names.watched.get_mut(&relation) else { return };
-        watched.generation = Some(names.generation);
+        let has_earlier_rows = watched.generation.replace(names.generation).is_some();
         watched.schema_xmin = None;
         let location = watched.location.as_ref();
         let schema = location.and_then(|location| names.schemas.by_oid.get(&location.schema));
@@ -170,7 +177,10 @@ impl Catalog {
         let index = now.as_ref().and_then(|now| outbox_named(&self.outboxes, now));
         match (now, index) {
             (Some(now), Some(index)) if may_be_stale || !is_outbox => {
-                let shape = watched.shape.renamed(now);
+                let shape = watched.shape.renamed(now.clone());
+                if has_earlier_rows && !is_outbox {
+                    names.report_adoption(now);
+                }
                 self.relations.remove(&relation);
                 self.undescribed = Some(Undescribed { index, shape, is_requested: false });
             }

@@ -96,7 +96,19 @@ fn table_follows_its_schema_into_and_within_a_pattern() {
         fixture.rename(1, now);
         assert_eq!(fixture.insert(1), now);
     }
-    assert_eq!(fixture.catalog.take_renames(), []);
+    assert_eq!(fixture.catalog.take_renames(), [Rename::Adopted { now: name("tenant_a.outbox") }]);
+}
+
+#[test]
+fn new_outbox_is_reported_only_if_rows_were_skipped() {
+    let mut fixture = Fixture::new(&["tenant_*.outbox"]);
+    fixture.send(1, "staging.outbox");
+    fixture.rename(1, "tenant_a.outbox");
+    assert_eq!(fixture.insert(1), "tenant_a.outbox");
+    fixture.send(2, "tenant_b.draft");
+    assert_eq!(fixture.insert(2), "-");
+    fixture.send(2, "tenant_b.outbox");
+    assert_eq!(fixture.catalog.take_renames(), [Rename::Adopted { now: name("tenant_b.outbox") }]);
 }
 
 #[test]
