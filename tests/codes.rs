@@ -38,6 +38,8 @@ fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
 const PRODUCT: &[&str] = &[
     "crates/core/src",
     "crates/events/src",
+    "crates/http/src",
+    "crates/shell/src",
     "crates/postgres/src",
     "crates/kafka/src",
     "crates/walpost",

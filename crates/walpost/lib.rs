@@ -14,7 +14,6 @@ mod compat;
 pub mod config;
 pub mod debezium;
 pub mod exit;
-mod http_client;
 mod input;
 pub mod output;
 mod progress;

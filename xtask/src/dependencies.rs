@@ -56,10 +56,13 @@ mod tests {
             names.dedup();
             names
         };
-        assert_eq!(workspace("walpost"), ["walpost-core", "walpost-events", "walpost-kafka", "walpost-postgres"]);
+        let libraries = ["core", "events", "http", "kafka", "postgres", "shell"].map(|name| format!("walpost-{name}"));
+        assert_eq!(workspace("walpost"), libraries);
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
-        assert_eq!(workspace("walpost-kafka"), ["walpost-core"]);
-        assert_eq!(workspace("walpost-postgres"), ["walpost-core"]);
+        assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
+        assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
+        assert!(workspace("walpost-http").is_empty());
+        assert!(workspace("walpost-shell").is_empty());
         assert!(workspace("walpost-core").is_empty());
         assert!(workspace("walpost-inbox").is_empty());
         assert!(!dependencies_of("walpost-inbox").iter().any(|name| name.contains("kafka")));

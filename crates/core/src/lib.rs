@@ -21,6 +21,8 @@ pub mod connect;
 pub mod delivery;
 pub mod diagnostics;
 pub mod dlq;
+#[doc(hidden)]
+pub mod internal;
 pub mod poll;
 pub mod port;
 pub mod position;

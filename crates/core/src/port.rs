@@ -23,7 +23,7 @@ use crate::position::{Checkpoint, Epoch};
 use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
 use crate::table::description::Description;
-use crate::wal::internal::{NameLookup, NameRequest};
+use crate::table::name_lookup::{NameLookup, NameRequest};
 
 /// A started replication stream, owned by one driver.
 pub trait Source {

@@ -1,6 +1,7 @@
 //! The name of a table, and its description in the catalog.
 
 pub mod description;
+pub(crate) mod name_lookup;
 
 use std::fmt;
 

@@ -8,3 +8,4 @@ pub mod options;
 pub(crate) mod random;
 pub(crate) mod slab;
 pub mod text_file;
+pub(crate) mod topic_name;

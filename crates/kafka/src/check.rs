@@ -10,6 +10,7 @@ use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::topic_name;
 
 use crate::client::context::Context;
 use crate::client::topic_configs::value_of;
@@ -134,7 +135,7 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
             Severity::Error,
             &subject,
             "[topic_name_invalid] the name is not a valid Kafka topic name",
-            "use 1 to 249 characters from a-z, A-Z, 0-9, dot, underscore and hyphen",
+            topic_name::REMEDY,
         ));
     }
     let metadata = client.client().fetch_metadata(Some(topic), remaining(deadline)).map_err(|error| {

@@ -11,6 +11,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::topic_name;
 
 use crate::oauth::Authenticated;
 use crate::producer::is_legal_topic;
@@ -181,8 +182,7 @@ pub(crate) fn grant_command(servers: &str, topic: &str) -> String {
 pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) -> Vec<Finding> {
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
-        let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
-        return vec![Finding::error(subject, "[topic_name_invalid] invalid Kafka topic name", remedy)];
+        return vec![Finding::error(subject, "[topic_name_invalid] invalid Kafka topic name", topic_name::REMEDY)];
     }
     let TopicSpec { contents, .. } = spec;
     let servers = bootstrap_argument(settings);

@@ -11,6 +11,7 @@
 //! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
 //! crate.
 
+mod bearer;
 mod check;
 mod checkpoint;
 mod client;
@@ -21,7 +22,6 @@ mod oauth;
 mod producer;
 mod reader;
 mod settings;
-mod topic_creation;
 mod transaction;
 
 pub use check::check;
@@ -34,8 +34,7 @@ pub use producer::record::is_legal_topic;
 pub use reader::events::{Consumed, TopicReader};
 pub use reader::stable_offset::settle_topic;
 pub use reader::{LastValues, ReadError, read_topic};
-pub use settings::{Limits, SettingError, Settings};
-pub use topic_creation::TopicCreation;
+pub use settings::{Limits, SettingError, Settings, TopicCreation};
 pub use transaction::Transactional;
 
 /// Unstable: only the walpost binary may use this module, and any release can change it.

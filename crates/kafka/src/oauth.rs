@@ -5,25 +5,22 @@
 //! librdkafka connects once it has a token, and uses the latest one to reauthenticate (KIP-368).
 
 mod command;
+mod file;
 #[cfg(feature = "msk-iam")]
 mod msk;
 mod oidc;
-pub(crate) mod source;
-mod token;
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
 use rdkafka::bindings::rd_kafka_t;
 use rdkafka::error::KafkaError;
-use source::Source;
-use token::Token;
-use tracing::{debug, warn};
 
-use crate::client::raw::TokenReceiver;
+use crate::bearer::{State, Token, TokenError, TokenReceiver, Tokens, lock};
 use crate::settings::Settings;
+use crate::settings::token_source::{self, Source};
 
 /// The time limit for getting one token. Commands wait ten seconds for a broker, and should show this error instead.
 const FETCH_LIMIT: Duration = Duration::from_secs(8);
@@ -31,117 +28,6 @@ const FETCH_LIMIT: Duration = Duration::from_secs(8);
 /// The bounds of the wait after a failure, which doubles. The lower one also bounds the wait after a success.
 const SHORTEST_WAIT: Duration = Duration::from_secs(1);
 const LONGEST_RETRY_WAIT: Duration = Duration::from_secs(30);
-
-/// If a token cannot be renewed, the clients learn of it this long before the token expires. They then report that
-/// cause before the brokers start to reject the token.
-const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
-
-/// How librdkafka's error for a missing token starts, and the text that marks the cause as temporary.
-const FAILURE_PREFIX: &str = "Failed to acquire SASL OAUTHBEARER token: ";
-const TEMPORARY: &str = "no OAuth token is available";
-
-/// Why there is no token. The message ends with a remedy. It never contains a token or the client secret, but it
-/// may quote a command's standard error.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-enum TokenError {
-    /// An outage, which a retry may outlast.
-    #[error("{TEMPORARY}: {0}")]
-    Unavailable(String),
-    /// A wrong setting or credential. At startup it ends the relay, as a wrong password does.
-    #[error("cannot get an OAuth token: {0}")]
-    Refused(String),
-}
-
-impl TokenError {
-    fn message(&self) -> &str {
-        let (Self::Unavailable(message) | Self::Refused(message)) = self;
-        message
-    }
-}
-
-/// Returns the [`TokenError`]'s message, if a client's error says that it has no token.
-pub(crate) fn token_failure(reason: &str) -> Option<&str> {
-    reason.strip_prefix(FAILURE_PREFIX)
-}
-
-/// Returns whether a client's error says that the token source is unavailable for now.
-pub(crate) fn is_outage(reason: &str) -> bool {
-    token_failure(reason).is_some_and(|message| message.starts_with(TEMPORARY))
-}
-
-/// The token that all clones of one [`Settings`] share.
-#[derive(Clone, Default)]
-pub(crate) struct Tokens(Arc<Mutex<State>>);
-
-/// Settings with the same properties are equal, whichever token they hold.
-impl PartialEq for Tokens {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for Tokens {}
-
-#[derive(Default)]
-struct State {
-    is_started: bool,
-    extensions: Vec<(String, String)>,
-    token: Option<Token>,
-    /// The last failure, until the next success.
-    error: Option<TokenError>,
-    clients: Vec<TokenReceiver>,
-}
-
-impl State {
-    fn valid_token(&self) -> Option<&Token> {
-        let margin = if self.error.is_some() { EXPIRY_MARGIN } else { Duration::ZERO };
-        self.token.as_ref().filter(|token| token.remaining() > margin)
-    }
-
-    /// Gives a client the token, or else the reason why there is none.
-    fn supply(&self, client: &TokenReceiver) {
-        let outcome = match (self.valid_token(), &self.error) {
-            (Some(token), _) => client.set_token(&token.value, token.expires_at, &self.extensions),
-            (None, Some(error)) => Err(error.to_string()),
-            (None, None) => Ok(()),
-        };
-        if let Err(reason) = outcome {
-            client.set_failure(&reason);
-        }
-    }
-
-    /// Returns the time until the clients must learn that the token could not be renewed.
-    fn until_expiry(&self) -> Duration {
-        let token = self.valid_token().filter(|_| self.error.is_some());
-        token.map_or(Duration::MAX, |token| token.remaining().saturating_sub(EXPIRY_MARGIN))
-    }
-
-    fn update(&mut self, fetched: Result<Token, TokenError>) {
-        match fetched {
-            Ok(token) => {
-                debug!(seconds = token.remaining().as_secs(), "got a Kafka token");
-                (self.token, self.error) = (Some(token), None);
-            }
-            Err(error) => {
-                // Without a valid token, the clients report the error.
-                if let Some(token) = self.valid_token().filter(|_| self.error.is_none()) {
-                    let seconds = token.remaining().as_secs();
-                    warn!(
-                        code = "kafka_token_renewal_failed",
-                        "cannot renew the Kafka token, which expires in {seconds} s: {}",
-                        error.message()
-                    );
-                }
-                self.error = Some(error);
-            }
-        }
-        self.clients.iter().for_each(|client| self.supply(client));
-    }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// A client that receives tokens for as long as it lives, if its settings have a token source.
 pub(crate) struct Authenticated<C> {
@@ -159,7 +45,7 @@ impl<C> Authenticated<C> {
         let (tokens, receiver) = (settings.tokens().clone(), TokenReceiver::new(native(&client)));
         let mut state = lock(&tokens.0);
         if !state.is_started {
-            state.extensions = source::extensions(settings).unwrap_or_default();
+            state.extensions = token_source::extensions(settings).unwrap_or_default();
             start_thread(settings.without_tokens(), Arc::downgrade(&tokens.0))
                 .map_err(|error| KafkaError::ClientCreation(format!("cannot start the token thread: {error}")))?;
             state.is_started = true;
@@ -209,23 +95,25 @@ fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Resul
 fn fetch(settings: &Settings) -> Result<Token, TokenError> {
     let settings = settings.with_current_secrets().map_err(TokenError::Unavailable)?;
     match Source::of(&settings).map_err(|error| TokenError::Refused(error.to_string()))? {
-        Some(Source::Oidc(endpoint)) => block_on(endpoint.to_string(), oidc::fetch(&endpoint)),
-        Some(Source::File(path)) => Token::read(&path),
-        Some(Source::Command(command)) => block_on(source::TOKEN_COMMAND.to_owned(), command::fetch(&command)),
+        Some(Source::Oidc(endpoint)) => block_on(&endpoint.to_string(), oidc::fetch(&endpoint)),
+        Some(Source::File(path)) => file::read(&path),
+        Some(Source::Command(command)) => block_on(token_source::TOKEN_COMMAND, command::fetch(&command)),
         #[cfg(feature = "msk-iam")]
-        Some(Source::Msk { region }) => block_on("the AWS credential chain".to_owned(), msk::fetch(region)),
+        Some(Source::Msk { region }) => block_on("the AWS credential chain", msk::fetch(region)),
         None => Err(TokenError::Refused("no token source is configured".to_owned())),
     }
 }
 
 /// Runs a request to `what` within the time limit.
-fn block_on(what: String, request: impl Future<Output = Result<Token, TokenError>>) -> Result<Token, TokenError> {
+fn block_on(what: &str, request: impl Future<Output = Result<Token, TokenError>>) -> Result<Token, TokenError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| TokenError::Unavailable(error.to_string()))?;
     let fetched = runtime.block_on(async { tokio::time::timeout(FETCH_LIMIT, request).await });
     // Dropping the runtime would wait for a DNS lookup that hangs.
     runtime.shutdown_background();
-    fetched.map_err(|_| {
-        TokenError::Unavailable(what + &format!(" did not answer within {FETCH_LIMIT:?}; check that it works"))
-    })?
+    fetched.map_err(|_| timed_out(what))?
+}
+
+fn timed_out(what: &str) -> TokenError {
+    TokenError::Unavailable(format!("{what} did not answer within {FETCH_LIMIT:?}; check that it works"))
 }

@@ -19,6 +19,7 @@ pub(crate) mod record;
 mod retention;
 mod sending;
 mod size_limit;
+mod topic_creation;
 
 use std::time::Duration;
 

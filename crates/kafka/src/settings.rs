@@ -7,6 +7,8 @@ pub(crate) mod properties;
 pub(crate) mod secret_files;
 mod security;
 mod servers;
+pub(crate) mod token_source;
+mod topic_creation;
 mod validation;
 
 use std::collections::BTreeMap;
@@ -17,10 +19,10 @@ use std::time::Duration;
 
 pub use error::SettingError;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
+pub use topic_creation::TopicCreation;
 use walpost_core::port::Window;
 
-use crate::oauth::{Tokens, source};
-use crate::topic_creation::TopicCreation;
+use crate::bearer::Tokens;
 
 /// The relay's limits on in-flight records. The producer's queue is sized so that it never fills first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -283,8 +285,8 @@ impl Settings {
 
     /// Returns the properties that librdkafka gets. walpost handles those of the token sources itself.
     pub(crate) fn native_properties(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.properties().filter(|(name, _)| !source::PROPERTIES.contains(name)).map(|property| match property {
-            (name @ "sasl.mechanism", source::MSK_MECHANISM) => (name, "OAUTHBEARER"),
+        self.properties().filter(|(name, _)| !token_source::PROPERTIES.contains(name)).map(|property| match property {
+            (name @ "sasl.mechanism", token_source::MSK_MECHANISM) => (name, "OAUTHBEARER"),
             property => property,
         })
     }

@@ -7,5 +7,6 @@ pub mod preflight;
 mod publication_sql;
 pub mod repair;
 pub mod setup;
+pub(crate) mod support;
 pub mod synchronous;
 pub mod usage;

@@ -1,10 +1,29 @@
 //! Unstable: only the walpost binary may use this module, and any release can change it.
 
-pub mod destination;
-pub mod erased;
-pub mod horizon;
-pub mod long_reads;
-pub mod support;
+/// Where the events of a slot or a polled table go.
+pub mod destination {
+    pub use crate::destination::*;
+}
+
+/// The events that nothing may publish.
+pub mod erased {
+    pub use crate::erased::*;
+}
+
+/// The transaction up to which a relay has settled the events.
+pub mod horizon {
+    pub use crate::horizon::*;
+}
+
+/// The marks by which reads that block a migration are ended.
+pub mod long_reads {
+    pub use crate::client::long_reads::*;
+}
+
+/// The tables that protect a relay's events.
+pub mod support {
+    pub use crate::admin::support::*;
+}
 
 /// The proof on which pruning relies, and the steps of a prune that the released types lack.
 pub mod retention {

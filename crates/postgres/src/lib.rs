@@ -18,7 +18,10 @@ pub mod backfill;
 pub mod checkpoint;
 pub mod client;
 mod compat;
+mod destination;
 pub mod dlq;
+mod erased;
+mod horizon;
 #[doc(hidden)]
 pub mod internal;
 pub mod poll;

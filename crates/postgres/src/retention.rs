@@ -21,22 +21,11 @@ pub(crate) mod ranges;
 pub(crate) mod side_effects;
 
 pub use prune::{Criteria, Pruner, Removed, Tally};
-use tokio_postgres::Row;
-use walpost_core::protocol::lsn::Lsn;
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_identifier;
-use crate::client::sql::{Session, field, lsn};
-
-/// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
-///
-/// # Errors
-/// The session has ended.
-pub async fn oldest_running_xid(session: &Session) -> Result<(u32, Lsn), Error> {
-    let query = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::int8, pg_current_wal_insert_lsn() AS position";
-    let row = session.query_one(query, &[]).await?;
-    Ok((xid(&row, 0)?, lsn(&row, "position")?.unwrap_or(Lsn::new(u64::MAX))))
-}
+use crate::client::sql::{Session, field};
+pub use crate::xid::oldest_running_xid;
 
 /// Returns whether the role may delete the rows of the table with this OID.
 ///
@@ -50,13 +39,4 @@ pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
 pub(crate) fn event_id(column: &str) -> String {
     // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
     format!("left(format('%s', o.{}), 100)", quote_identifier(column))
-}
-
-/// Reads a transaction ID of 32 or 64 bits that was cast to `int8`, and drops its epoch.
-pub(crate) fn xid(row: &Row, column: usize) -> Result<u32, Error> {
-    Ok(without_epoch(field(row, column)?))
-}
-
-fn without_epoch(xid: i64) -> u32 {
-    u32::try_from(xid & i64::from(u32::MAX)).unwrap_or_default()
 }

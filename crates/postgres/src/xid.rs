@@ -1,8 +1,14 @@
-//! SQL expressions for 64-bit transaction IDs.
+//! Reads transaction IDs, and builds SQL expressions for their 64-bit form.
 //!
 //! A row stores only the low 32 bits of its transaction ID, and keeps them when it is frozen. Its full ID is therefore
 //! ambiguous once the counter has wrapped around. These expressions assume the latest ID that is possible, so a row may
 //! look newer than it is, but never older.
+
+use tokio_postgres::Row;
+use walpost_core::protocol::lsn::Lsn;
+
+use crate::client::error::Error;
+use crate::client::sql::{Session, field, lsn};
 
 /// The first transaction ID after the statement's snapshot.
 pub(crate) const NEXT: &str = "(SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8)";
@@ -21,4 +27,20 @@ pub(crate) fn widened(xid: &str) -> String {
 /// Returns the 64-bit ID of the transaction that wrote the row `o`.
 pub(crate) fn of_row() -> String {
     widened("o.xmin")
+}
+
+/// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
+///
+/// # Errors
+/// The session has ended.
+pub async fn oldest_running_xid(session: &Session) -> Result<(u32, Lsn), Error> {
+    let query = "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::int8, pg_current_wal_insert_lsn() AS position";
+    let row = session.query_one(query, &[]).await?;
+    Ok((read(&row, 0)?, lsn(&row, "position")?.unwrap_or(Lsn::new(u64::MAX))))
+}
+
+/// Reads a transaction ID of 32 or 64 bits that was cast to `int8`, and drops its epoch.
+pub(crate) fn read(row: &Row, column: usize) -> Result<u32, Error> {
+    let xid: i64 = field(row, column)?;
+    Ok(u32::try_from(xid % EPOCH).unwrap_or_default())
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use walpost_core::internal::topic_name;
 use walpost_core::time::Timestamp;
 
 use super::{ConfigFile, duration, time};
@@ -55,8 +56,7 @@ impl Comparison {
 }
 
 fn topic(text: &str) -> Result<String, &'static str> {
-    let remedy = "use 1 to 249 of the characters a-z, A-Z, 0-9, dot, underscore and hyphen";
-    walpost_kafka::is_legal_topic(text).then(|| text.to_owned()).ok_or(remedy)
+    walpost_kafka::is_legal_topic(text).then(|| text.to_owned()).ok_or(topic_name::REMEDY)
 }
 
 #[derive(Debug, Args)]

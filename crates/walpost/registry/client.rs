@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use http_body_util::Full;
+use bytes::Bytes;
 use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use walpost_core::diagnostics::failure::chain;
 use walpost_events::registry::Encoder;
+use walpost_http::{Client as HttpClient, Error as HttpError, Limits, Response, TlsFiles};
 
-use crate::http_client::{HttpClient, TlsFiles};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(10), max_bytes: 4 << 20 };
 
 /// The most schemas that one schema may refer to, directly or not.
 const MAX_REFERENCES: usize = 200;
@@ -92,7 +91,8 @@ impl Client {
                  version"
             ))
         };
-        let (mut wanted, mut found) = (references.unwrap_or_default(), Vec::<(String, String)>::new());
+        let mut wanted = references.unwrap_or_default();
+        let mut found = Vec::<(String, String)>::new();
         while let Some(Reference { name, subject, version }) = wanted.pop() {
             if found.iter().any(|(known, _)| *known == name) {
                 continue;
@@ -116,7 +116,7 @@ impl Client {
         };
         let unavailable = |reason: &str| FetchError::Unavailable(message(reason));
         let response = self.send(server, subject, version).await;
-        let (status, body) = response.map_err(|error| unavailable(&format!("{error:#}")))?;
+        let Response { status, body } = response.map_err(|error| unavailable(&chain(&error)))?;
         let is_missing = || {
             let error = serde_json::from_slice::<ErrorBody>(body.as_deref().unwrap_or_default());
             error.is_ok_and(|error| NOT_FOUND_CODES.contains(&error.error_code))
@@ -147,20 +147,16 @@ impl Client {
         }
     }
 
-    async fn send(
-        &mut self,
-        server: &Server,
-        subject: &str,
-        version: Option<u32>,
-    ) -> anyhow::Result<(StatusCode, Option<bytes::Bytes>)> {
-        let (base, subject) = (server.url.path().trim_end_matches('/'), utf8_percent_encode(subject, ESCAPED));
+    async fn send(&mut self, server: &Server, subject: &str, version: Option<u32>) -> Result<Response, HttpError> {
+        let base = server.url.path().trim_end_matches('/');
+        let subject = utf8_percent_encode(subject, ESCAPED);
         let version = version.map_or("latest".to_owned(), |version| version.to_string());
         let mut request = Request::get(format!("{base}/subjects/{subject}/versions/{version}"))
             .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json")
-            .body(Full::default())?;
+            .body(Bytes::new())?;
         request.headers_mut().extend(server.authorization.clone().map(|value| (AUTHORIZATION, value)));
-        let mut http = self.http.take().map_or_else(|| HttpClient::new(&server.url, &server.tls_files), Ok)?;
-        let response = http.send(request, TIMEOUT, MAX_RESPONSE_BYTES).await?;
+        let http = self.http.take().map_or_else(|| HttpClient::new(&server.url, &server.tls_files), Ok)?;
+        let response = http.send(request, LIMITS).await?;
         self.http = Some(http);
         Ok(response)
     }

@@ -6,6 +6,7 @@ use crate::connect::convert::{Converter, Prepared, Side};
 use crate::connect::{Options, Schema, SchemaNameAdjustment, SchemaType, Value};
 use crate::record::Header;
 use crate::util::options::OptionError;
+use crate::util::topic_name;
 
 /// The validated settings of the Debezium connector that walpost emulates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -123,13 +124,11 @@ fn context_headers(options: &Options, converter: &Converter, run_id: &str) -> Re
 /// Returns a legal topic name: replaces each illegal UTF-16 code unit with an underscore, and truncates to the maximum
 /// length (`AbstractTopicNamingStrategy.sanitizedTopicName`).
 fn sanitized(topic: &str) -> String {
-    const MAX_LENGTH: usize = 249;
-    let is_legal = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-');
-    let units = topic.chars().flat_map(|character| match is_legal(character) {
+    let units = topic.chars().flat_map(|character| match topic_name::is_legal_character(character) {
         true => std::iter::repeat_n(character, 1),
         false => std::iter::repeat_n('_', character.len_utf16()),
     });
-    units.take(MAX_LENGTH).collect()
+    units.take(topic_name::MAX_LENGTH).collect()
 }
 
 /// Returns a valid Avro name. Like Java, it works on UTF-16 code units (`SchemaNameAdjuster.validFullname`).

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use super::options::{DEFAULT_REGEX, Options};
 use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
 use crate::util::options::OptionError;
-
-/// Kafka's maximum length for a topic name (`org.apache.kafka.common.internals.Topic`).
-const MAX_TOPIC_LENGTH: usize = 249;
+use crate::util::topic_name;
 
 /// The reference to the table's schema in `route.topic.replacement`.
 const SCHEMA: &str = "${schema}";
@@ -89,7 +87,7 @@ impl Routes {
         let is_default = options.route_topic_regex == DEFAULT_REGEX;
         let fixed = replacement.as_ref().ok().and_then(Replacement::fixed).filter(|_| is_default);
         let fixed = fixed.and_then(|topic| renamed(rename.as_deref(), topic.to_owned()).ok());
-        let only = match fixed.as_deref().map(|topic| (topic, broken_naming_rule(topic))) {
+        let only = match fixed.as_deref().map(|topic| (topic, topic_name::broken_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
                 let reason = format!("every row would go to the invalid topic \"{topic}\": {rule}");
@@ -160,7 +158,7 @@ impl Routes {
         let text = std::str::from_utf8(value)
             .map_err(|_| "[topic_name_invalid] is not valid UTF-8, so the row has no topic")?;
         let topic = renamed(self.rename.as_deref(), self.name(text)?)?;
-        match broken_naming_rule(&topic) {
+        match topic_name::broken_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
             Some(rule) => Err(format!(
                 "[topic_name_invalid] routes the row to the invalid topic \"{}\": {rule}",
@@ -190,26 +188,10 @@ fn has_line_terminator(value: &str) -> bool {
     value.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'])
 }
 
-/// Returns the Kafka naming rule that a topic name breaks, if any.
-fn broken_naming_rule(topic: &str) -> Option<&'static str> {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    if topic.is_empty() {
-        Some("the name is empty")
-    } else if matches!(topic, "." | "..") {
-        Some("\".\" and \"..\" are not legal names")
-    } else if !topic.bytes().all(is_legal) {
-        Some("the only legal characters are ASCII letters, digits, \".\", \"_\" and \"-\"")
-    } else if topic.len() > MAX_TOPIC_LENGTH {
-        Some("the name is longer than 249 characters")
-    } else {
-        None
-    }
-}
-
 /// Escapes and truncates a topic name for an error message.
 fn for_display(topic: &str) -> String {
     let mut characters = topic.chars();
-    let start: String = characters.by_ref().take(MAX_TOPIC_LENGTH).flat_map(char::escape_debug).collect();
+    let start: String = characters.by_ref().take(topic_name::MAX_LENGTH).flat_map(char::escape_debug).collect();
     if characters.next().is_some() { start + "…" } else { start }
 }
 
@@ -224,7 +206,7 @@ pub(super) struct TopicCache {
 
 impl TopicCache {
     const MAX_TOPICS: usize = 10_000;
-    const MAX_VALUE_LENGTH: usize = 4 * MAX_TOPIC_LENGTH;
+    const MAX_VALUE_LENGTH: usize = 4 * topic_name::MAX_LENGTH;
 
     fn insert(&mut self, value: &[u8], topic: String) -> Arc<str> {
         let topic: Arc<str> = topic.into();

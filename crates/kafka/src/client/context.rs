@@ -16,11 +16,11 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tracing::{debug, error, info, warn};
 use walpost_core::diagnostics::failure::{Class, Failure};
 
+use crate::bearer;
 use crate::client::classify;
 use crate::client::classify::Undelivered;
 use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
 use crate::client::token::Token;
-use crate::oauth;
 use crate::settings::Settings;
 
 /// The state that one client's callbacks share with its producer.
@@ -197,8 +197,8 @@ impl Connectivity {
         if code != Code::AllBrokersDown {
             self.cause = Some(reason.to_owned());
         }
-        if let Some(message) = oauth::token_failure(reason) {
-            self.is_token_refused = !oauth::is_outage(reason);
+        if let Some(message) = bearer::token_failure(reason) {
+            self.is_token_refused = !bearer::is_outage(reason);
             self.is_unreachable = true;
             let is_known = self.token_failure.replace(message.to_owned()).as_deref() == Some(message);
             return if is_known { ErrorKind::Known } else { ErrorKind::NoToken };
@@ -236,7 +236,7 @@ pub(crate) fn effective_code(code: Code, reason: &str) -> Code {
     match alert {
         // The alerts from `bad_certificate` to `unknown_ca`, and `certificate_required` (RFC 8446, section 6).
         Some(42..=46 | 48 | 116_u8) => Code::SSL,
-        _ if oauth::is_outage(reason) => Code::BrokerTransportFailure,
+        _ if bearer::is_outage(reason) => Code::BrokerTransportFailure,
         _ => code,
     }
 }
@@ -359,7 +359,7 @@ impl ClientContext for Context {
             }
             ErrorKind::Rejected => error!(?code, "[kafka_login_failed] cannot log in to a broker: {reason}"),
             ErrorKind::NoToken => {
-                let message = oauth::token_failure(reason).unwrap_or(reason);
+                let message = bearer::token_failure(reason).unwrap_or(reason);
                 error!(code = "kafka_token_unavailable", "cannot log in to Kafka: {message}");
             }
             ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),

@@ -6,8 +6,7 @@ use aws_types::region::Region;
 use tracing::instrument::WithSubscriber as _;
 use tracing::subscriber::NoSubscriber;
 
-use super::TokenError;
-use super::token::Token;
+use crate::bearer::{Token, TokenError};
 
 /// A token is valid for 15 minutes, but only as long as its credentials. An EC2 instance gets new ones at least five
 /// minutes before the old ones expire.

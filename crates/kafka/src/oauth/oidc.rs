@@ -2,43 +2,20 @@
 //!
 //! librdkafka's own client needs libcurl, and accepts only JWTs.
 
-use std::error::Error;
 use std::fmt;
-use std::pin::Pin;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Request, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
-use openssl::error::ErrorStack;
-use openssl::ssl::{Ssl, SslConnector, SslMethod};
-use openssl::x509::X509VerifyResult;
-use openssl::x509::store::X509StoreBuilder;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_openssl::SslStream;
+use walpost_http::{Client, Error, Limits, Request, Response, Roots, StatusCode, TlsFiles, header};
 
-use super::TokenError;
-use super::source::{CA_LOCATION, CLIENT_ID, CLIENT_SECRET, SCOPE, URL};
-use super::token::{MAX_BYTES, Token};
+use super::FETCH_LIMIT;
+use crate::bearer::{MAX_BYTES, Token, TokenError};
+use crate::settings::token_source::{CA_LOCATION, CLIENT_ID, CLIENT_SECRET, Endpoint, SCOPE, URL};
 
 const MAX_QUOTED_CHARACTERS: usize = 200;
-
-/// A token endpoint, and the credentials for it.
-pub(crate) struct Endpoint {
-    /// An `http` or `https` URL with a host.
-    pub(super) url: Uri,
-    pub(super) client_id: String,
-    pub(super) client_secret: String,
-    /// Empty for no scope.
-    pub(super) scope: String,
-    /// Empty for the system's trust store.
-    pub(super) ca_file: String,
-}
 
 /// Omits the URL's query, which may hold a secret.
 impl fmt::Display for Endpoint {
@@ -59,31 +36,38 @@ impl Endpoint {
     }
 
     /// Builds the request. Like Kafka's Java client and librdkafka, it does not form-encode the credentials.
-    fn request(&self) -> hyper::http::Result<Request<Full<Bytes>>> {
+    fn request(&self) -> walpost_http::http::Result<Request<Bytes>> {
         let credentials = BASE64_STANDARD.encode(format!("{}:{}", self.client_id, self.client_secret));
         let body = match self.scope.as_str() {
             "" => "grant_type=client_credentials".to_owned(),
             scope => format!("grant_type=client_credentials&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC)),
         };
         Request::post(self.url.path_and_query().map_or("/", |path| path.as_str()))
-            .header(header::HOST, self.authority())
-            .header(header::USER_AGENT, "walpost")
             .header(header::ACCEPT, "application/json")
             .header(header::AUTHORIZATION, format!("Basic {credentials}"))
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(Full::from(body))
+            .body(Bytes::from(body))
     }
 
-    fn tls(&self, host: &str) -> Result<Ssl, ErrorStack> {
-        let mut connector = SslConnector::builder(SslMethod::tls_client())?;
-        if !self.ca_file.is_empty() {
-            connector.set_cert_store(X509StoreBuilder::new()?.build());
-            connector.set_ca_file(&self.ca_file)?;
-        } else if let Some(file) = openssl_probe::probe().cert_file {
-            // A statically linked OpenSSL does not know the system's trust store.
-            connector.set_ca_file(file)?;
+    async fn send(&self) -> Result<Response, Error> {
+        // As in librdkafka, a CA file replaces the system's trust store.
+        let roots = if self.ca_file.is_empty() { Roots::System } else { Roots::Only(self.ca_file.clone()) };
+        let client = Client::new(&self.url, &TlsFiles { roots, ..TlsFiles::default() })?;
+        client.send(self.request()?, Limits { timeout: FETCH_LIMIT, max_bytes: MAX_BYTES }).await
+    }
+
+    fn failure(&self, error: Error) -> TokenError {
+        match error {
+            Error::TlsFile { cause, .. } => {
+                TokenError::Refused(format!("cannot load the CA file ({cause}); correct {CA_LOCATION}"))
+            }
+            Error::Untrusted { cause, .. } => TokenError::Refused(format!(
+                "cannot verify the certificate of {self} ({cause}); for a private CA, set {CA_LOCATION}"
+            )),
+            Error::Connect { cause, .. } => self.unavailable(cause),
+            Error::ConnectTimeout(_) | Error::ResponseTimeout(_) => super::timed_out(&self.to_string()),
+            error => self.unavailable(error),
         }
-        connector.build().configure()?.into_ssl(host)
     }
 
     /// Converts a response that has no token. Only the standard error fields are quoted (RFC 6749, section 5.2).
@@ -108,46 +92,14 @@ impl Endpoint {
 }
 
 pub(super) async fn fetch(endpoint: &Endpoint) -> Result<Token, TokenError> {
-    let host = endpoint.url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let is_tls = endpoint.url.scheme_str() == Some("https");
-    let port = endpoint.url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let socket = TcpStream::connect((host, port)).await.map_err(|error| endpoint.unavailable(error))?;
-    let response = match is_tls {
-        true => exchange(endpoint, start_tls(endpoint, host, socket).await?).await,
-        false => exchange(endpoint, socket).await,
-    };
-    let (status, body) = response.map_err(|error| endpoint.unavailable(error))?;
-    match String::from_utf8_lossy(&body) {
-        body if !status.is_success() => Err(endpoint.rejection(status, &body)),
-        body if !body.trim_start().starts_with('{') => {
-            Err(TokenError::Refused(format!("{endpoint} returned no JSON; correct {URL}")))
-        }
-        body => {
-            Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}; check {URL}")))
-        }
+    let Response { status, body } = endpoint.send().await.map_err(|error| endpoint.failure(error))?;
+    let body = body.ok_or_else(|| endpoint.unavailable("the response is incomplete or exceeds 64 KiB"))?;
+    let body = String::from_utf8_lossy(&body);
+    if !status.is_success() {
+        return Err(endpoint.rejection(status, &body));
     }
-}
-
-async fn start_tls(endpoint: &Endpoint, host: &str, socket: TcpStream) -> Result<SslStream<TcpStream>, TokenError> {
-    let stream = endpoint.tls(host).and_then(|tls| SslStream::new(tls, socket));
-    let mut stream = stream
-        .map_err(|error| TokenError::Refused(format!("cannot load the CA file ({error}); correct {CA_LOCATION}")))?;
-    match (Pin::new(&mut stream).connect().await, stream.ssl().verify_result()) {
-        (Ok(()), _) => Ok(stream),
-        (Err(error), X509VerifyResult::OK) => Err(endpoint.unavailable(error)),
-        (Err(_), cause) => Err(TokenError::Refused(format!(
-            "cannot verify the certificate of {endpoint} ({cause}); for a private CA, set {CA_LOCATION}"
-        ))),
+    if !body.trim_start().starts_with('{') {
+        return Err(TokenError::Refused(format!("{endpoint} returned no JSON; correct {URL}")));
     }
-}
-
-async fn exchange(
-    endpoint: &Endpoint,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let response = sender.send_request(endpoint.request()?).await?;
-    let status = response.status();
-    Ok((status, Limited::new(response.into_body(), MAX_BYTES).collect().await?.to_bytes()))
+    Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}; check {URL}")))
 }

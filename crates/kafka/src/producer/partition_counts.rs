@@ -14,9 +14,9 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::topic_creation;
 use crate::client::Client;
 use crate::settings::Settings;
-use crate::topic_creation;
 
 /// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
 /// already known.

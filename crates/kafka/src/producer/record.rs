@@ -2,6 +2,7 @@
 
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::Failure;
+use walpost_core::internal::topic_name;
 use walpost_core::record::Record;
 
 use crate::client::classify::Undelivered;
@@ -41,12 +42,11 @@ pub(super) fn message_of(record: &Record) -> Result<Message, Failure> {
     })
 }
 
-/// Applies Kafka's rule for topic names (`org.apache.kafka.common.internals.Topic.validate`). An invalid name would
-/// break the metadata request that it shares with other topics.
+/// Applies Kafka's rule for topic names. An invalid name would break the metadata request that it shares with other
+/// topics.
 #[must_use]
 pub fn is_legal_topic(name: &str) -> bool {
-    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal)
+    topic_name::broken_rule(name).is_none()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! librdkafka itself validates names and values. These tables only improve the error messages, so a property that a
 //! later librdkafka adds works without a change here.
 
-use crate::oauth::source;
+use super::token_source;
 
 /// The producer properties that librdkafka handles, without their aliases.
 pub(crate) const PRODUCER: &[&str] = &[
@@ -241,7 +241,7 @@ pub(crate) fn is_secret(name: &str) -> bool {
 
 /// Returns the most similar producer property, if one is close enough to suggest.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
-    walpost_core::util::nearest::nearest(name, PRODUCER.iter().chain(source::PROPERTIES).copied())
+    walpost_core::util::nearest::nearest(name, PRODUCER.iter().chain(token_source::PROPERTIES).copied())
 }
 
 #[cfg(test)]
@@ -266,7 +266,7 @@ mod tests {
         assert!(!is_known("frobnicate"));
         for (alias, canonical) in ALIASES {
             assert!(
-                PRODUCER.contains(canonical) || source::PROPERTIES.contains(canonical),
+                PRODUCER.contains(canonical) || token_source::PROPERTIES.contains(canonical),
                 "{alias} stands for {canonical}"
             );
         }

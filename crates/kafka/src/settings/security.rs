@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::token_source::{self, Source};
 use super::validation::is_true;
 use super::{SettingError, Settings};
-use crate::oauth::source::{self, Source};
 
 const CA_LOCATION: &str = "ssl.ca.location";
 const MECHANISM: &str = "sasl.mechanism";
@@ -32,7 +32,7 @@ impl Settings {
         let is_file = |name: &str| name.starts_with("ssl.") && name.ends_with(".location");
         let tls_files = self.properties().filter(move |(name, value)| is_file(name) && *value != PROBE);
         // The token thread reads its own files again for each token.
-        let secrets = self.secret_files.iter().filter(|(name, _)| !source::PROPERTIES.contains(&name.as_str()));
+        let secrets = self.secret_files.iter().filter(|(name, _)| !token_source::PROPERTIES.contains(&name.as_str()));
         tls_files.map(|(_, path)| path).chain(secrets.map(|(_, path)| path.as_str()))
     }
 
@@ -57,8 +57,10 @@ impl Settings {
             is_true(self.get("enable.sasl.oauthbearer.unsecure.jwt")) || !self.get("plugin.library.paths").is_empty();
         let source = Source::of(self);
         let reason = match self.sasl_mechanism() {
-            Some("OAUTHBEARER") if matches!(source, Ok(None)) && !has_native_source => source::missing_source_message(),
-            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | source::MSK_MECHANISM) => {
+            Some("OAUTHBEARER") if matches!(source, Ok(None)) && !has_native_source => {
+                token_source::missing_source_message()
+            }
+            None | Some("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" | "OAUTHBEARER" | token_source::MSK_MECHANISM) => {
                 return source.map(drop);
             }
             Some("GSSAPI" | "") if cfg!(feature = "kerberos") => return source.map(drop),

@@ -18,6 +18,7 @@ use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
 use crate::snapshot::gap::GapTable;
+pub use crate::snapshot::gap::Tally;
 use crate::snapshot::{Table, Time};
 
 /// Which commit timestamps the server has.
@@ -61,21 +62,6 @@ pub struct Changes {
     pub updates: i64,
     /// Rows deleted. TRUNCATE and DROP of a partition are not counted.
     pub deletes: i64,
-}
-
-/// The rows of an outbox before and after the start of a gap.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Tally {
-    /// The number of rows since the start of the gap.
-    pub rows: i64,
-    /// The times of the first and last of those rows.
-    pub span: Option<(Timestamp, Timestamp)>,
-    /// The event ids of the first and last of those rows.
-    pub ids: Option<(String, String)>,
-    /// The number of rows before the gap.
-    pub older: i64,
-    /// The number of rows whose time is unknown.
-    pub unknown: i64,
 }
 
 // Statistics are kept for each partition; the root has none.

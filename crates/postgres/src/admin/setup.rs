@@ -28,8 +28,8 @@ use crate::admin::inspect::{InspectedTable, OutboxSubject, Publication, Role};
 use crate::admin::{failover, inspect};
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
+use crate::client::long_reads;
 use crate::client::sql::{Session, field};
-use crate::internal::long_reads;
 
 /// The objects that a relay needs.
 #[derive(Debug, Clone, PartialEq, Eq)]

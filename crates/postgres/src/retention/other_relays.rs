@@ -4,12 +4,12 @@ use walpost_core::position::SystemIdentifier;
 use walpost_core::table::TableName;
 
 use crate::admin::inspect;
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 use crate::dlq::text;
-use crate::internal::horizon;
-use crate::internal::support::SupportTable;
+use crate::horizon;
 use crate::snapshot::Table;
 
 // A period's setup starts with the name of the slot.

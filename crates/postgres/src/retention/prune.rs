@@ -12,7 +12,7 @@ use super::side_effects::SideEffects;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
-use crate::internal::horizon;
+use crate::horizon;
 use crate::snapshot::{Table, Time};
 use crate::xid;
 

@@ -14,11 +14,11 @@ use super::event_id;
 use super::leaves::Leaf;
 use super::range::{Range, hashed};
 use crate::admin::inspect;
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{Session, field};
-use crate::internal::horizon::BACKGROUND_WRITE;
-use crate::internal::support::SupportTable;
+use crate::horizon::BACKGROUND_WRITE;
 use crate::xid;
 
 /// The format version of a row. A row of another version proves nothing.

@@ -3,10 +3,10 @@
 use walpost_core::table::TableName;
 
 use super::leaves::leaves;
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
-use crate::internal::support::SupportTable;
 
 const CASCADING_KEY: &str = "
 SELECT conname::text FROM pg_constraint

@@ -18,7 +18,6 @@
 use walpost_core::time::Timestamp;
 
 use super::{Table, Time};
-use crate::admin::repair::Tally;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, field};
@@ -64,6 +63,21 @@ pub struct GapTable {
     pub clock: Option<String>,
     /// What corrects the order of a time column.
     pub sequence: Sequence,
+}
+
+/// The rows of an outbox before and after the start of a gap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The number of rows since the start of the gap.
+    pub rows: i64,
+    /// The times of the first and last of those rows.
+    pub span: Option<(Timestamp, Timestamp)>,
+    /// The event ids of the first and last of those rows.
+    pub ids: Option<(String, String)>,
+    /// The number of rows before the gap.
+    pub older: i64,
+    /// The number of rows whose time is unknown.
+    pub unknown: i64,
 }
 
 /// The counts that [`Tally`] lacks.

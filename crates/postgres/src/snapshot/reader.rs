@@ -17,8 +17,8 @@ use super::ordered::Grouping;
 use super::{Table, Time, encoded};
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_literal, quote_table};
+use crate::client::long_reads;
 use crate::client::sql::{Session, field};
-use crate::internal::long_reads;
 
 /// The timeout for locking the table.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);

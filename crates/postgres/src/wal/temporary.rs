@@ -66,7 +66,7 @@ impl TemporarySlot {
     /// # Errors
     /// The server cannot decode the WAL.
     pub async fn oldest_pending_xid(&self) -> Result<u32, Error> {
-        let (running, _) = crate::retention::oldest_running_xid(&self.session).await?;
+        let (running, _) = crate::xid::oldest_running_xid(&self.session).await?;
         self.session.query(AWAIT_FLUSH, &[]).await?;
         // A Begin message ('B') has the ID of the top-level transaction, which is older than its subtransactions.
         let oldest = format!(
@@ -74,7 +74,7 @@ impl TemporarySlot {
              WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{running}'::xid) AS pending \
              ORDER BY age(xid) DESC LIMIT 1"
         );
-        crate::retention::xid(&self.session.query_one(&oldest, &[&self.publications]).await?, 0)
+        crate::xid::read(&self.session.query_one(&oldest, &[&self.publications]).await?, 0)
     }
 
     /// Drops the slot now. Otherwise the server drops it shortly after the session has ended.

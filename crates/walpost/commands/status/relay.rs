@@ -4,13 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
+use hyper::header::AUTHORIZATION;
 use serde_json::Value;
-use tokio::net::TcpStream;
+use walpost_core::diagnostics::failure::chain;
+use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
 use crate::config::settings::HttpToken;
@@ -20,8 +17,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum size of a response body, far above what the relay sends.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
-
-type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The result of querying `/readyz`.
 pub(super) enum Readiness {
@@ -65,7 +60,7 @@ pub(super) fn token_rejected(address: SocketAddr) -> String {
 pub(super) async fn query(settings: &Settings) -> Readiness {
     let Some(address) = settings.http().listen().and_then(reachable) else { return Readiness::NotQueried };
     let response = match fetch(address, "/readyz", settings.http_token()).await {
-        Ok(response) => serde_json::from_slice::<Value>(response.body()).unwrap_or_default(),
+        Ok(response) => serde_json::from_slice::<Value>(&response.body.unwrap_or_default()).unwrap_or_default(),
         Err(FetchError::Unresponsive) => return Readiness::Unresponsive { address },
         Err(FetchError::Unreachable(reason)) => return Readiness::Unreachable { address, reason },
     };
@@ -99,44 +94,23 @@ pub(super) enum FetchError {
 }
 
 /// Sends a GET request with the token, if there is one.
-pub(super) async fn fetch(
-    address: SocketAddr,
-    path: &str,
-    token: Option<&HttpToken>,
-) -> Result<Response<Bytes>, FetchError> {
-    let mut is_connected = false;
-    match tokio::time::timeout(TIMEOUT, get(address, path, token, &mut is_connected)).await {
-        Err(_) if is_connected => Err(FetchError::Unresponsive),
-        Err(_) => Err(FetchError::Unreachable("connection timed out".to_owned())),
-        Ok(response) => response.map_err(|error| FetchError::Unreachable(error.to_string())),
-    }
+pub(super) async fn fetch(address: SocketAddr, path: &str, token: Option<&HttpToken>) -> Result<Response, FetchError> {
+    get(address, path, token).await.map_err(|error| match error {
+        Error::ResponseTimeout(_) => FetchError::Unresponsive,
+        Error::ConnectTimeout(_) => FetchError::Unreachable("connection timed out".to_owned()),
+        Error::Connect { cause, .. } => FetchError::Unreachable(cause.to_string()),
+        error => FetchError::Unreachable(chain(&error)),
+    })
 }
 
-async fn get(
-    address: SocketAddr,
-    path: &str,
-    token: Option<&HttpToken>,
-    is_connected: &mut bool,
-) -> Result<Response<Bytes>, Error> {
-    let stream = TcpStream::connect(address).await?;
-    *is_connected = true;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let mut request = Request::get(path).header(HOST, address.to_string());
+async fn get(address: SocketAddr, path: &str, token: Option<&HttpToken>) -> Result<Response, Error> {
+    let server = Uri::builder().scheme("http").authority(address.to_string()).path_and_query("/").build()?;
+    let mut request = Request::get(path);
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, token.authorization());
     }
-    let request = request.body(Empty::<Bytes>::new())?;
-    let exchange = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
-        Ok::<_, Error>(Response::from_parts(head, body))
-    };
-    tokio::pin!(connection);
-    tokio::select! {
-        response = exchange => response,
-        // If the connection ends without an error, `exchange` completes too.
-        Err(error) = &mut connection => Err(error.into()),
-    }
+    let limits = Limits { timeout: TIMEOUT, max_bytes: MAX_RESPONSE_BYTES };
+    Client::new(&server, &TlsFiles::default())?.send(request.body(Bytes::new())?, limits).await
 }
 
 #[cfg(test)]

@@ -64,10 +64,10 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<String>, 
         Err(FetchError::Unreachable(reason)) => return Ok(unavailable(&reason)),
         Err(FetchError::Unresponsive) => return Ok(unavailable("the request timed out")),
     };
-    if response.status() == StatusCode::UNAUTHORIZED {
+    if response.status == StatusCode::UNAUTHORIZED {
         return Err(CommandError::with_message(Exit::Configuration, relay::token_rejected(address)));
     }
-    Ok(match serde_json::from_slice::<Report>(response.body()) {
+    Ok(match serde_json::from_slice::<Report>(&response.body.unwrap_or_default()) {
         Ok(report) if report.details.as_ref().is_none_or(|details| details.relay == settings.name()) => {
             frame::lines(&report)
         }

@@ -26,6 +26,7 @@ use crate::config::raw::{self, SinkKind};
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
 use crate::config::{Purpose, log_filter, spelling};
+use walpost_core::internal::topic_name;
 
 /// The upper bound for durations: one year.
 const MAX_MILLIS: u64 = 366 * 24 * 3600 * 1000;
@@ -95,8 +96,7 @@ impl Conversion<'_> {
     fn name(&mut self, field: &Field<Option<Text>>, slot: &str) -> Option<String> {
         let Some(name) = &field.value else { return Some(slot.to_owned()) };
         let name = &name.value;
-        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-        if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_legal) {
+        if topic_name::broken_rule(name).is_none() {
             return Some(name.clone());
         }
         let reason =
@@ -165,7 +165,7 @@ impl Conversion<'_> {
         if (1..=249).contains(&name.len()) && name != "." && name != ".." && name.bytes().all(is_legal) {
             return Some(name.clone());
         }
-        let reason = format!("{name:?} is not a valid topic name; use 1 to 249 letters, digits, `.`, `_` or `-`");
+        let reason = format!("{name:?} is not a valid topic name; {}", topic_name::REMEDY);
         self.error(field, reason);
         None
     }

@@ -1,5 +1,6 @@
 //! Checks of `[outbox.router]` for values that the router accepts but that cannot work.
 
+use walpost_core::internal::topic_name::{MAX_LENGTH, is_legal_character};
 use walpost_core::router::Options;
 
 /// Returns an error if the replacement's fixed text makes every topic name illegal.
@@ -7,12 +8,11 @@ use walpost_core::router::Options;
 /// A value that does not match `route.topic.regex` becomes the topic name unchanged, so this check accepts any pattern
 /// that matches only some values.
 pub(super) fn illegal_topic(options: &Options) -> Option<String> {
-    const MAX_TOPIC_LENGTH: usize = 249;
     let replacement = options.route_topic_replacement.trim();
     let fixed = fixed_text(replacement);
-    let cause = match fixed.chars().find(|ch| !ch.is_ascii_alphanumeric() && !matches!(ch, '.' | '_' | '-')) {
+    let cause = match fixed.chars().find(|ch| !is_legal_character(*ch)) {
         Some(illegal) => format!("contains {illegal:?}; use only ASCII letters, digits, \".\", \"_\" and \"-\""),
-        None if fixed.len() > MAX_TOPIC_LENGTH => format!("is longer than {MAX_TOPIC_LENGTH} characters; shorten it"),
+        None if fixed.len() > MAX_LENGTH => format!("is longer than {MAX_LENGTH} characters; shorten it"),
         None => return None,
     };
     let pattern = fancy_regex::Regex::new(&format!("^(?:{})$", options.route_topic_regex.trim())).ok()?;

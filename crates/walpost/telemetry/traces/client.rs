@@ -6,12 +6,11 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http_body_util::Full;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 use hyper::{Request, StatusCode};
+use walpost_http::{Client as HttpClient, Limits, TlsFiles};
 
 use super::options::Options;
-use crate::http_client::HttpClient;
 
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
@@ -22,23 +21,24 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(options: Options) -> Result<Self> {
-        let [_, certificate, key] = &options.tls_files;
+        let TlsFiles { certificate, key, .. } = &options.tls_files;
         let uses_certificate = certificate.is_some() && options.endpoint.scheme_str() == Some("https");
         ensure!(!uses_certificate || key.is_some(), "OTEL_EXPORTER_OTLP_CLIENT_KEY is not set");
         Ok(Self { http: HttpClient::new(&options.endpoint, &options.tls_files)?, options })
     }
 
     /// Sends one request, and returns the status of the response.
-    pub(super) async fn post(&mut self, body: &[u8]) -> Result<StatusCode> {
+    pub(super) async fn post(&self, body: &[u8]) -> Result<StatusCode> {
         let request = self.request(body)?;
-        Ok(self.http.send(request, self.options.timeout, MAX_RESPONSE_BYTES).await?.0)
+        let limits = Limits { timeout: self.options.timeout, max_bytes: MAX_RESPONSE_BYTES };
+        Ok(self.http.send(request, limits).await?.status)
     }
 
-    fn request(&self, body: &[u8]) -> Result<Request<Full<Bytes>>> {
+    fn request(&self, body: &[u8]) -> Result<Request<Bytes>> {
         let Options { endpoint, headers, is_compressed, .. } = &self.options;
         let mut request = Request::post(endpoint.path_and_query().map_or("/", |path| path.as_str()))
             .header(CONTENT_TYPE, "application/x-protobuf")
-            .body(Full::default())?;
+            .body(Bytes::new())?;
         request.headers_mut().extend(headers.clone());
         *request.body_mut() = if *is_compressed {
             request.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));

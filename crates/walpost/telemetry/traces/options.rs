@@ -7,6 +7,7 @@ use hyper::Uri;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
 use walpost_core::trace::TraceParent;
+use walpost_http::{Roots, TlsFiles};
 
 use crate::config::Environment;
 
@@ -38,7 +39,7 @@ pub(super) struct Options {
     pub(super) timeout: Duration,
     pub(super) is_compressed: bool,
     /// The paths of the trusted certificates, the client certificate and its key.
-    pub(super) tls_files: [Option<String>; 3],
+    pub(super) tls_files: TlsFiles,
     pub(super) sampler: Sampler,
     /// A later attribute replaces an earlier one with its name.
     pub(super) resource: Vec<(String, String)>,
@@ -75,7 +76,11 @@ impl Options {
             headers: headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be a list such as name=value,name=value")?,
             timeout: Duration::from_millis(number("OTEL_EXPORTER_OTLP_TIMEOUT", variables.otlp("TIMEOUT"), 10_000)?),
             is_compressed,
-            tls_files: ["CERTIFICATE", "CLIENT_CERTIFICATE", "CLIENT_KEY"].map(|name| variables.otlp(name)),
+            tls_files: TlsFiles {
+                roots: variables.otlp("CERTIFICATE").map_or(Roots::System, Roots::SystemAnd),
+                certificate: variables.otlp("CLIENT_CERTIFICATE"),
+                key: variables.otlp("CLIENT_KEY"),
+            },
             sampler: variables.sampler()?,
             resource,
             delay: Duration::from_millis(setting("OTEL_BSP_SCHEDULE_DELAY", 5000)?),

@@ -7,13 +7,13 @@ use base64::engine::general_purpose::STANDARD;
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use walpost_events::registry::{Encoding, Strategy};
+use walpost_http::{Roots, TlsFiles};
 
 use super::super::files;
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::raw::events::{self as raw, OnMissingSubject, Subject};
 use crate::config::value::Text;
-use crate::http_client::TlsFiles;
 use crate::registry::{Registry, Server};
 
 impl Conversion<'_> {
@@ -65,7 +65,7 @@ impl Conversion<'_> {
             self.required(certificate_file, *place);
             self.required(key_file, *place);
         }
-        [ca_file, certificate_file, key_file].map(|field: &Field<Option<Text>>| {
+        let mut path_in = |field: &Field<Option<Text>>| {
             let path = field.value.as_ref()?.value.clone();
             if url.is_some_and(|url| url.scheme_str() == Some("http")) {
                 self.error(field, "[config_conflict] the registry's URL starts with http, so TLS is off; use https");
@@ -73,7 +73,12 @@ impl Conversion<'_> {
                 self.error(field, files::unreadable(Path::new(&path), &cause));
             }
             Some(path)
-        })
+        };
+        TlsFiles {
+            roots: path_in(ca_file).map_or(Roots::System, Roots::SystemAnd),
+            certificate: path_in(certificate_file),
+            key: path_in(key_file),
+        }
     }
 }
 

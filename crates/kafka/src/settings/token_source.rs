@@ -3,24 +3,23 @@
 //! walpost handles these properties itself, and does not pass them to librdkafka. Those that librdkafka also has keep
 //! their meaning.
 
-use hyper::Uri;
+use walpost_http::Uri;
 
-use super::oidc::Endpoint;
-use crate::settings::{SettingError, Settings};
+use super::{SettingError, Settings};
 
 /// The mechanism name that AWS's Java library uses. On the wire it is OAUTHBEARER.
 pub(crate) const MSK_MECHANISM: &str = "AWS_MSK_IAM";
 
 const METHOD: &str = "sasl.oauthbearer.method";
-pub(super) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
-pub(super) const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
-pub(super) const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
-pub(super) const SCOPE: &str = "sasl.oauthbearer.scope";
+pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+pub(crate) const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
+pub(crate) const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
+pub(crate) const SCOPE: &str = "sasl.oauthbearer.scope";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const REGION: &str = "sasl.aws.region";
-pub(super) const CA_LOCATION: &str = "https.ca.location";
-pub(super) const TOKEN_FILE: &str = "sasl.oauthbearer.token.file";
-pub(super) const TOKEN_COMMAND: &str = "sasl.oauthbearer.token.command";
+pub(crate) const CA_LOCATION: &str = "https.ca.location";
+pub(crate) const TOKEN_FILE: &str = "sasl.oauthbearer.token.file";
+pub(crate) const TOKEN_COMMAND: &str = "sasl.oauthbearer.token.command";
 
 /// The properties of the token sources.
 pub(crate) const PROPERTIES: &[&str] =
@@ -35,6 +34,18 @@ pub(crate) enum Source {
     Msk {
         region: String,
     },
+}
+
+/// A token endpoint, and the credentials for it.
+pub(crate) struct Endpoint {
+    /// An `http` or `https` URL with a host.
+    pub(crate) url: Uri,
+    pub(crate) client_id: String,
+    pub(crate) client_secret: String,
+    /// Empty for no scope.
+    pub(crate) scope: String,
+    /// Empty for the system's trust store.
+    pub(crate) ca_file: String,
 }
 
 impl Source {
@@ -105,7 +116,7 @@ fn endpoint(settings: &Settings) -> Result<Endpoint, SettingError> {
 }
 
 /// Returns the SASL extensions (RFC 7628, section 3.1), which Confluent Cloud uses to select an identity pool.
-pub(super) fn extensions(settings: &Settings) -> Result<Vec<(String, String)>, SettingError> {
+pub(crate) fn extensions(settings: &Settings) -> Result<Vec<(String, String)>, SettingError> {
     let pair = |pair: &str| {
         let (key, value) = pair.split_once('=').map(|(key, value)| (key.trim(), value.trim()))?;
         let is_key = !key.is_empty() && key != "auth" && key.bytes().all(|byte| byte.is_ascii_alphabetic());

@@ -1,16 +1,10 @@
-//! Creates missing event topics, by the rules of Kafka Connect's `topic.creation.*` options (KIP-158).
+//! The rules for creating event topics, from Kafka Connect's `topic.creation.*` options (KIP-158).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use fancy_regex::Regex;
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
-use rdkafka::types::RDKafkaErrorCode as Code;
-use tracing::{info, warn};
 
-use crate::settings::{SettingError, Settings};
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use super::SettingError;
 
 const DEFAULT_GROUP: &str = "default";
 
@@ -23,13 +17,13 @@ pub struct TopicCreation {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Group {
+pub(crate) struct Group {
     /// Regexes for the whole topic name.
     include: Option<String>,
     exclude: Option<String>,
-    partitions: i32,
-    replication_factor: i32,
-    config: Vec<(String, String)>,
+    pub(crate) partitions: i32,
+    pub(crate) replication_factor: i32,
+    pub(crate) config: Vec<(String, String)>,
 }
 
 impl TopicCreation {
@@ -54,7 +48,7 @@ impl TopicCreation {
         if parser.errors.is_empty() { Ok(Self { groups, reserved }) } else { Err(parser.errors) }
     }
 
-    fn group_of(&self, topic: &str) -> Option<&Group> {
+    pub(crate) fn group_of(&self, topic: &str) -> Option<&Group> {
         let matches = |regex: &Option<String>| {
             let regex = regex.as_deref().and_then(|regex| Regex::new(regex).ok());
             regex.is_some_and(|regex| regex.is_match(topic).unwrap_or(false))
@@ -107,31 +101,6 @@ impl Parser<'_> {
     fn error(&mut self, option: &str, reason: &str) {
         self.errors.push(SettingError { name: option.to_owned(), reason: reason.to_owned() });
     }
-}
-
-/// Creates a topic if the settings have a rule for it, and returns whether it exists now. Blocks the thread, which must
-/// belong to the runtime's blocking pool.
-pub(crate) fn create(settings: &Settings, topic: &str) -> bool {
-    let Some(group) = settings.topic_creation().and_then(|rules| rules.group_of(topic)) else { return false };
-    let new = NewTopic::new(topic, group.partitions, TopicReplication::Fixed(group.replication_factor));
-    let new = group.config.iter().fold(new, |new, (name, value)| new.set(name, value));
-    let options = AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT));
-    let response = crate::client::admin(settings)
-        .and_then(|admin| tokio::runtime::Handle::current().block_on(admin.create_topics([&new], &options)));
-    let reason = match response.map(|results| results.into_iter().find_map(Result::err)) {
-        Ok(None) => {
-            info!(code = "topic_created", topic, "created the topic with the settings of [sink.topic_creation]");
-            return true;
-        }
-        Ok(Some((_, Code::TopicAlreadyExists))) => return true,
-        Ok(Some((_, code))) => code.to_string(),
-        Err(error) => error.to_string(),
-    };
-    warn!(
-        code = "topic_create_failed",
-        topic, reason, "cannot create the topic; check [sink.topic_creation] and the Create ACL, or create it yourself"
-    );
-    false
 }
 
 #[cfg(test)]

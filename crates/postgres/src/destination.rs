@@ -1,10 +1,10 @@
 //! Stores in `walpost.destination` where the events of a slot or a polled table go.
 
-use super::horizon::BACKGROUND_WRITE;
-use super::support::SupportTable;
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
+use crate::horizon::BACKGROUND_WRITE;
 
 const FORMAT_VERSION: i32 = 1;
 

@@ -1,42 +1,73 @@
-//! Parses a token, and finds out when it expires.
+//! OAuth bearer tokens: how one is parsed, when it expires, and why there may be none.
+
+mod receiver;
+mod shared;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+pub(crate) use receiver::TokenReceiver;
 use serde_json::Value;
-
-use super::TokenError;
-use super::source::TOKEN_FILE;
-use crate::settings::secret_files;
+pub(crate) use shared::{State, Tokens, lock};
 
 /// The most bytes that a token source may return.
-pub(super) const MAX_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_BYTES: usize = 64 * 1024;
 
 /// The lifetime of a token that states none.
 const DEFAULT_LIFETIME: Duration = Duration::from_mins(5);
 const LONGEST_LIFETIME: Duration = Duration::from_hours(24);
 
-/// How often a token file is read, because its writer may replace the token long before it expires.
-const FILE_INTERVAL: Duration = Duration::from_secs(5);
+/// How librdkafka's error for a missing token starts, and the text that marks the cause as temporary.
+const FAILURE_PREFIX: &str = "Failed to acquire SASL OAUTHBEARER token: ";
+const TEMPORARY: &str = "no OAuth token is available";
+
+/// Why there is no token. The message ends with a remedy. It never contains a token or the client secret, but it
+/// may quote a command's standard error.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum TokenError {
+    /// An outage, which a retry may outlast.
+    #[error("{TEMPORARY}: {0}")]
+    Unavailable(String),
+    /// A wrong setting or credential. At startup it ends the relay, as a wrong password does.
+    #[error("cannot get an OAuth token: {0}")]
+    Refused(String),
+}
+
+impl TokenError {
+    fn message(&self) -> &str {
+        let (Self::Unavailable(message) | Self::Refused(message)) = self;
+        message
+    }
+}
+
+/// Returns the [`TokenError`]'s message, if a client's error says that it has no token.
+pub(crate) fn token_failure(reason: &str) -> Option<&str> {
+    reason.strip_prefix(FAILURE_PREFIX)
+}
+
+/// Returns whether a client's error says that the token source is unavailable for now.
+pub(crate) fn is_outage(reason: &str) -> bool {
+    token_failure(reason).is_some_and(|message| message.starts_with(TEMPORARY))
+}
 
 /// A bearer token. It has no `Debug`, so that it cannot be logged.
-pub(super) struct Token {
-    pub(super) value: String,
-    pub(super) expires_at: SystemTime,
+pub(crate) struct Token {
+    pub(crate) value: String,
+    pub(crate) expires_at: SystemTime,
     /// When to get the next token, counted from now.
-    pub(super) renew_after: Duration,
+    pub(crate) renew_after: Duration,
 }
 
 impl Token {
     /// Creates a token that is renewed after half its lifetime, which leaves the other half for retries.
-    pub(super) fn new(value: String, lifetime: Duration) -> Self {
+    pub(crate) fn new(value: String, lifetime: Duration) -> Self {
         let lifetime = lifetime.min(LONGEST_LIFETIME);
         Self { value, expires_at: SystemTime::now() + lifetime, renew_after: lifetime / 2 }
     }
 
     /// Parses a bare token, or a token response (RFC 6749, section 5.1). An error completes the phrase "X returned".
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let response = if text.starts_with('{') { text.parse().map_err(|_| "invalid JSON")? } else { Value::Null };
         let value = match &response {
@@ -58,16 +89,7 @@ impl Token {
         }
     }
 
-    pub(super) fn read(path: &str) -> Result<Self, TokenError> {
-        let text = secret_files::read(path).map_err(|cause| format!("cannot read {TOKEN_FILE} {path}: {cause}"));
-        let token =
-            text.and_then(|text| Self::parse(&text).map_err(|what| format!("{TOKEN_FILE} {path} holds {what}")));
-        token.map(|token| Self { renew_after: token.renew_after.min(FILE_INTERVAL), ..token }).map_err(|cause| {
-            TokenError::Refused(format!("{cause}; check the path, and the program that writes the file"))
-        })
-    }
-
-    pub(super) fn remaining(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.expires_at.duration_since(SystemTime::now()).unwrap_or_default()
     }
 }

@@ -28,13 +28,13 @@ ORDER BY 1";
 /// A table in the schema `walpost`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SupportTable {
-    /// See [`horizon`](super::horizon).
+    /// See [`horizon`](crate::horizon).
     Horizon,
-    /// See [`Ranges`](super::retention::Ranges).
+    /// See [`Ranges`](crate::retention::ranges::Ranges).
     CoverageRange,
-    /// See [`destination`](super::destination).
+    /// See [`destination`](crate::destination).
     Destination,
-    /// See [`erased`](super::erased).
+    /// See [`erased`](crate::erased).
     Erased,
 }
 

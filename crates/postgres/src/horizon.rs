@@ -7,7 +7,7 @@
 use walpost_core::position::SystemIdentifier;
 use walpost_core::protocol::lsn::Lsn;
 
-use super::support::SupportTable;
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::sql::{Session, field, lsn};

@@ -1,0 +1,230 @@
+//! Unstable: only walpost's own crates may use this one, and any release can change it.
+//!
+//! An HTTP/1.1 client for one server, which keeps its idle connections open. It follows no redirect, because that would
+//! send the credentials to another server.
+
+mod tls;
+
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{HOST, HeaderValue, USER_AGENT};
+pub use hyper::{Request, StatusCode, Uri, header, http};
+use hyper_util::rt::TokioIo;
+use openssl::ssl::SslConnector;
+pub use tls::{Roots, TlsFiles};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
+
+const AGENT: &str = concat!("walpost/", env!("CARGO_PKG_VERSION"));
+
+type Connection = SendRequest<Full<Bytes>>;
+
+/// Why a request got no response. No message contains the request's path or headers.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A CA file, a client certificate or its key is unusable.
+    #[error("cannot use {what}: {cause}")]
+    TlsFile {
+        /// The file's role and path.
+        what: String,
+        /// OpenSSL's error.
+        cause: String,
+    },
+    /// The server does not accept a TCP connection.
+    #[error("cannot connect to {address}: {cause}")]
+    Connect {
+        /// The host and port.
+        address: String,
+        /// The operating system's error.
+        cause: io::Error,
+    },
+    /// The server's certificate is not trusted, or is for another host.
+    #[error("the TLS handshake with {host} failed: certificate verify failed: {cause}")]
+    Untrusted {
+        /// The host.
+        host: String,
+        /// OpenSSL's description.
+        cause: String,
+    },
+    /// The TLS handshake failed for another reason.
+    #[error("the TLS handshake with {host} failed: {cause}")]
+    Handshake {
+        /// The host.
+        host: String,
+        /// OpenSSL's error.
+        cause: String,
+    },
+    /// The connection failed, or the server does not speak HTTP.
+    #[error(transparent)]
+    Exchange(#[from] hyper::Error),
+    /// The request cannot be sent as it is.
+    #[error(transparent)]
+    Request(#[from] http::Error),
+    /// No connection was established in time.
+    #[error("no response within {0:?}")]
+    ConnectTimeout(Duration),
+    /// The server accepted the connection, but did not respond in time.
+    #[error("no response within {0:?}")]
+    ResponseTimeout(Duration),
+}
+
+/// The bounds of one request.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// The time for connecting, sending and receiving together.
+    pub timeout: Duration,
+    /// The maximum size of the response's body.
+    pub max_bytes: usize,
+}
+
+/// A server's response.
+#[derive(Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: StatusCode,
+    /// `None` if the body is incomplete or too large.
+    pub body: Option<Bytes>,
+}
+
+/// A client for one server.
+#[derive(Debug)]
+pub struct Client {
+    server: Uri,
+    tls: Option<SslConnector>,
+    idle: Mutex<Vec<Connection>>,
+}
+
+impl Client {
+    /// Creates a client without connecting. Reads the TLS files if `server` is an `https` URL.
+    ///
+    /// # Errors
+    /// A TLS file is unusable.
+    pub fn new(server: &Uri, files: &TlsFiles) -> Result<Self, Error> {
+        let is_tls = server.scheme_str() == Some("https");
+        let tls = is_tls.then(|| tls::connector(files)).transpose()?;
+        Ok(Self { server: server.clone(), tls, idle: Mutex::default() })
+    }
+
+    /// Sends one request, on an idle connection if there is one.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or does not respond in time.
+    pub async fn send(&self, mut request: Request<Bytes>, limits: Limits) -> Result<Response, Error> {
+        let authority = self.server.authority().map_or("", |authority| authority.as_str());
+        let host = HeaderValue::from_str(authority).map_err(http::Error::from)?;
+        request.headers_mut().entry(HOST).or_insert(host);
+        request.headers_mut().entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        let deadline = Instant::now() + limits.timeout;
+        let connected = timeout_at(deadline, self.connection()).await;
+        let connection = connected.map_err(|_| Error::ConnectTimeout(limits.timeout))??;
+        let exchanged = timeout_at(deadline, self.exchange(connection, request, limits.max_bytes)).await;
+        exchanged.map_err(|_| Error::ResponseTimeout(limits.timeout))?
+    }
+
+    async fn exchange(
+        &self,
+        mut connection: Connection,
+        request: Request<Bytes>,
+        max_bytes: usize,
+    ) -> Result<Response, Error> {
+        connection.ready().await?;
+        let response = connection.send_request(request.map(Full::new)).await?;
+        let status = response.status();
+        let Ok(body) = Limited::new(response.into_body(), max_bytes).collect().await else {
+            return Ok(Response { status, body: None });
+        };
+        self.idle().push(connection);
+        Ok(Response { status, body: Some(body.to_bytes()) })
+    }
+
+    async fn connection(&self) -> Result<Connection, Error> {
+        match self.take_idle() {
+            Some(connection) => Ok(connection),
+            None => self.connect().await,
+        }
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.idle();
+        idle.retain(|connection| !connection.is_closed());
+        idle.pop()
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn connect(&self) -> Result<Connection, Error> {
+        let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
+        let default_port = if self.tls.is_some() { 443 } else { 80 };
+        let port = self.server.port_u16().unwrap_or(default_port);
+        let failed = |cause| Error::Connect { address: format!("{host}:{port}"), cause };
+        let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
+        match &self.tls {
+            Some(connector) => start_http(tls::start(connector, host, stream).await?).await,
+            None => start_http(stream).await,
+        }
+    }
+}
+
+async fn start_http(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection, Error> {
+    let (connection, driver) = http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(driver);
+    Ok(connection)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    const LIMITS: Limits = Limits { timeout: Duration::from_secs(60), max_bytes: 100 };
+
+    /// Starts a server that responds to each request with the number of its connection.
+    async fn client_of_a_counting_server() -> Client {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            for number in 1..10 {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let response = format!("HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n{number}");
+                while stream.read(&mut [0; 1000]).await.is_ok_and(|bytes| bytes > 0) {
+                    stream.write_all(response.as_bytes()).await.unwrap();
+                }
+            }
+        });
+        Client::new(&url.parse().unwrap(), &TlsFiles::default()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn reuses_a_connection_unless_its_body_was_too_large() {
+        let client = client_of_a_counting_server().await;
+        for (max_bytes, expected) in [(100, Some("1")), (100, Some("1")), (0, None), (100, Some("2"))] {
+            let response = client.send(Request::default(), Limits { max_bytes, ..LIMITS }).await.unwrap();
+            assert_eq!(response.body, expected.map(Bytes::from));
+        }
+    }
+
+    #[tokio::test]
+    async fn distinguishes_a_silent_server_from_an_absent_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let client = Client::new(&url.parse().unwrap(), &TlsFiles::default()).unwrap();
+        let connection = client.connect().await.unwrap();
+        client.idle().push(connection);
+        let silent = client.send(Request::default(), Limits { timeout: Duration::from_millis(20), ..LIMITS }).await;
+        assert!(matches!(silent, Err(Error::ResponseTimeout(_))), "{silent:?}");
+        drop(listener);
+        let absent = client.send(Request::default(), LIMITS).await;
+        assert!(matches!(absent, Err(Error::Connect { .. })), "{absent:?}");
+    }
+}
