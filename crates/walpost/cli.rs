@@ -27,12 +27,12 @@ use walpost_core::diagnostics::code;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
-use crate::backends::destination;
-use crate::backends::setup::Extras;
 use crate::commands::{self, Outcome};
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
+use crate::operations::destination;
+use crate::operations::setup::Extras;
 use crate::telemetry::{self, log};
 use crate::{debezium, output};
 

@@ -24,9 +24,9 @@ use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::describe::describe;
 
-use crate::backends::setup::SetupError;
 use crate::config::settings::{Settings, Sink};
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::SetupError;
 
 /// Differs between two runs of the same relay.
 const RUN_ID_HEADER: &str = "__debezium.context.runId";

@@ -7,9 +7,9 @@ pub mod driver {
     pub use crate::runtime::driver::{DescribeTimeouts as Patience, DlqWriter as LetterWriter, Workers as Staff, *};
 }
 
-#[deprecated(note = "moved to `walpost::backends::orphaned_dlq`")]
+#[deprecated(note = "only the walpost binary needs this")]
 pub mod former {
-    pub use crate::backends::orphaned_dlq::{LookupError as Unknown, *};
+    pub use crate::operations::orphaned_dlq::{LookupError as Unknown, *};
 }
 
 #[deprecated(note = "moved to `walpost::telemetry::events`")]
@@ -22,9 +22,9 @@ pub mod letters {
     pub use crate::backends::dlq::{AnyDlq as AnyLetters, AnyDlqCache as Memory, *};
 }
 
-#[deprecated(note = "moved to `walpost::backends::schema_check`")]
+#[deprecated(note = "only the walpost binary needs this")]
 pub mod misfit {
-    pub use crate::backends::schema_check::*;
+    pub use crate::operations::schema_check::*;
 }
 
 #[deprecated(note = "moved to `walpost::telemetry`")]
@@ -73,10 +73,28 @@ pub mod supervisor {
     pub use crate::runtime::supervisor::*;
 }
 
+/// Re-exported by `backends`.
+pub(crate) mod in_backends {
+    #[deprecated(note = "only the walpost binary needs this")]
+    pub mod orphaned_dlq {
+        pub use crate::operations::orphaned_dlq::*;
+    }
+
+    #[deprecated(note = "only the walpost binary needs this")]
+    pub mod schema_check {
+        pub use crate::operations::schema_check::*;
+    }
+
+    #[deprecated(note = "only the walpost binary needs this")]
+    pub mod setup {
+        pub use crate::operations::setup::*;
+    }
+}
+
 /// Re-exported by `commands`.
 pub(crate) mod in_commands {
-    pub use crate::backends::setup::{SetupError as Hindrance, create};
     pub use crate::commands::{DlqFormat as LetterForm, RecoveryOption as Way, StatusFormat as Form};
+    pub use crate::operations::setup::{SetupError as Hindrance, create};
 }
 
 /// Re-exported by `config::settings`.

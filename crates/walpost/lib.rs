@@ -15,6 +15,7 @@ pub mod config;
 pub mod debezium;
 pub mod exit;
 mod input;
+mod operations;
 pub mod output;
 mod progress;
 mod registry;

@@ -6,9 +6,9 @@ use clap::Args;
 use walpost_core::time::Timestamp;
 
 use super::{ConfigFile, duration, time, with_options};
-use crate::backends::destination;
 use crate::commands;
 use crate::exit::Exit;
+use crate::operations::destination;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

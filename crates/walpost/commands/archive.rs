@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use walpost_events::Key;
 
-use crate::backends::prune::archive::{self, OpenError};
 use crate::config::{Process, key_file};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::prune::archive::{self, OpenError};
 
 /// Prints the JSON Lines of each file, and stops at the first error.
 pub(crate) fn read(files: &[PathBuf], key_files: &[PathBuf]) -> Outcome {

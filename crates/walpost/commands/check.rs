@@ -20,11 +20,12 @@ use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
 #[cfg(feature = "kafka")]
 use crate::backends::dlq::AnyDlq;
-use crate::backends::polled::Polled;
-use crate::backends::tables::time_column;
-use crate::backends::{backfill, destination, factory, orphaned_dlq, patterns, prune, schema_check, support};
+use crate::backends::factory;
 use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
+use crate::operations::polled::Polled;
+use crate::operations::tables::time_column;
+use crate::operations::{backfill, destination, orphaned_dlq, patterns, prune, schema_check, support};
 use crate::registry::FetchError;
 use crate::telemetry::{events, lock_wait};
 

@@ -10,11 +10,12 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 
 use super::Outcome;
-use crate::backends::setup::{checkpoint_error, postgres_error};
-use crate::backends::{coverage, factory};
+use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::{Sink, Store as StoreKind};
 use crate::exit::{CommandError, Exit};
+use crate::operations::coverage;
+use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,7 +70,7 @@ impl Target {
 /// # Errors
 /// A checkpoint store or the database is unreachable or rejects the request.
 pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
-    crate::backends::polled::require_wal(&settings, "walpost checkpoint")?;
+    crate::operations::polled::require_wal(&settings, "walpost checkpoint")?;
     match action {
         Checkpoint::Show => show(&settings).await,
         Checkpoint::AdoptSlot => adopt_slot(&settings).await,

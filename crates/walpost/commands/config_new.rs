@@ -10,13 +10,13 @@ use walpost_postgres::admin::inspect::{self, OutboxSubject, Table};
 use walpost_postgres::client::sql;
 
 use super::hint;
-use crate::backends::schema_check::local_time;
-use crate::backends::setup::SetupError;
-use crate::backends::tables::{find_column, kind_of, usual_time_column};
 use crate::config::{settings, table_name, time_zone};
 use crate::debezium::import::tables;
 use crate::debezium::import::text::{literal, quoted};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::schema_check::local_time;
+use crate::operations::setup::SetupError;
+use crate::operations::tables::{find_column, kind_of, usual_time_column};
 use crate::output;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -23,9 +23,9 @@ use super::Outcome;
 use super::hint::command;
 use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::backends::polled::Polled;
 use crate::config::{Environment, Process, Settings};
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
 use crate::output;
 
 /// The maximum number of keys that a preview lists.

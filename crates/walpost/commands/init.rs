@@ -5,11 +5,11 @@ mod poll;
 use walpost_postgres::admin::setup::Plan;
 
 use super::hint;
-use crate::backends::long_reads;
-use crate::backends::polled::Polled;
-use crate::backends::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
+use crate::operations::long_reads;
+use crate::operations::polled::Polled;
+use crate::operations::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

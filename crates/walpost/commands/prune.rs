@@ -12,13 +12,14 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
-use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
-use crate::backends::schema_check::local_time;
-use crate::backends::setup::SetupError;
-use crate::backends::{dlq_admin, long_reads, orphaned_dlq, slot_copy};
+use crate::backends::dlq_admin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
+use crate::operations::schema_check::local_time;
+use crate::operations::setup::SetupError;
+use crate::operations::{long_reads, orphaned_dlq, slot_copy};
 use crate::progress;
 
 /// The options of `walpost prune`.

@@ -39,15 +39,16 @@ use walpost_postgres::snapshot::Scan;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::counted;
+use crate::backends::dlq_admin;
 use crate::backends::dlq_admin::EventIds;
-use crate::backends::polled::Polled;
-use crate::backends::schema_check::local_time;
-use crate::backends::setup::SetupError;
-use crate::backends::tables::Readable;
-use crate::backends::{backfill, coverage, dlq_admin, long_reads, patterns, slot_copy, support};
 use crate::compare::{self, Fingerprint, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::polled::Polled;
+use crate::operations::schema_check::local_time;
+use crate::operations::setup::SetupError;
+use crate::operations::tables::Readable;
+use crate::operations::{backfill, coverage, long_reads, patterns, slot_copy, support};
 use crate::progress;
 
 /// The options of `walpost reconcile`.

@@ -32,11 +32,12 @@ use walpost_postgres::internal::horizon::{self, Horizon};
 
 use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::coverage::Occasion;
-use crate::backends::setup::{checkpoint_error, postgres_error};
-use crate::backends::{coverage, factory, long_reads, patterns};
+use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::coverage::Occasion;
+use crate::operations::setup::{checkpoint_error, postgres_error};
+use crate::operations::{coverage, long_reads, patterns};
 
 /// Long, because counting the rows of a large outbox table is slow.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -92,7 +93,7 @@ impl Default for Fill {
 /// # Errors
 /// The database is unreachable, or the chosen option is not possible.
 pub async fn repair(settings: Settings, request: Repair) -> Outcome {
-    crate::backends::polled::require_wal(&settings, "walpost repair")?;
+    crate::operations::polled::require_wal(&settings, "walpost repair")?;
     LocalSet::new().run_until(long_reads::command(&settings, run(&settings, request))).await
 }
 

@@ -8,10 +8,10 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
 use super::{Outcome, check};
-use crate::backends::polled::{Polled, require_wal};
 use crate::backends::sink::AnySink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::{Polled, require_wal};
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::table_session::seed;
@@ -130,7 +130,7 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
     let options = server::Options {
         token: settings.http_token().cloned(),
         is_polling: settings.is_polling(),
-        dead_letters: Some(crate::backends::dlq_listing::cache(settings)),
+        dead_letters: Some(crate::operations::dlq_listing::cache(settings)),
     };
     server::spawn_with(listener, status.clone(), about, probe, options)
         .map_err(|error| CommandError::because(Exit::Unexpected, error))?;

@@ -18,11 +18,12 @@ use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::counted;
-use crate::backends::setup::SetupError;
-use crate::backends::{coverage, factory};
+use crate::backends::factory;
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::coverage;
+use crate::operations::setup::SetupError;
 use crate::progress;
 use crate::runtime::signals::Stop;
 
@@ -43,7 +44,7 @@ pub(crate) struct Shadow {
 
 /// Watches both relays' events, and prints the comparison.
 pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
-    crate::backends::polled::require_wal(&settings, "walpost shadow")?;
+    crate::operations::polled::require_wal(&settings, "walpost shadow")?;
     let tally = LocalSet::new().run_until(watch(&settings, &options)).await?;
     let (events, mut report) = (tally.events(), tally.into_report());
     if events == 0 {

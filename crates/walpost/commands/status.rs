@@ -27,10 +27,10 @@ use walpost_postgres::client::sql;
 pub(crate) use watch::watch;
 
 use super::Outcome;
-use crate::backends::polled::Polled;
-use crate::backends::{backfill, destination, schema_check};
 use crate::config::Settings;
 use crate::exit::Exit;
+use crate::operations::polled::Polled;
+use crate::operations::{backfill, destination, schema_check};
 use crate::telemetry::events;
 use crate::telemetry::guard::Assessment;
 

@@ -12,8 +12,8 @@ use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
 use walpost_postgres::client::sql;
 
-use crate::backends::backfill;
 use crate::config::Settings;
+use crate::operations::backfill;
 use crate::telemetry::guard::{Assessment, GRACE_PERIOD, Growth, Overflow};
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
 use crate::telemetry::status::{Phase, SharedStatus};

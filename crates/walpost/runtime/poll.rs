@@ -23,11 +23,11 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::poll::PolledTable;
 
-use crate::backends::destination;
-use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::backends::setup::{SetupError, postgres_error};
 use crate::backends::sink::AnySink;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::destination;
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::setup::{SetupError, postgres_error};
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;

@@ -16,12 +16,12 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use crate::backends::dlq_admin::{self, EventIds};
-use crate::backends::long_reads;
-use crate::backends::polled::Polled;
-use crate::backends::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
-use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::long_reads;
+use crate::operations::polled::Polled;
+use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
+use crate::operations::setup::SetupError;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 

@@ -33,11 +33,12 @@ use walpost_core::wal::session::Bisection;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::synchronous::Conflict;
 
+use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::AnySink;
-use crate::backends::{dlq, long_reads};
 use crate::config::Settings;
 use crate::exit::Outcome;
+use crate::operations::long_reads;
 use crate::runtime::driver::Clock;
 use crate::runtime::signals::Stop;
 use crate::telemetry::lock_wait;

@@ -21,8 +21,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Rows;
 
-use crate::backends::long_reads;
 use crate::config::Settings;
+use crate::operations::long_reads;
 use crate::runtime::driver::{Checkpointer, Driven, Signals, Workers, drive};
 use crate::runtime::signals::Stop;
 use crate::telemetry::health::Limits;

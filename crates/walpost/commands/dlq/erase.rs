@@ -20,13 +20,13 @@ use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
 use super::{PAGE, operator_name, printable};
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::backends::polled::Polled;
-use crate::backends::setup::SetupError;
 use crate::commands::counted;
 use crate::commands::hint::{command, quoted};
 use crate::config::settings::DlqStoreKind;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
 use crate::progress;
 
 /// How often to check whether the relay has dropped the dead letters.
@@ -134,7 +134,7 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
         let message = format!(
             "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the events \
              could be published later; {}",
-            crate::backends::support::remedy(&sql).await?
+            crate::operations::support::remedy(&sql).await?
         );
         return Err(CommandError::with_message(Exit::SourceRefused, message).into());
     }

@@ -12,12 +12,12 @@ use walpost_postgres::poll::{Blocking, PolledTable};
 use super::masking::Masking;
 use super::table::{EntryTable, Line};
 use super::{Dlq, DlqFormat, Marking, json, printable, show, summarize};
-use crate::backends::polled::{Polled, require_wal};
-use crate::backends::setup::SetupError;
 use crate::commands::counted;
 use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::{Polled, require_wal};
+use crate::operations::setup::SetupError;
 use crate::output;
 
 /// The number of rows that a preview lists.

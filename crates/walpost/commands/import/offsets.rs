@@ -33,10 +33,11 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::checkpoint;
 use walpost_postgres::client::sql;
 
-use crate::backends::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
-use crate::backends::{coverage, factory};
+use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::coverage;
+use crate::operations::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 

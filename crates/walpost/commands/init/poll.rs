@@ -10,13 +10,13 @@ use walpost_postgres::internal::support;
 use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step, has_enqueue};
 
 use super::Init;
-use crate::backends::destination;
-use crate::backends::polled::{Polled, refuse_errors, require_wal};
-use crate::backends::setup::{Extras, SetupError};
 use crate::commands::dlq::printable;
 use crate::commands::hint;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::destination;
+use crate::operations::polled::{Polled, refuse_errors, require_wal};
+use crate::operations::setup::{Extras, SetupError};
 
 pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -> Result<(), SetupError> {
     if extras.is_partitioned {
@@ -64,7 +64,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
     let mut remaining = polled.findings(&sql).await?;
-    remaining.extend(crate::backends::support::findings(&sql, polled.settings).await?);
+    remaining.extend(crate::operations::support::findings(&sql, polled.settings).await?);
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
         say!("note: {}", finding.without_severity());
@@ -76,7 +76,8 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
 
 /// Creates `walpost.enqueue` in WAL mode, or prints its SQL.
 pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result<(), SetupError> {
-    let sql = sql::Session::connect(settings.source().connection(), crate::backends::polled::STATEMENT_TIMEOUT).await?;
+    let sql =
+        sql::Session::connect(settings.source().connection(), crate::operations::polled::STATEMENT_TIMEOUT).await?;
     let step = enqueue(&sql, settings).await?;
     if is_dry_run {
         print_sql(&step);

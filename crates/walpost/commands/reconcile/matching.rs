@@ -8,9 +8,9 @@ use walpost_postgres::internal::erased::ErasedIds;
 use super::Reconcile;
 use super::buckets::{self, Buckets, Entry, Source};
 use crate::backends::dlq_admin::EventIds;
-use crate::backends::tables::Readable;
 use crate::compare::{Difference, Kind, Report};
 use crate::exit::{CommandError, Exit};
+use crate::operations::tables::Readable;
 use crate::progress;
 
 const KINDS: [Kind; 10] = [

@@ -5,10 +5,10 @@ use walpost_core::wal::inserts::RowKey;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Table;
 
-use crate::backends::polled::Polled;
-use crate::backends::setup::SetupError;
 use crate::commands::counted;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
 
 /// The number of rows that one statement makes pending again.
 const REQUEUE_ROWS: usize = 5000;

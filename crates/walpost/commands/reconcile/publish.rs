@@ -16,13 +16,13 @@ use walpost_postgres::internal::reads::wall_time;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
 
 use crate::backends::factory;
-use crate::backends::polled::Polled;
-use crate::backends::setup::SetupError;
 use crate::backends::sink::AnySink;
-use crate::backends::tables::Readable;
 use crate::commands::counted;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
+use crate::operations::tables::Readable;
 use crate::progress;
 use crate::runtime::driver::{Clock, Workers, describer_for};
 use crate::runtime::signals::Stop;

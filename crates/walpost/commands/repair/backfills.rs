@@ -9,8 +9,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 
 use super::gap::{GapAnalysis, rows};
-use crate::backends::backfill;
 use crate::config::Settings;
+use crate::operations::backfill;
 
 /// Finds the tables whose backfill is unfinished, and checks that each backfill would publish the gap.
 pub(super) async fn defer(

@@ -40,10 +40,11 @@ use super::{
 };
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::AnySink;
-use crate::backends::{dlq, factory, horizon, orphaned_dlq, patterns};
+use crate::backends::{dlq, factory};
 use crate::config::Settings;
 use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit};
+use crate::operations::{horizon, orphaned_dlq, patterns};
 use crate::runtime::driver::{Clock, DlqWriter, Workers};
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::{self, Context, describe_cause, seed};

@@ -24,8 +24,8 @@ use walpost_postgres::snapshot::{Table, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
 use super::{Diagnosis, Fill, StartState, backfills};
-use crate::backends::{destination, horizon, schema_check, support, tables};
 use crate::config::Settings;
+use crate::operations::{destination, horizon, schema_check, support, tables};
 
 /// How many times to poll for up-to-date table statistics.
 const STATISTICS_TRIES: u32 = 20;

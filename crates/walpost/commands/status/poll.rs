@@ -10,12 +10,12 @@ use walpost_postgres::poll::internal::hazards;
 
 use super::relay::{self, Readiness};
 use super::{StatusFormat, guard_warning, report};
-use crate::backends::destination;
-use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::backends::setup::SetupError;
 use crate::commands::dlq::{age, printable};
 use crate::commands::hint::command;
 use crate::exit::{CommandError, Exit};
+use crate::operations::destination;
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::setup::SetupError;
 use crate::telemetry::guard::Assessment;
 
 /// The output of `--json`. The field names are a stable interface, and the first five are those of WAL mode.

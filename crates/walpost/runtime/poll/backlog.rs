@@ -8,8 +8,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::PolledTable;
 
-use crate::backends::polled::STATEMENT_TIMEOUT;
 use crate::config::Settings;
+use crate::operations::polled::STATEMENT_TIMEOUT;
 use crate::telemetry::status::SharedStatus;
 
 const INTERVAL: Duration = Duration::from_secs(2);

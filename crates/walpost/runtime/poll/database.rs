@@ -13,10 +13,10 @@ use walpost_postgres::poll::internal::Written;
 use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
-use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::setup::SetupError;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.

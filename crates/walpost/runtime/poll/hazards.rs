@@ -7,8 +7,8 @@ use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::hazards;
 
-use crate::backends::polled::STATEMENT_TIMEOUT;
 use crate::config::Settings;
+use crate::operations::polled::STATEMENT_TIMEOUT;
 use crate::telemetry::events;
 
 const INTERVAL: Duration = Duration::from_secs(60);

@@ -10,9 +10,9 @@ use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::internal::{Conflict, SharedSettings, records_settings};
 use walpost_postgres::poll::{Instance, PolledTable};
 
-use crate::backends::polled::{Polled, refuse_to_join};
-use crate::backends::setup::SetupError;
 use crate::exit::CommandError;
+use crate::operations::polled::{Polled, refuse_to_join};
+use crate::operations::setup::SetupError;
 use crate::telemetry::log;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -15,7 +15,7 @@ use walpost_postgres::poll::internal::Written;
 
 use super::changed::ChangedRows;
 use super::database::Response;
-use crate::backends::polled::Polled;
+use crate::operations::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
 use crate::telemetry::events;

@@ -40,12 +40,13 @@ use super::decide::AttemptEnd;
 use super::progress::Unfinished;
 use super::stream::main_cause;
 use super::{Supervisor, synchronous};
-use crate::backends::backfill::{Pending, restart_statement};
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::{coverage, dlq};
+use crate::backends::dlq;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
+use crate::operations::backfill::{Pending, restart_statement};
+use crate::operations::coverage;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
 use crate::telemetry::events;
@@ -130,7 +131,7 @@ impl Supervisor {
             #[cfg(feature = "kafka")]
             AnyStore::Kafka(topic) => {
                 let record = topic.load_backfill().await.map_err(|error| self.classify_store_error(error.into()))?;
-                let decode = |record: Vec<u8>| crate::backends::backfill::decode(stored.started_at, &record);
+                let decode = |record: Vec<u8>| crate::operations::backfill::decode(stored.started_at, &record);
                 let committed = record.map_or(Ok(None), decode).map_err(|reason| {
                     let message = format!(
                         "[backfill_invalid] cannot read the backfill's progress in {}: {reason}; to start again, with \

@@ -25,14 +25,13 @@ use walpost_postgres::wal::stream::Stream;
 use super::decide::AttemptEnd;
 use super::progress::LastSession;
 use super::{Supervisor, publications, synchronous};
-use crate::backends::backfill::Pending;
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::coverage::Occasion;
 use crate::backends::dlq::AnyDlq;
-use crate::backends::orphaned_dlq::LookupError;
-use crate::backends::{
-    backfill, checkpoint, coverage, destination, dlq, factory, orphaned_dlq, patterns, schema_check,
-};
+use crate::backends::{checkpoint, dlq, factory};
+use crate::operations::backfill::Pending;
+use crate::operations::coverage::Occasion;
+use crate::operations::orphaned_dlq::LookupError;
+use crate::operations::{backfill, coverage, destination, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
 
 /// The statement timeout of the SQL session that inspects the server.
@@ -152,7 +151,7 @@ impl Supervisor {
     /// Creates the missing objects once, if `source.create` is set.
     async fn prepare(&mut self) -> Result<(), AttemptEnd> {
         if self.settings.source().may_create() && !self.is_prepared {
-            crate::backends::setup::create(&self.settings).await?;
+            crate::operations::setup::create(&self.settings).await?;
             self.is_prepared = true;
         }
         Ok(())

@@ -14,9 +14,9 @@ use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError, Phase};
 
 use super::progress::Unfinished;
-use crate::backends::setup::SetupError;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::SetupError;
 use crate::telemetry::events;
 
 const UNDEFINED_OBJECT: &str = "42704";

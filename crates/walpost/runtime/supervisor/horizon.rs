@@ -1,4 +1,4 @@
-//! Advances the relay's [horizon](crate::backends::horizon) while it streams, and extends the ranges for pruning to it.
+//! Advances the relay's [horizon](crate::operations::horizon) while it streams, and extends the ranges for pruning to it.
 //!
 //! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
 //! that position.
@@ -14,9 +14,9 @@ use walpost_postgres::Error;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{Sample, sample};
 
-use crate::backends::coverage::{self, Occasion};
-use crate::backends::horizon;
 use crate::config::Settings;
+use crate::operations::coverage::{self, Occasion};
+use crate::operations::horizon;
 use crate::telemetry::status::SharedStatus;
 
 /// The time between two samples while events arrive, and while none do.

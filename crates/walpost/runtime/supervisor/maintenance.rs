@@ -14,10 +14,10 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention::{Upcoming, upcoming};
 use walpost_postgres::retention::partitions;
 
-use crate::backends::setup::postgres_error;
-use crate::backends::{orphaned_dlq, patterns, prune};
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::setup::postgres_error;
+use crate::operations::{orphaned_dlq, patterns, prune};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 

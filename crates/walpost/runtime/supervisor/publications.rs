@@ -22,9 +22,10 @@ use walpost_postgres::client::error::{Error, Phase};
 use walpost_postgres::client::sql;
 
 use super::bypasses::BypassWatch;
-use crate::backends::coverage::Occasion;
-use crate::backends::{coverage, factory, patterns};
+use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::coverage::Occasion;
+use crate::operations::{coverage, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 

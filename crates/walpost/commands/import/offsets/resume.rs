@@ -16,9 +16,9 @@ use walpost_postgres::wal::stream::Stream;
 
 use super::STATEMENT_TIMEOUT;
 use super::stored::Resume;
-use crate::backends::setup::postgres_error;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::postgres_error;
 
 /// How long to wait for the next frame. The server decodes a large transaction completely before sending any of it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);

@@ -11,9 +11,9 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::setup::{Step, Target};
 
-use crate::backends::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::backends::setup::{SetupError, postgres_error};
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::setup::{SetupError, postgres_error};
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);

@@ -12,8 +12,8 @@ use walpost_postgres::backfill::Claim;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Cursors;
 
-use crate::backends::backfill;
 use crate::backends::sink::AnySink;
+use crate::operations::backfill;
 
 /// A checkpoint store that turns each synthetic position into a cursor, and writes that to `walpost.backfill`.
 #[derive(Debug, Clone)]

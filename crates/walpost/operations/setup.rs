@@ -26,11 +26,12 @@ use walpost_postgres::internal::horizon::sample;
 use walpost_postgres::internal::support::Wanted;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
-use crate::backends::coverage::Occasion;
 use crate::backends::dlq::{AnyDlq, Error as DlqError};
-use crate::backends::{backfill, coverage, destination, factory, horizon, patterns, schema_check, support};
+use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::coverage::Occasion;
+use crate::operations::{backfill, coverage, destination, horizon, patterns, schema_check, support};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.

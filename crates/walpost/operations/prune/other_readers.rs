@@ -9,10 +9,10 @@ use walpost_postgres::internal::destination;
 use walpost_postgres::internal::retention::{self, OtherRelay};
 
 use super::unproven;
-use crate::backends::backfill::is_configured;
-use crate::backends::destination::polled_source;
-use crate::backends::setup::SetupError;
 use crate::config::Settings;
+use crate::operations::backfill::is_configured;
+use crate::operations::destination::polled_source;
+use crate::operations::setup::SetupError;
 
 /// Checks a prune in WAL mode. `other` is any other relay that streams the table.
 pub(super) async fn in_wal_mode(

@@ -8,9 +8,9 @@ use walpost_postgres::internal::horizon;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use crate::backends::factory;
-use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::SetupError;
 use crate::telemetry::events;
 
 /// The most unconfirmed WAL that is decoded for a horizon. The server stores everything that it decodes for a query.

@@ -23,8 +23,8 @@ use walpost_core::time::Timestamp;
 use walpost_events::Key;
 use walpost_postgres::retention::Removed;
 
-use crate::backends::setup::SetupError;
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::SetupError;
 
 const FORMAT_VERSION: u32 = 1;
 

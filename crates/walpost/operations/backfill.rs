@@ -16,10 +16,10 @@ use walpost_postgres::internal::long_reads::{mark, unmark};
 use walpost_postgres::snapshot::Cursor;
 use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 
-use crate::backends::tables::{Readable, kind_of};
-use crate::backends::{coverage, long_reads};
 use crate::config::Settings;
 use crate::config::settings::Backfill;
+use crate::operations::tables::{Readable, kind_of};
+use crate::operations::{coverage, long_reads};
 
 /// The next step for a table whose existing rows would not be published.
 pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with order_by = \"COLUMN\" below that \

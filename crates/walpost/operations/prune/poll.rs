@@ -9,10 +9,10 @@ use walpost_postgres::poll::internal::cascade_to_events;
 
 use super::archive::Archive;
 use super::{Request, consume};
-use crate::backends::polled::Polled;
-use crate::backends::setup::SetupError;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
 
 /// A polled table that may be pruned.
 #[derive(Debug)]

@@ -31,11 +31,11 @@ use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::backends::dlq_admin::EventIds;
-use crate::backends::setup::SetupError;
-use crate::backends::tables::Readable;
-use crate::backends::{coverage, support};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::SetupError;
+use crate::operations::tables::Readable;
+use crate::operations::{coverage, support};
 
 const SET_UP: &str = "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";
 

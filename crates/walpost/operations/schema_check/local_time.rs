@@ -9,9 +9,10 @@ use walpost_postgres::client::sql;
 use walpost_postgres::poll::internal::{default_time_zones, knows_time_zone};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
-use crate::backends::polled::STATEMENT_TIMEOUT;
-use crate::backends::{factory, patterns, tables};
+use crate::backends::factory;
 use crate::config::{Settings, time_zone};
+use crate::operations::polled::STATEMENT_TIMEOUT;
+use crate::operations::{patterns, tables};
 
 /// Checks each outbox table that exists, including those that match a pattern.
 pub(crate) async fn of_outboxes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {

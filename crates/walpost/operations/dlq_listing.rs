@@ -6,11 +6,11 @@ use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_postgres::poll::Blocking;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::backends::polled::Polled;
-use crate::backends::setup::SetupError;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
 use crate::telemetry::page::dead_letters::ListingCache;
 use crate::telemetry::page::report::{FailedRow, Listing, shortened};
 

@@ -13,11 +13,11 @@ use walpost_postgres::poll::internal::{Conflict, SharedSettings, hazards, record
 use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
 
-use crate::backends::schema_check::local_time;
-use crate::backends::setup::SetupError;
-use crate::backends::{schema_check, tables};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::schema_check::local_time;
+use crate::operations::setup::SetupError;
+use crate::operations::{schema_check, tables};
 
 /// The timeout for each statement of a relay, and of the commands that read only unsent rows.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use walpost_postgres::snapshot::Table;
 
 use super::archive::Archive;
 use super::{Pruned, cascade_error, consume};
-use crate::backends::setup::{SetupError, writers};
 use crate::config::Settings;
+use crate::operations::setup::{SetupError, writers};
 
 /// How often to check whether another prune of the table has finished.
 const LOCK_INTERVAL: Duration = Duration::from_millis(200);

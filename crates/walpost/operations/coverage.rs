@@ -20,8 +20,9 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention::{Gap, Ranges, Subject, Update, has_moved_during, leaves};
 use walpost_postgres::retention::coverage::{Period, Periods};
 
-use crate::backends::{factory, tables};
+use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::tables;
 
 /// How long one update may spend on listing unproven rows, because it can delay the start of the stream.
 const LISTING_LIMIT: Duration = Duration::from_secs(5);

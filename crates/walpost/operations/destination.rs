@@ -12,11 +12,11 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
 use walpost_postgres::retention::coverage::Periods;
 
-use crate::backends::setup::postgres_error;
-use crate::backends::{backfill, coverage};
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
+use crate::operations::setup::postgres_error;
+use crate::operations::{backfill, coverage};
 use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -11,8 +11,8 @@ use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
-use crate::backends::schema_check;
 use crate::config::Settings;
+use crate::operations::schema_check;
 
 /// The usual names of a column that holds the insert time, in order of preference, as [`find_column`] compares them.
 const TIME_COLUMNS: [&str; 9] = [

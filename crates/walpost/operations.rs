@@ -1,0 +1,17 @@
+//! The work that the commands and the relay share: setup, backfills, pruning, and the records on which they rely.
+
+pub(crate) mod backfill;
+pub(crate) mod coverage;
+pub(crate) mod destination;
+pub(crate) mod dlq_listing;
+pub(crate) mod horizon;
+pub(crate) mod long_reads;
+pub mod orphaned_dlq;
+pub(crate) mod patterns;
+pub(crate) mod polled;
+pub(crate) mod prune;
+pub mod schema_check;
+pub mod setup;
+pub(crate) mod slot_copy;
+pub(crate) mod support;
+pub(crate) mod tables;
