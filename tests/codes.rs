@@ -1,8 +1,13 @@
-//! `docs/codes.md` lists exactly the codes in the source, and every log event has one.
+//! The table of codes lists exactly those in the source, and every log event has one.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use walpost_core::internal::codes;
+
+use crate::rig::WALPOST;
 
 /// The codes in `docs/codes.md`.
 pub(crate) fn documented() -> BTreeSet<&'static str> {
@@ -60,17 +65,30 @@ fn every_code_in_the_source_is_documented() {
     for (path, text) in sources(PRODUCT) {
         let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\""), ("warn_once(\"", "\""), ("or_default(\"", "\"")];
         for code in forms.into_iter().flat_map(|(before, after)| words_between(&text, before, after)) {
-            assert!(documented.contains(code), "{}: add `{code}` to docs/codes.md", path.display());
+            assert!(documented.contains(code), "{}: add `{code}` to crates/core/src/codes", path.display());
         }
     }
 }
 
 #[test]
 fn every_documented_code_is_in_the_source() {
-    let source: String = sources(PRODUCT).into_iter().map(|(_, text)| text).collect();
-    let is_used = |code: &&str| source.contains(&format!("[{code}] ")) || source.contains(&format!("\"{code}\""));
+    let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/core/src/codes");
+    let outside_the_table = sources(PRODUCT).into_iter().filter(|(path, _)| !path.starts_with(&table));
+    let source: String = outside_the_table.map(|(_, text)| text).collect();
+    let is_used = |code: &&str| {
+        let forms = [format!("[{code}] "), format!("\"{code}\""), format!("codes::{}", code.to_uppercase())];
+        forms.iter().any(|form| source.contains(form))
+    };
     let unused: Vec<&str> = documented().into_iter().filter(|code| !is_used(code)).collect();
     assert!(unused.is_empty(), "{unused:?}");
+}
+
+#[test]
+fn page_is_current_and_lists_each_code_once() {
+    let output = Command::new(&*WALPOST).args(["config", "codes"]).output().unwrap();
+    let is_current = include_bytes!("../docs/codes.md") == output.stdout.as_slice();
+    assert!(is_current, "docs/codes.md is stale; run: walpost config codes > docs/codes.md");
+    assert_eq!(documented().len(), codes::entries().count());
 }
 
 /// A test that asserts the absence of a misspelled code would always pass.

@@ -3,6 +3,7 @@
 //! Settings belong in the configuration file, not in flags, so that one file describes everything a relay does.
 
 mod archive;
+mod codes;
 #[cfg(feature = "kafka")]
 mod compare;
 mod contract;
@@ -302,6 +303,8 @@ enum Config {
     Schema,
     /// Print the command-line reference, with exit codes, as Markdown
     Cli,
+    /// Print the error and log codes as Markdown
+    Codes,
     /// Print the metrics reference as Markdown
     Metrics,
     /// Print the table of supported Debezium options as Markdown
@@ -389,6 +392,7 @@ fn perform(command: Command) -> Exit {
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),
         Command::Man { folder } => finish(async move { commands::man(Cli::command(), &folder) }),
         Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
+        Command::Config(Config::Codes) => print(&codes::render()),
         Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(import::Import::Debezium(options)) => import::run(options),
@@ -398,7 +402,13 @@ fn perform(command: Command) -> Exit {
 /// Runs a command, and prints its errors to standard error.
 fn finish(command: impl Future<Output = Outcome>) -> Exit {
     output::settled(block_on(command).unwrap_or_else(|error| {
-        error.coded_messages().iter().for_each(|message| output::error_line(&output::labelled("error", message)));
+        if let Some(diagnostic) = error.cause.downcast_ref() {
+            output::error_line(&output::diagnostic("error", diagnostic));
+            return error.exit;
+        }
+        for message in error.coded_messages() {
+            output::error_line(&output::labelled("error", &message));
+        }
         error.exit
     }))
 }

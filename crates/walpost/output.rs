@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
 use walpost_core::diagnostics::code;
+use walpost_core::internal::{Diagnostic, codes};
 
 use crate::exit::Exit;
 
@@ -50,18 +51,29 @@ fn escaped(text: &str) -> String {
     escaped
 }
 
-/// Lays out a message of the form `what failed: cause; next step` on up to three labelled lines.
+/// Lays out a diagnostic on up to three labelled lines.
+pub(crate) fn diagnostic(label: &str, diagnostic: &Diagnostic) -> String {
+    let Diagnostic { code, what, cause, hint } = diagnostic;
+    lines(label, &format!("{code} {what}"), cause.as_deref(), hint.as_deref())
+}
+
+/// Like [`diagnostic`], for a message that exists only as text of the form `what failed: cause; next step`.
 ///
 /// Separators inside quotes, backticks or parentheses do not count, because they belong to a value.
 pub(crate) fn labelled(label: &str, message: &str) -> String {
     let (problem, hint) = split(message, "; ", |_| true);
     // A short prefix, such as a configuration key or an address, is context and not a statement of what failed.
     let (summary, cause) = split(problem, ": ", |before| code::split(before).1.split(' ').count() >= 3);
-    let lines =
-        [(label, Some(summary)), ("cause", cause), ("hint", hint.map(|hint| hint.trim_start_matches("hint: ")))];
+    lines(label, summary, cause, hint.map(|hint| hint.trim_start_matches("hint: ")))
+}
+
+fn lines(label: &str, summary: &str, cause: Option<&str>, hint: Option<&str>) -> String {
     // The indentation keeps a newline in a value from passing as a labelled line.
-    let line = |(label, text): &(&str, Option<&str>)| Some(format!("{label}: {}", (*text)?.replace('\n', "\n  ")));
-    lines.iter().filter_map(line).collect::<Vec<_>>().join("\n")
+    let line = |label: &str, text: &str| format!("{label}: {}", text.replace('\n', "\n  "));
+    let mut lines = vec![line(label, summary)];
+    lines.extend(cause.map(|cause| line("cause", cause)));
+    lines.extend(hint.map(|hint| line("hint", hint)));
+    lines.join("\n")
 }
 
 /// Splits at the first top-level separator for which `accepts` approves of the preceding text.
@@ -74,6 +86,7 @@ fn split<'a>(text: &'a str, separator: &str, accepts: impl Fn(&str) -> bool) -> 
     let mut parts = text.match_indices(separator).take(100).map(|(at, _)| (&text[..at], &text[at + separator.len()..]));
     parts.find(|(before, _)| is_top_level(before) && accepts(before)).map_or((text, None), |(a, b)| (a, Some(b)))
 }
+
 /// Writes raw bytes to standard output.
 pub fn bytes(bytes: &[u8]) {
     keep(io::stdout().lock().write_all(bytes));
@@ -96,7 +109,8 @@ pub fn keep(outcome: io::Result<()>) {
 pub fn settled(exit: Exit) -> Exit {
     keep(io::stdout().lock().flush());
     let Some(error) = WRITE_ERROR.lock().unwrap_or_else(PoisonError::into_inner).take() else { return exit };
-    error_line(&labelled("error", &format!("[output_failed] cannot write to standard output: {error}")));
+    let failure = Diagnostic::new(codes::OUTPUT_FAILED, "cannot write to standard output").cause(error.to_string());
+    error_line(&diagnostic("error", &failure));
     match exit {
         Exit::Success => Exit::OutputClosed,
         failed => failed,
@@ -110,6 +124,12 @@ mod tests {
     #[test]
     fn escapes_terminal_control_characters() {
         assert_eq!(escaped("a\x1b[31m\u{9b}\u{202e}\r\n\t東"), "a\\u001b[31m\\u009b\\u202e\\u000d\n\t東");
+    }
+
+    #[test]
+    fn separators_in_a_diagnostic_stay_in_their_part() {
+        let failure = Diagnostic::new(codes::USAGE, "cannot read a; b: c").cause("d; e").hint("f");
+        assert_eq!(diagnostic("error", &failure), "error: [usage] cannot read a; b: c\ncause: d; e\nhint: f");
     }
 
     #[test]

@@ -16,9 +16,11 @@
 //!
 //! In poll mode, [`poll::Poller`] takes the place of the session, and the router gets its rows from the table.
 
+mod codes;
 mod compat;
 pub mod connect;
 pub mod delivery;
+mod diagnostic;
 pub mod diagnostics;
 pub mod dlq;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Runs the steps of one outbox around its router.
 
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::codes;
 use walpost_core::record::Record;
 use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
 
@@ -40,7 +40,7 @@ impl<S> Pipeline<S> {
 
     /// A redacted value can fail to fit the schema although the row's own value fits.
     fn with_redaction_hint(&self, mut error: RowError) -> RowError {
-        if self.redactor.is_some() && code::split(&error.reason).0 == Some("schema_mismatch") {
+        if self.redactor.is_some() && codes::SCHEMA_MISMATCH.is_code_of(&error.reason) {
             error.reason += ". A redacted value is a string, or is missing";
         }
         error

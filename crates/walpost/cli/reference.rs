@@ -14,7 +14,7 @@ const HEADER: &str = "\
 [Commands](#commands) · [Exit codes](#exit-codes) · [JSON output](#json-output)
 
 Commands print results to standard output and errors to standard error. Each error has a stable code in brackets,
-which the [runbook](runbook.md) explains. Scripts should rely on exit codes, error codes and JSON fields, because the
+which [codes.md](codes.md) explains. Scripts should rely on exit codes, error codes and JSON fields, because the
 wording may change between releases.
 
 ## Commands

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::wal::startup;
@@ -71,7 +72,7 @@ pub(super) async fn log_findings(settings: &Settings) {
 /// Logs a finding. PostgreSQL's default of unlimited WAL retention is a valid choice, so a relay only notes it at each
 /// start; `walpost check` still warns about it.
 fn log_finding(mut finding: Finding) {
-    if walpost_core::diagnostics::code::split(&finding.sentence).0 == Some("wal_retention_unlimited") {
+    if codes::WAL_RETENTION_UNLIMITED.is_code_of(&finding.sentence) {
         finding.severity = Severity::Note;
     }
     events::finding(&finding);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::admin::inspect::describe_processes;
 use walpost_postgres::client::error::Class;
 use walpost_postgres::client::sql;
@@ -40,15 +41,15 @@ pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outc
         && let Ok(Ok(pid)) = timeout(REPORT_DELAY, blocked.wait_for(Option::is_some)).await
         && let Some(pid) = *pid
     {
-        let message = format!("{}; run this command again when that process has finished", yielded(pid));
-        return Err(CommandError::with_message(Exit::Unreachable, message));
+        let failure = yielded(pid).hint("run this command again when that process has finished");
+        return Err(CommandError::because(Exit::Unreachable, failure));
     }
     outcome
 }
 
 /// Runs work of the relay, and logs it if one of its reads is ended. The work then fails, and is retried.
 pub(crate) async fn yielding<T>(connection: &ConnectionSettings, work: impl Future<Output = T>) -> T {
-    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid)), events::warning);
+    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid).to_string()), events::warning);
     Box::pin(work).await
 }
 
@@ -57,11 +58,9 @@ pub(crate) async fn end_all(connection: &ConnectionSettings) -> Result<bool, Pos
     long_reads::end_all(&sql::Session::connect(connection, STATEMENT_TIMEOUT).await?).await
 }
 
-fn yielded(pid: i32) -> String {
-    format!(
-        "[read_yielded] stopped reading the outbox, because {} was waiting for a lock, and writers would wait behind it",
-        describe_processes(&[pid])
-    )
+fn yielded(pid: i32) -> Diagnostic {
+    let cause = format!("{} was waiting for a lock, and writers would wait behind it", describe_processes(&[pid]));
+    Diagnostic::new(codes::READ_YIELDED, "stopped reading the outbox").cause(cause)
 }
 
 /// Watches the reads until shortly after the result is dropped. The result has the last process that a read blocked.
@@ -104,7 +103,7 @@ async fn watch_reads(connection: &ConnectionSettings, report: impl Fn(i32), warn
         failures += 1;
         // If the server is down, the work has reported that by the second attempt.
         if failures == 2 {
-            warn(&unwatched(&error));
+            warn(&unwatched(&error).to_string());
         }
         sleep(RECONNECT_INTERVAL).await;
     }
@@ -119,10 +118,7 @@ async fn watch_from(session: &sql::Session, report: impl Fn(i32)) -> Result<Infa
     }
 }
 
-fn unwatched(error: &PostgresError) -> String {
-    format!(
-        "[read_unwatched] a migration of the outbox would now block its writers until this read ends, because the \
-         session that watches for it fails: {}",
-        chain(error)
-    )
+fn unwatched(error: &PostgresError) -> Diagnostic {
+    Diagnostic::new(codes::READ_UNWATCHED, "a migration of the outbox would now block its writers until this read ends")
+        .cause(format!("the session that watches for it fails: {}", chain(error)))
 }

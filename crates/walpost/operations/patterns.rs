@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -73,5 +74,5 @@ pub(crate) async fn unpublished(sql: &sql::Session, settings: &Settings) -> Resu
 
 /// Returns whether this is the warning about the cost of FOR ALL TABLES, which a pattern cannot avoid.
 pub(crate) fn is_cost_warning(finding: &Finding) -> bool {
-    finding.sentence.starts_with("[publication_all_tables]")
+    codes::PUBLICATION_ALL_TABLES.is_code_of(&finding.sentence)
 }

@@ -15,6 +15,7 @@ use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::position::SystemIdentifier;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -219,8 +220,9 @@ fn cascade_error(table: &TableName) -> SetupError {
 }
 
 fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
-    let message = format!("[prune_unproven] cannot prove that the rows of {table} were published: {cause}; {remedy}");
-    CommandError::with_message(Exit::SourceRefused, message).into()
+    let what = format!("cannot prove that the rows of {table} were published");
+    CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
+        .into()
 }
 
 struct Inspector<'a> {

@@ -1,5 +1,6 @@
 //! Copies the relay's slot, to find out which transactions the relay has not confirmed.
 
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
@@ -33,13 +34,11 @@ pub(crate) async fn horizon(sql: &sql::Session, settings: &Settings) -> Result<i
     let copy = if is_small { Some(copy(sql, settings).await) } else { None };
     let (state, server) = start_state(sql, settings).await?;
     if settings.checkpoint().is_beside_the_slot() && matches!(state, StartState::SlotOnly { .. }) {
-        let message = format!(
-            "[prune_unproven] cannot prove that any row was published: there is no checkpoint in {}, so a recreated or \
-             advanced slot would go unnoticed; run this command where it can read the relay's checkpoint, or start the \
-             relay first",
-            factory::store(settings).place()
-        );
-        return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+        let place = factory::store(settings).place();
+        let refusal = Diagnostic::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
+            .cause(format!("there is no checkpoint in {place}, so a recreated or advanced slot would go unnoticed"))
+            .hint("run this command where it can read the relay's checkpoint, or start the relay first");
+        return Err(CommandError::because(Exit::SourceRefused, refusal).into());
     }
     let Some(copy) = copy.transpose()? else {
         let stored = horizon::load(sql, settings.name(), server.system).await?.map_or(0, |stored| stored.xid);

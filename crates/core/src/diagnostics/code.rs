@@ -1,4 +1,4 @@
-//! Stable codes of errors, warnings and log events. `docs/codes.md` lists them, and a test keeps that list complete.
+//! Stable codes of errors, warnings and log events. `docs/codes.md` lists them.
 //!
 //! A message starts with its code in brackets: `[slot_missing] the slot "orders" does not exist`. The code is part of
 //! the text, so it survives wherever the text goes: into another error's cause, a dead letter's reason, `/readyz` or

@@ -1,6 +1,7 @@
 //! Prunes a polled table. Its status column proves that a row was published.
 
 use tokio::time::sleep;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
@@ -31,12 +32,10 @@ impl PolledTarget {
         super::require_delete(&sql, polled.outbox).await?;
         super::other_readers::in_poll_mode(&sql, &polled.outbox.table).await?;
         if let Some(other) = cascade_to_events(&sql, &table).await? {
-            let message = format!(
-                "[prune_cascade] cannot prune {}: ON DELETE CASCADE would also delete rows of {other}, which may be \
-                 unpublished; drop that foreign key, or make it ON DELETE SET NULL",
-                polled.outbox.table
-            );
-            return Err(CommandError::with_message(Exit::SourceRefused, message).into());
+            let refusal = Diagnostic::new(codes::PRUNE_CASCADE, format!("cannot prune {}", polled.outbox.table))
+                .cause(format!("ON DELETE CASCADE would also delete rows of {other}, which may be unpublished"))
+                .hint("drop that foreign key, or make it ON DELETE SET NULL");
+            return Err(CommandError::because(Exit::SourceRefused, refusal).into());
         }
         let open = |directory| Archive::open(directory, &polled.outbox.table, now, polled.settings.archive_key());
         let archive = request.archive.map(open).transpose()?;

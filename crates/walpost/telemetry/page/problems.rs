@@ -3,9 +3,11 @@
 use std::cmp::Reverse;
 
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::codes::Advice;
 
 use super::Inputs;
-use super::advice::{self, Advice};
+use super::advice;
 use super::report::{DeadLetters, Level, Problem, shortened};
 
 /// A ready relay with more lag than this gets a warning. The alert rule for lag has the same threshold.
@@ -26,10 +28,10 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
     let mut problems: Vec<Problem> = messages.iter().map(|message| explain(message, inputs.has_details)).collect();
     // A known cause, such as a missing topic, has better advice than the breaker's.
     if facts.circuit_breaker() != "closed" && problems.iter().all(|problem| problem.codes.len() < 2) {
-        problems.push(from_advice(&advice::CIRCUIT_OPEN));
+        problems.push(from_advice(advice::CIRCUIT_OPEN));
     }
     if facts.health().is_ready() && facts.behind_seconds() > Some(MAX_LAG_SECONDS) {
-        problems.push(from_advice(&advice::LATE));
+        problems.push(from_advice(advice::LATE));
     }
     problems.sort_by_key(|problem| Reverse(problem.level));
     problems
@@ -37,17 +39,22 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
 
 fn explain(message: &str, has_details: bool) -> Problem {
     let (code, text) = code::split(message);
-    let (reason, cause) = (advice::for_reason(code), advice::for_cause(text));
+    let reason = advice::for_reason(code);
+    let cause = advice::for_cause(text);
     Problem {
-        codes: code.into_iter().chain(cause.map(|(code, _)| code)).map(str::to_owned).collect(),
+        codes: code.into_iter().chain(cause.map(|(code, _)| code.name())).map(str::to_owned).collect(),
         message: has_details.then(|| shortened(text)),
         ..from_advice(cause.map_or(reason, |(_, advice)| advice))
     }
 }
 
-fn from_advice(advice: &Advice) -> Problem {
+fn from_advice(advice: Advice) -> Problem {
     Problem {
-        level: advice.level,
+        level: match advice.severity {
+            Severity::Note => Level::Info,
+            Severity::Warning => Level::Warning,
+            Severity::Error => Level::Error,
+        },
         codes: Vec::new(),
         title: advice.title.to_owned(),
         message: None,

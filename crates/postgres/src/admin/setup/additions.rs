@@ -1,5 +1,6 @@
 //! Adds the steps of optional features to a setup plan.
 
+use walpost_core::internal::codes;
 use walpost_core::table::TableName;
 
 use super::plan::{OUTBOX_NAME, OUTBOX_TABLE};
@@ -203,7 +204,7 @@ fn partition(plan: &mut Plan, settings: &SetupSettings, state: &mut State) {
 
 /// Makes the step that creates the first publication create it for all tables.
 fn publish_all_tables(plan: &mut Plan, settings: &SetupSettings, state: &State) {
-    plan.differences.retain(|difference| !difference.sentence.starts_with("[publication_all_tables]"));
+    plan.differences.retain(|difference| !codes::PUBLICATION_ALL_TABLES.is_code_of(&difference.sentence));
     let Some(name) = settings.publications.first() else { return };
     let start = format!("CREATE PUBLICATION {} ", quote_identifier(name));
     let Some(step) = plan.steps.iter_mut().find(|step| step.sql.starts_with(&start)) else { return };

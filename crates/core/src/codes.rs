@@ -1,0 +1,192 @@
+//! The table of all error and log codes. It yields the constants, `docs/codes.md` and the advice on the status page.
+
+use std::fmt;
+
+use crate::diagnostics::code;
+use crate::diagnostics::finding::Severity;
+
+/// Defines a section of the table, and a constant for each of its codes.
+macro_rules! section {
+    (
+        $section:ident: $title:literal, $introduction:literal;
+        $( $constant:ident = $name:literal: $meaning:literal $(, $advice:expr)?; )+
+    ) => {
+        $(
+            #[doc = concat!("`", $name, "`")]
+            pub const $constant: super::Code = super::Code($name);
+        )+
+
+        pub(super) const $section: super::Section = super::Section {
+            title: $title,
+            introduction: $introduction,
+            entries: &[$( super::Entry { code: $constant, meaning: $meaning, advice: optional!($($advice)?) } ),+],
+        };
+    };
+}
+
+macro_rules! optional {
+    () => {
+        None
+    };
+    ($value:expr) => {
+        Some($value)
+    };
+}
+
+mod dlq;
+mod general;
+mod import;
+mod inbox;
+mod kafka;
+mod normal;
+mod operations;
+mod outbox;
+mod poll;
+mod postgres;
+mod relay;
+mod rows;
+mod slot;
+
+pub use dlq::*;
+pub use general::*;
+pub use import::*;
+pub use inbox::*;
+pub use kafka::*;
+pub use normal::*;
+pub use operations::*;
+pub use outbox::*;
+pub use poll::*;
+pub use postgres::*;
+pub use relay::*;
+pub use rows::*;
+pub use slot::*;
+
+/// The sections, in the order of the manual.
+pub const SECTIONS: &[Section] = &[
+    general::GENERAL_SECTION,
+    general::CONFIGURATION_SECTION,
+    relay::RELAY_STATE_SECTION,
+    postgres::POSTGRESQL_CONNECTION_SECTION,
+    postgres::POSTGRESQL_LOGIN_AND_TLS_SECTION,
+    postgres::SERVER_SETTINGS_AND_PRIVILEGES_SECTION,
+    slot::SLOT_SECTION,
+    slot::CHECKPOINT_SECTION,
+    outbox::PUBLICATION_AND_OUTBOX_TABLES_SECTION,
+    rows::ROWS_AND_RECORDS_SECTION,
+    rows::CONTRACTS_AND_REDACTION_SECTION,
+    kafka::KAFKA_SECTION,
+    kafka::TOPICS_SECTION,
+    dlq::DEAD_LETTERS_SECTION,
+    operations::REPAIR_SECTION,
+    operations::BACKFILL_PRUNING_AND_COMPARISON_SECTION,
+    poll::POLL_MODE_SECTION,
+    inbox::INBOX_SECTION,
+    import::IMPORT_SECTION,
+    normal::NORMAL_OPERATION_SECTION,
+];
+
+/// The stable name of an error, a warning or a log event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Code(&'static str);
+
+impl Code {
+    /// Returns the name, without brackets.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.0
+    }
+
+    /// Returns whether a message has this code. Released types such as `Finding` can carry it only in their text.
+    #[must_use]
+    pub fn is_code_of(self, message: &str) -> bool {
+        code::split(message).0 == Some(self.0)
+    }
+}
+
+/// Writes the name in brackets, as it starts a message.
+impl fmt::Display for Code {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "[{}]", self.0)
+    }
+}
+
+/// The codes on one subject.
+#[derive(Debug)]
+pub struct Section {
+    /// The heading.
+    pub title: &'static str,
+    /// The usual next step, in Markdown. It may be empty.
+    pub introduction: &'static str,
+    /// The codes.
+    pub entries: &'static [Entry],
+}
+
+/// One row of the table.
+#[derive(Debug)]
+pub struct Entry {
+    /// The code.
+    pub code: Code,
+    /// What it means, in Markdown.
+    pub meaning: &'static str,
+    /// What the status page shows for it.
+    pub advice: Option<Advice>,
+}
+
+/// The short form of an entry in `docs/runbook.md`.
+#[derive(Debug, Clone, Copy)]
+pub struct Advice {
+    /// Whether the code appears inside another message, whose advice it then replaces.
+    pub is_cause: bool,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// The state in a few words.
+    pub title: &'static str,
+    /// The anchor of the runbook entry.
+    pub anchor: &'static str,
+    /// What to do.
+    pub next_step: &'static str,
+}
+
+impl Advice {
+    /// Creates the advice for a reason why the relay is not ready, or for a warning.
+    #[must_use]
+    pub const fn reason(
+        severity: Severity,
+        title: &'static str,
+        anchor: &'static str,
+        next_step: &'static str,
+    ) -> Self {
+        Self { is_cause: false, severity, title, anchor, next_step }
+    }
+
+    const fn cause(severity: Severity, title: &'static str, anchor: &'static str, next_step: &'static str) -> Self {
+        Self { is_cause: true, severity, title, anchor, next_step }
+    }
+}
+
+/// Returns all rows of the table.
+pub fn entries() -> impl Iterator<Item = &'static Entry> {
+    SECTIONS.iter().flat_map(|section| section.entries)
+}
+
+/// Returns the row of the code with this name.
+#[must_use]
+pub fn find(name: &str) -> Option<&'static Entry> {
+    entries().find(|entry| entry.code.0 == name)
+}
+
+/// Returns the rows of the codes in a message, outermost first.
+pub fn in_message(message: &str) -> impl Iterator<Item = &'static Entry> {
+    message.match_indices('[').filter_map(|(at, _)| find(code::split(&message[at..]).0?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_only_known_codes_in_a_message() {
+        let found = in_message("[rows_held] in [sink.kafka]: [topic_missing] no topic [private_name] exists [");
+        assert_eq!(found.map(|entry| entry.code).collect::<Vec<_>>(), [ROWS_HELD, TOPIC_MISSING]);
+    }
+}

@@ -1,0 +1,79 @@
+//! The codes for dead letters.
+
+use super::Advice;
+use crate::diagnostics::finding::Severity;
+
+section! {
+    DEAD_LETTERS_SECTION: "Dead letters",
+    "The relay retries failed DLQ operations; run `walpost check` if they persist. For a single dead letter, run \
+     `walpost dlq show ID`. If the relay exits with code 11, see [blocked \
+     starts](dead-letters.md#when-dead-letters-block-a-start).";
+
+    DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
+        Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
+            "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
+             restart.");
+    DLQ_PARKED = "dlq_parked": "A row is parked behind a dead letter of the same key.";
+    DLQ_PARKED_LIMIT = "dlq_parked_limit":
+        "Parked rows have reached `dead_letter.parked_bytes`. Replay or drop dead letters.",
+        Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
+            "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
+             restart.");
+    DLQ_STORE_FAILED = "dlq_store_failed": "A DLQ operation failed; the relay retries.";
+    DLQ_UNREACHABLE = "dlq_unreachable": "The DLQ table's database cannot be reached.";
+    DLQ_QUERY_FAILED = "dlq_query_failed": "A query on the DLQ table failed.";
+    DLQ_QUERY_TIMEOUT = "dlq_query_timeout": "A query on the DLQ table timed out. Check `pg_locks`.";
+    DLQ_UNREADABLE = "dlq_unreadable": "The DLQ cannot be read.";
+    DLQ_WRITE_FAILED = "dlq_write_failed": "A dead letter cannot be written to the DLQ topic.";
+    DLQ_CLEANUP_FAILED = "dlq_cleanup_failed": "Old dead letters could not be deleted.";
+    DLQ_WRITER_STALLED = "dlq_writer_stalled": "The DLQ has not answered for too long.",
+        Advice::reason(Severity::Error, "The DLQ store does not respond", "events-are-late",
+            "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
+    DLQ_WRITER_EXITED = "dlq_writer_exited": "The DLQ writer exited; the relay reconnects.";
+    DLQ_REQUESTS_UNREADABLE = "dlq_requests_unreadable": "Replay and drop requests cannot be read.",
+        Advice::reason(Severity::Error, "The DLQ store does not respond", "events-are-late",
+            "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
+    DLQ_TABLE_MISSING = "dlq_table_missing": "`walpost.dead_letter` does not exist. Run `walpost init`.";
+    DLQ_TABLE_DENIED = "dlq_table_denied": "The role lacks privileges on `walpost.dead_letter`. Grant them.";
+    DLQ_TOPIC_CHANGED = "dlq_topic_changed": "The DLQ topic changed unexpectedly, and is reread.";
+    DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
+    DLQ_ORPHANED_NAME = "dlq_orphaned_name": "Open dead letters belong to the relay's previous name.";
+    DLQ_ORPHANED_STORE = "dlq_orphaned_store": "Open dead letters are in a store that is no longer configured.";
+    DLQ_FORMAT_NEWER = "dlq_format_newer": "A newer walpost wrote the dead letter.";
+    DLQ_RECORD_SKIPPED = "dlq_record_skipped": "A corrupt record in the DLQ topic was skipped.";
+    DLQ_LIST_INCOMPLETE = "dlq_list_incomplete": "An open Kafka transaction hides later dead letters. Try again later.";
+    DLQ_KEY_DAMAGED = "dlq_key_damaged": "A dead letter's key is corrupt.";
+    DLQ_ENTRY_DAMAGED = "dlq_entry_damaged": "A dead letter is corrupt. Correct or drop it.";
+    DLQ_ENTRY_UNREADABLE = "dlq_entry_unreadable": "A dead letter cannot be parsed.";
+    DLQ_ENTRY_TOO_LARGE = "dlq_entry_too_large":
+        "The row is too large for the DLQ table. Raise Kafka's limits, or [skip the \
+         transaction](repair.md#skip-or-recover-a-transaction).";
+    DLQ_ENTRY_NOT_FOUND = "dlq_entry_not_found": "No dead letter has this id.";
+    DLQ_ENTRY_ENDED = "dlq_entry_ended": "The dead letter was already sent or dropped.";
+    DLQ_ENTRY_WITHOUT_RECORD = "dlq_entry_without_record": "The row never became a record, so it has no payload.";
+    DLQ_ENTRY_IS_REFERENCE = "dlq_entry_is_reference": "The dead letter stores a reference. Add `--fetch`.";
+    DLQ_ENTRY_UNSENDABLE = "dlq_entry_unsendable": "The dead letter cannot be turned into a record.";
+    DLQ_REPLAY_FAILED = "dlq_replay_failed": "A replayed dead letter failed again. Read its new reason.";
+    DLQ_SOURCE_ROW_MISSING = "dlq_source_row_missing":
+        "The referenced outbox row no longer exists. Insert it again, or drop the dead letter.";
+    DLQ_SOURCE_ROW_CHANGED = "dlq_source_row_changed": "The referenced outbox row has changed. Add `--changed`.";
+    DLQ_SOURCE_ROW_AMBIGUOUS = "dlq_source_row_ambiguous": "The outbox row cannot be identified.";
+    DLQ_SOURCE_ROW_UNREADABLE = "dlq_source_row_unreadable": "The outbox row cannot be read.";
+    DLQ_SELECTION_MISSING = "dlq_selection_missing": "The command needs a filter or `--all`.";
+    DLQ_NO_MATCH = "dlq_no_match": "No open dead letter matches the filter, or none has the `--route` of `dlq erase`.";
+    DLQ_ERASE_INCOMPLETE = "dlq_erase_incomplete":
+        "`dlq erase` left dead letters that have, or may have, the key. Follow the hint, and run it again.";
+    DLQ_ERASE_AMBIGUOUS = "dlq_erase_ambiguous":
+        "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
+    DLQ_TABLE_RENAMED = "dlq_table_renamed":
+        "Open dead letters belong to a table name that no longer exists, so new rows can overtake them. Replay or \
+         drop them.";
+    ERASED_EVENTS_SKIPPED = "erased_events_skipped":
+        "A fill or backfill leaves out the events that `dlq erase` has removed.";
+    DLQ_UNCHANGED = "dlq_unchanged": "The selected dead letters are already in the requested state.";
+    DLQ_TIME_RANGE_EMPTY = "dlq_time_range_empty": "`--until` is not after `--since`.";
+    DLQ_UNMARKED_IN_FRONT = "dlq_unmarked_in_front":
+        "The selection waits for earlier dead letters of its key. Replay or drop those.";
+    DLQ_PARKED_FOLLOW = "dlq_parked_follow": "Parked rows will be sent once the selection is dropped.";
+    DLQ_PARKED_REMAIN = "dlq_parked_remain": "Other dead letters of the key will still wait.";
+}

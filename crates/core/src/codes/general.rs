@@ -1,0 +1,48 @@
+//! The codes for any command and the configuration.
+
+section! {
+    GENERAL_SECTION: "General",
+    "";
+
+    USAGE = "usage": "The command's arguments are invalid. See `--help`.";
+    UNEXPECTED = "unexpected": "An internal error. Please report it.";
+    SERVER_UNREACHABLE = "server_unreachable": "A server did not answer. Try again.";
+    CHECK_FAILED = "check_failed": "A check could not query the database. Fix the cause and try again.";
+    OUTPUT_CLOSED = "output_closed": "The reader of standard output has exited. Restart both.";
+    OUTPUT_FAILED = "output_failed":
+        "Standard output or an output file cannot be written. Check space and permissions.";
+    FILE_TOO_LARGE = "file_too_large": "An input file exceeds the size limit. Check the path.";
+    FILE_ENCODING = "file_encoding": "An input file is not UTF-8 or UTF-16. Convert it.";
+    FILE_COMPRESSED = "file_compressed": "An input file is compressed. Unpack it.";
+}
+
+section! {
+    CONFIGURATION_SECTION: "Configuration",
+    "Correct the key that the message names, then run `walpost config check`. See \
+     [configuration.md](configuration.md).";
+
+    CONFIG_UNREADABLE = "config_unreadable": "The configuration file cannot be read. Check `-c` or `WALPOST_CONFIG`.";
+    CONFIG_SYNTAX = "config_syntax": "The file is not valid TOML.";
+    CONFIG_IS_JSON = "config_is_json": "The file is JSON, not TOML.";
+    CONFIG_IS_CONNECTOR = "config_is_connector": "The file is a Debezium connector. Run `walpost import debezium`.";
+    CONFIG_UNKNOWN_KEY = "config_unknown_key": "The key does not exist in this section.";
+    CONFIG_MISSING_KEY = "config_missing_key": "A required key is missing.";
+    CONFIG_WRONG_TYPE = "config_wrong_type": "The value has the wrong type.";
+    CONFIG_INVALID_VALUE = "config_invalid_value": "The value is not valid for this key.";
+    CONFIG_OUT_OF_RANGE = "config_out_of_range": "The number is too small or too large.";
+    CONFIG_DUPLICATE = "config_duplicate": "A key, table or publication is listed twice.";
+    CONFIG_CONFLICT = "config_conflict": "Two settings cannot be used together.";
+    CONFIG_VARIABLE_UNSET = "config_variable_unset": "A referenced environment variable is not set.";
+    CONFIG_REFERENCE_INVALID = "config_reference_invalid": "A `${…}` reference is malformed.";
+    CONFIG_FILE_UNREADABLE = "config_file_unreadable": "A file that the configuration names cannot be read.";
+    CONFIG_IMPORT_UNDECIDED = "config_import_undecided":
+        "An imported option is unresolved. Follow its `DECIDE` comment.";
+    CONFIG_TOO_MANY_ERRORS = "config_too_many_errors": "Validation stopped after 100 errors.";
+    CONFIG_SECRET_EXPOSED = "config_secret_exposed":
+        "Other users can read a file that holds a password. Run `chmod 600`.";
+    CONFIG_SCHEMA_ASSUMED = "config_schema_assumed": "A table name has no schema, so `public` is assumed.";
+    CONFIG_NO_EFFECT = "config_no_effect": "The key has no effect with these settings.";
+    CONFIG_WARNING = "config_warning": "A router, converter or Kafka option is probably a mistake.";
+    TIME_ZONE_UNKNOWN = "time_zone_unknown":
+        "`outbox.time_zone` is not an IANA name, or the server does not know it. Use a name from `pg_timezone_names`.";
+}

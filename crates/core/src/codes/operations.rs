@@ -1,0 +1,107 @@
+//! The codes for repairs, backfills, pruning and comparisons.
+
+use super::Advice;
+use crate::diagnostics::finding::Severity;
+
+section! {
+    REPAIR_SECTION: "Repair",
+    "Adjust the flags, and preview again with `walpost repair --fill`. See [Fill the gap](repair.md#fill-the-gap).";
+
+    REPAIR_IN_PROGRESS = "repair_in_progress": "Another session is repairing the slot. Wait for it.";
+    FILL_NO_GAP = "fill_no_gap": "No gap is known. Add `--since`.";
+    FILL_SINCE_NEEDED = "fill_since_needed": "The start of the gap is unknown. Add `--since`.";
+    FILL_TIME_COLUMN_NEEDED = "fill_time_column_needed": "Commit times are not tracked. Add `--by`.";
+    FILL_TIME_COLUMN_INVALID = "fill_time_column_invalid": "The `--by` column is missing or not a timestamp.";
+    FILL_TIME_NULL = "fill_time_null": "Some rows have no value in the `--by` column. Choose another.";
+    FILL_COMMIT_TIMES_UNKNOWN = "fill_commit_times_unknown":
+        "The server has no commit time for some rows. Add `--by` if asked.";
+    FILL_ORDERED_BY_COLUMN = "fill_ordered_by_column":
+        "The fill orders rows by a column, which also becomes the record timestamp.";
+    FILL_ORDER_DIFFERS = "fill_order_differs": "Commit order contradicts a timestamp or id, without a recorded update.";
+    FILL_ORDER_UNPROVEN = "fill_order_unproven":
+        "Nothing shows the order of some keys' rows, so their events may arrive out of order. See [Row times and \
+         order](repair.md#row-times-and-order).";
+    FILL_BACKFILL_UNFINISHED = "fill_backfill_unfinished":
+        "The fill leaves a table to its unfinished backfill. If that excludes rows of the gap, widen its `where`.";
+    FILL_TABLE_CHANGED = "fill_table_changed":
+        "A migration rewrote or replaced a table during the fill. Run the fill again.";
+    FILL_OLDER_ROWS = "fill_older_rows":
+        "The fill also publishes earlier rows, because the relay may not have published them.";
+    FILL_ROWS_LEFT_OUT = "fill_rows_left_out":
+        "Nothing proves that the rows before the start time were published. Add `--since`.";
+    FILL_ROWS_UPDATED = "fill_rows_updated":
+        "Outbox rows were updated, which affects their order. See [Updated rows](repair.md#updated-rows).";
+    FILL_ROWS_DELETED = "fill_rows_deleted":
+        "Outbox rows were deleted, so the gap may be incomplete. If none was in the gap, add `--rows-are-kept`.";
+    FILL_ROWS_MAYBE_DELETED = "fill_rows_maybe_deleted":
+        "A deletion, a truncation or a dropped partition cannot be ruled out. If no row of the gap is gone, add \
+         `--rows-are-kept`.";
+    FILL_ROW_SECURITY = "fill_row_security":
+        "Row-level security hides rows from the role. Use a role with `BYPASSRLS`.";
+    FILL_SKIPS_DEAD_LETTERS = "fill_skips_dead_letters": "The fill skips rows that are open or dropped dead letters.";
+    FILL_ROW_SKIPPED = "fill_row_skipped": "`--skip-bad` skipped a row.";
+    FILL_SLOT_MOVED = "fill_slot_moved": "The new slot was moved or dropped during the fill. Run it again.";
+    FILL_INTERRUPTED = "fill_interrupted": "The fill was stopped. Run it again.";
+    FILL_MESSAGES_LOST = "fill_messages_lost": "A fill cannot recover logical messages, because they leave no rows.";
+}
+
+section! {
+    BACKFILL_PRUNING_AND_COMPARISON_SECTION: "Backfill, pruning and comparison",
+    "See [From another relay](adopting.md) and [Pruning and reconciliation](retention.md).";
+
+    BACKFILLING = "backfilling": "A backfill is running, or has not finished. Wait for it.",
+        Advice::reason(Severity::Note, "Backfilling", "no-relay-is-ready",
+            "Wait. Streaming begins when the backfill is complete.");
+    BACKFILL_INVALID = "backfill_invalid": "The backfill cannot run. Correct `[outbox.backfill]`.";
+    BACKFILL_WHERE_REMOVED = "backfill_where_removed":
+        "A backfill resumed without the `where` that it began with, so it has skipped rows. Follow the hint.";
+    BACKFILL_TABLE_MISSING = "backfill_table_missing":
+        "The role cannot use `walpost.backfill`. Run `walpost init --grant-to ROLE`.";
+    READ_YIELDED = "read_yielded":
+        "walpost ended a long read of the outbox, because a migration was waiting. The relay retries; run a command \
+         again.";
+    READ_UNWATCHED = "read_unwatched":
+        "A long read of the outbox cannot yield to a migration. Allow the role one more connection and the use of \
+         PL/pgSQL, or postpone migrations.";
+    READ_STALLED = "read_stalled":
+        "walpost ended a read of the outbox, because the sink accepts nothing. A backfill resumes by itself.";
+    COLUMN_NOT_GUESSED = "column_not_guessed":
+        "`config new` found no column with a usual name. Write the router by hand.";
+    TIME_COLUMN_NEEDED = "time_column_needed":
+        "The table has no time column with a usual name. Set `outbox.time_column`.";
+    TIME_COLUMN_INVALID = "time_column_invalid": "The named time column is missing or not a timestamp. Choose another.";
+    OUTBOX_DELETE_DENIED = "outbox_delete_denied": "The role lacks `DELETE` on the outbox. Run the printed GRANT.";
+    OUTBOX_EXISTS = "outbox_exists": "`--partitioned` applies only to a table that `init` creates.";
+    PRUNE_UNPROVEN = "prune_unproven":
+        "walpost cannot prove that the rows were published, and removes none. Follow the hint.";
+    PRUNE_CASCADE = "prune_cascade":
+        "Deleting published rows would delete or change other events. Remove the foreign key's action, or the \
+         trigger.";
+    PRUNE_KEEPS_ROWS = "prune_keeps_rows":
+        "Expired rows stay, because they are [not proven](retention.md#which-rows-are-removed) or another relay needs \
+         them.";
+    WAITING_FOR_PRUNE = "waiting_for_prune": "Another process is pruning the table. The command continues after it.";
+    PRUNE_FAILED = "prune_failed":
+        "A round of `[retention]` failed, and is retried. The field `cause` has the reason's code.";
+    ARCHIVE_FAILED = "archive_failed":
+        "The archive cannot be written, so the rows stay. Check the directory and its free space.";
+    ARCHIVE_UNREADABLE = "archive_unreadable": "The file cannot be opened, or is not an archive. Check its path.";
+    ARCHIVE_DAMAGED = "archive_damaged": "The archive is truncated or was altered. Restore it from a backup.";
+    ARCHIVE_FORMAT_NEWER = "archive_format_newer": "A newer walpost wrote the archive. Read it with that version.";
+    ARCHIVE_KEY_MISSING = "archive_key_missing":
+        "The archive is encrypted. Pass the key that the message names with `--key-file`.";
+    ARCHIVE_KEY_WRONG = "archive_key_wrong": "The key file has the right name, but holds another key.";
+    PARTITIONS_NOT_CREATED = "partitions_not_created":
+        "The relay cannot create upcoming partitions. End long transactions on the outbox, or see [Daily \
+         partitions](retention.md#daily-partitions).";
+    PARTITIONS_NOT_DROPPED = "partitions_not_dropped":
+        "The functions that drop partitions are missing, so a prune deletes rows instead. Run `walpost init`.";
+    TEMPORARY_FILE_FAILED = "temporary_file_failed": "`reconcile` cannot write its temporary files. Set `TMPDIR`.";
+    RECONCILE_ID_NOT_UNIQUE = "reconcile_id_not_unique": "Too many rows share an event ID. Use a unique column.";
+    RECONCILE_OUT_OF_ORDER = "reconcile_out_of_order":
+        "Missing events that are published now arrive after later events with the same key.";
+    RECONCILE_UNVERIFIABLE = "reconcile_unverifiable":
+        "Kafka may have removed a record, so its absence proves nothing.";
+    RECONCILE_PUBLISH_FAILED = "reconcile_publish_failed":
+        "Some missing events were not published. Fix the cause, and run the command again.";
+}

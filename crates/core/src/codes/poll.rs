@@ -1,0 +1,72 @@
+//! The codes for poll mode.
+
+section! {
+    POLL_MODE_SECTION: "Poll mode",
+    "Run `walpost status`. [Polling or WAL?](polling.md) explains leases and failed rows.";
+
+    POLLING = "polling": "The instance has opened its table.";
+    POLLING_RESUMED = "polling_resumed": "The database accepts all statements again.";
+    LEASES_CHANGED = "leases_changed": "The instance holds another number of buckets.";
+    LEASE_LOST = "lease_lost":
+        "Another instance took over a bucket, and publishes its last rows again. If this recurs, raise \
+         `poll.lease_ms`.";
+    LEASE_TABLE_DENIED = "lease_table_denied":
+        "The role lacks privileges on the lease tables. Run `walpost init --grant-to ROLE` as their owner.";
+    OUTBOX_UPDATE_DENIED = "outbox_update_denied":
+        "The role cannot read and change all rows of the outbox. Run the printed statement.";
+    POLL_NOT_SET_UP = "poll_not_set_up": "Columns, indexes or lease tables are missing. Run `walpost init`.";
+    POLL_COLUMN_TYPE = "poll_column_type": "A state column has the wrong type. Name another under `[poll.columns]`.";
+    POLL_STATUS_INVALID = "poll_status_invalid": "The status column rejects a value. Set it under `[poll.statuses]`.";
+    POLL_STATUS_DEFAULT = "poll_status_default":
+        "New rows get a status that the relay does not read. Set `pending` under `[poll.statuses]`.";
+    POLL_ID_NOT_UNIQUE = "poll_id_not_unique":
+        "No constraint keeps the ID unique across partitions. Fill it from one sequence.";
+    POLL_MARK_SKIPPED = "poll_mark_skipped":
+        "A trigger or rule skips the relay's update or delete. Correct it; the relay retries.";
+    POLL_ROWS_PENDING = "poll_rows_pending":
+        "A new status column makes existing rows pending. Mark the published ones as sent.";
+    POLL_SEQUENCE_CACHED = "poll_sequence_cached":
+        "The ID sequence caches values, which breaks the order. Set `CACHE 1`.";
+    POLL_SLOT_UNUSED = "poll_slot_unused": "A slot from WAL mode still retains WAL. Drop it.";
+    POLL_NO_INSTANCE = "poll_no_instance": "No relay is polling the table, or none can reach its sink.";
+    POLL_STATEMENT_FAILED = "poll_statement_failed": "A statement failed; the relay retries.";
+    POLL_STATEMENT_STALLED = "poll_statement_stalled": "A statement has run for too long. Check `pg_locks`.";
+    POLL_COUNT_FAILED = "poll_count_failed":
+        "The query that counts the pending rows failed. It needs a fourth connection.";
+    POLL_ROW_CHANGED = "poll_row_changed":
+        "Rows were updated or rewritten, or the server restarted, between their read and their mark. The relay \
+         publishes them again.";
+    POLL_ROW_KEEPS_CHANGING = "poll_row_keeps_changing":
+        "A row is updated each time before the relay can mark it, and is published again and again. Stop updating \
+         unsent rows.";
+    POLL_TABLE_REPLACED = "poll_table_replaced":
+        "Another table has taken the outbox's name. Copy the unsent rows of the former table to it.";
+    POLL_ROWS_LEFT_BEHIND = "poll_rows_left_behind":
+        "A renamed outbox or a detached partition has unsent rows. Move them to the outbox, or run a relay for that \
+         table.";
+    POLL_TABLE_UNLOGGED = "poll_table_unlogged":
+        "A crash or failover would lose the unsent rows. Run `ALTER TABLE … SET LOGGED`.";
+    POLL_ROWS_CASCADE = "poll_rows_cascade":
+        "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
+    POLL_DUE_TIME_UNUSED = "poll_due_time_unused":
+        "Rows are scheduled far ahead, but retention counts from their insert. Set `poll.due_column`.";
+    POLL_SETTINGS_DIFFER = "poll_settings_differ":
+        "A running instance has another sink type, table, key or ordering. Stop all instances first.";
+    POLL_JOIN_WAITING = "poll_join_waiting":
+        "An instance with other settings is registered. The relay exits if that one still runs, and starts once it \
+         has expired.";
+    POLL_SETTINGS_UNRECORDED = "poll_settings_unrecorded":
+        "Instances cannot compare their settings yet. Run `walpost init` as the owner of `walpost.poller`.";
+    INIT_GAVE_WAY = "init_gave_way":
+        "`init` canceled an index build or a scan because a migration was waiting. It starts that step again.";
+    ROW_RETRYING = "row_retrying": "A row's topic is missing or denied; the relay retries the row.";
+    ROW_DEAD = "row_dead": "A row cannot be published, and blocks its key. Replay or drop it.";
+    NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";
+    ENQUEUE_EXISTS = "enqueue_exists":
+        "`init` kept the existing `walpost.enqueue`. A database has one, and it inserts into one table.";
+    ENQUEUE_UNSUPPORTED = "enqueue_unsupported":
+        "The table lacks a column that `walpost.enqueue` needs. Insert into it directly.";
+    ENQUEUE_TIME_ZONE = "enqueue_time_zone":
+        "`walpost.enqueue` writes `not_before` in another zone than `outbox.time_zone`. Run `walpost init \
+         --with-enqueue`.";
+}

@@ -1,0 +1,117 @@
+//! The codes for the connection to PostgreSQL and the server's settings.
+
+use super::Advice;
+use crate::diagnostics::finding::Severity;
+
+section! {
+    POSTGRESQL_CONNECTION_SECTION: "PostgreSQL connection",
+    "The relay reconnects after a temporary error. If one persists, see [The relay keeps \
+     reconnecting](runbook.md#the-relay-keeps-reconnecting).";
+
+    POSTGRES_UNREACHABLE = "postgres_unreachable":
+        "No configured server accepts a connection. Check the server and `source.url`.";
+    DATABASE_UNAVAILABLE = "database_unavailable": "`status` could not query the database.";
+    POSTGRES_CONNECTION_FAILED = "postgres_connection_failed": "An open connection failed.";
+    POSTGRES_TIMEOUT = "postgres_timeout": "PostgreSQL did not answer in time.";
+    POSTGRES_TERMINATED = "postgres_terminated": "The server ended the session, or is starting or shutting down.";
+    POSTGRES_REFUSED = "postgres_refused": "PostgreSQL returned another error; see its SQLSTATE.";
+    POSTGRES_SESSION_LOST = "postgres_session_lost": "The SQL session that watches the server has ended.";
+    POSTGRES_STREAM_ENDED = "postgres_stream_ended": "The replication stream was closed.";
+    POSTGRES_SILENT = "postgres_silent": "The walsender has sent nothing for too long.",
+        Advice::reason(Severity::Error, "PostgreSQL does not respond", "the-relay-keeps-reconnecting",
+            "Look for a hung server or a stalled network. The relay reconnects by itself.");
+    POSTGRES_PROTOCOL_ERROR = "postgres_protocol_error":
+        "walpost cannot parse a message from PostgreSQL. Report it if it recurs.";
+    POSTGRES_UNEXPECTED_VALUE = "postgres_unexpected_value":
+        "The catalog holds a value that walpost does not know. Please report it.";
+    CONFIRMATION_UNSENT = "confirmation_unsent":
+        "The last confirmed position may not have reached the server. No action is needed.";
+    UNKNOWN_MESSAGE_SKIPPED = "unknown_message_skipped": "An unknown pgoutput message was skipped.";
+    WALSENDER_BUSY = "walsender_busy": "The walsender is silent because it is decoding. Wait.";
+    WAL_NOT_SENT = "wal_not_sent":
+        "The server has newer WAL but does not send it. Look for a large transaction or a lagging standby.",
+        Advice::reason(Severity::Error, "PostgreSQL is not sending WAL", "events-are-late",
+            "Wait if PostgreSQL is decoding a large transaction. If a standby in `synchronized_standby_slots` lags, \
+             restore it or remove it from that setting.");
+    WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous standby. Connect one.";
+    WAITING_FOR_LOCK = "waiting_for_lock": "A statement waits for another session's lock. End that session.";
+}
+
+section! {
+    POSTGRESQL_LOGIN_AND_TLS_SECTION: "PostgreSQL login and TLS",
+    "Correct the credentials or TLS settings under `[source]`. See [connecting.md](connecting.md) and \
+     [security.md](security.md).";
+
+    POSTGRES_PASSWORD_MISSING = "postgres_password_missing": "The server asks for a password, and none is configured.";
+    POSTGRES_AUTH_UNSUPPORTED = "postgres_auth_unsupported": "The server's authentication method is not supported.";
+    POSTGRES_AUTH_NOT_ALLOWED = "postgres_auth_not_allowed":
+        "`require_auth` excludes the server's authentication method.";
+    POSTGRES_CHANNEL_BINDING = "postgres_channel_binding":
+        "`channel_binding=require` is set, but the login cannot use it.";
+    POSTGRES_TLS_FAILED = "postgres_tls_failed": "The TLS handshake or its configuration failed.";
+    LOGIN_FAILED = "login_failed": "PostgreSQL rejected the login. After a successful start, the relay retries.",
+        Advice::cause(Severity::Error, "The PostgreSQL login fails", "the-relay-keeps-reconnecting",
+            "Correct the password file, the role or `pg_hba.conf`.");
+    PASSWORD_COMMAND_FAILED = "password_command_failed":
+        "`source.password_command` did not print a password. Run it by hand.";
+    PASSWORD_RELOAD_FAILED = "password_reload_failed":
+        "The password file cannot be reread; the previous password is used.";
+    PASSFILE_IGNORED = "passfile_ignored": "The libpq password file is ignored.";
+    LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored": "A libpq environment variable is ignored.";
+    LIBRARY_ENGINE_WEAKER = "library_engine_weaker":
+        "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
+    TLS_FALLBACK = "tls_fallback": "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";
+    TLS_UNVERIFIED = "tls_unverified": "The server's certificate is not verified. Use `verify-full`.";
+    TLS_PARTIAL_CHAIN = "tls_partial_chain": "A trusted certificate is not a root CA.";
+    TLS_BUNDLED_ROOTS = "tls_bundled_roots":
+        "No root certificate was found, so Mozilla's list is trusted. Set `source.sslrootcert`.";
+    TLS_CRL_IGNORED = "tls_crl_ignored": "The revocation list cannot be used.";
+    TLS_CERTIFICATE_UNREADABLE = "tls_certificate_unreadable": "A file holds no readable certificate.";
+    TLS_KEY_UNREADABLE = "tls_key_unreadable": "A file holds no readable key. An encrypted key needs `sslpassword`.";
+    TLS_KEY_MISMATCH = "tls_key_mismatch": "The client key does not match the client certificate.";
+    TLS_KEY_PERMISSIONS = "tls_key_permissions": "Other users can read the client key. Run `chmod 600`.";
+}
+
+section! {
+    SERVER_SETTINGS_AND_PRIVILEGES_SECTION: "Server settings and privileges",
+    "Run `walpost check`, and apply the setting or grant that it suggests. See [deploy.md](deploy.md).";
+
+    POSTGRES_TOO_OLD = "postgres_too_old": "The server is older than PostgreSQL 14.";
+    SERVER_IS_STANDBY = "server_is_standby": "The server is a standby. Connect to the primary.";
+    POOLER_DETECTED = "pooler_detected":
+        "`source.url` points at a connection pooler. Connect directly, or use poll mode.";
+    WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical": "`wal_level` is not `logical`. Set it and restart PostgreSQL.";
+    WAL_RETENTION_UNLIMITED = "wal_retention_unlimited":
+        "`max_slot_wal_keep_size` is unlimited, so an outage can fill the disk. `walpost check` warns; `walpost run` \
+         logs it at INFO.";
+    WAL_SENDER_TIMEOUT_OFF = "wal_sender_timeout_off":
+        "`wal_sender_timeout` is 0. No action is needed, because walpost sets its own.";
+    WALSENDERS_DISABLED = "walsenders_disabled": "`max_wal_senders` is 0.";
+    WALSENDERS_EXHAUSTED = "walsenders_exhausted": "All walsenders are in use. Raise `max_wal_senders`.";
+    SLOTS_EXHAUSTED = "slots_exhausted":
+        "All replication slots are in use. Drop one, or raise `max_replication_slots`.";
+    FSYNC_OFF = "fsync_off": "`fsync` is off, so a crash can lose commits.";
+    SYNCHRONOUS_COMMIT_OFF = "synchronous_commit_off": "`synchronous_commit` is off, so a crash can lose commits.";
+    SYNCHRONOUS_STANDBY_MATCH = "synchronous_standby_match":
+        "`synchronous_standby_names` matches the relay. Name your standbys.";
+    SYNCHRONOUS_STANDBY = "synchronous_standby":
+        "The relay paused because it was chosen as a synchronous standby. Name your standbys.";
+    ENCODING_SQL_ASCII = "encoding_sql_ascii":
+        "The database does not validate text, and invalid UTF-8 stops the stream.";
+    ENCODING_CONVERTED = "encoding_converted": "Text is converted to UTF-8, and unconvertible bytes stop the stream.";
+    ROLE_LACKS_REPLICATION = "role_lacks_replication": "The role lacks the `REPLICATION` attribute.";
+    ROLE_LACKS_CREATE = "role_lacks_create": "The role lacks `CREATE` on the database.";
+    ROLE_NOT_TABLE_OWNER = "role_not_table_owner": "The role does not own a table that it must publish.";
+    REPLICATION_REFUSED = "replication_refused": "The server refused a replication connection.";
+    PATRONI_MAY_DROP_SLOT = "patroni_may_drop_slot":
+        "Patroni drops unknown slots. List the slot under `ignore_slots` or `slots`.";
+    FAILOVER_SLOTS_UNSUPPORTED = "failover_slots_unsupported":
+        "Failover slots need PostgreSQL 17. Unset `source.failover`.";
+    STANDBYS_NOT_SYNCHRONIZED = "standbys_not_synchronized":
+        "`synchronized_standby_slots` is empty, so a failover can lose published rows.";
+    STANDBY_LAGGING = "standby_lagging": "A standby in `synchronized_standby_slots` lags. Restore or remove it.",
+        Advice::cause(Severity::Error, "A standby lags", "delivery-is-held",
+            "Restore the standby, or remove it from `synchronized_standby_slots`.");
+    GRANT_NEEDS_OWNER = "grant_needs_owner": "`--grant-to` must run as the owner of the outboxes.";
+    ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
+}

@@ -1,0 +1,61 @@
+//! The codes for the relay's state.
+
+use super::Advice;
+use crate::diagnostics::finding::Severity;
+
+section! {
+    RELAY_STATE_SECTION: "Relay state",
+    "Run `walpost status`, and see [No relay is ready](runbook.md#no-relay-is-ready).";
+
+    HTTP_ADDRESS_IN_USE = "http_address_in_use": "Another process listens on `http.listen`. Choose another port.";
+    HTTP_LISTEN_FAILED = "http_listen_failed": "The relay cannot listen on `http.listen`. Use a local address.";
+    HTTP_TOKEN_REJECTED = "http_token_rejected": "The request lacks the relay's `http.token`, or has a different one.";
+    HTTP_ADDRESS_UNKNOWN = "http_address_unknown":
+        "`walpost status --watch` cannot find the relay, because `http.listen` is off or uses port 0.";
+    STREAM_ABANDONED = "stream_abandoned": "The relay closed the stream for the logged reason.";
+    RECONNECTING = "reconnecting": "The relay is retrying after an error.",
+        Advice::reason(Severity::Error, "Reconnecting", "the-relay-keeps-reconnecting",
+            "The relay retries by itself. Fix the cause that its log gives, and run `walpost check`.");
+    STANDING_BY = "standing_by": "Another instance holds the slot or the checkpoint.",
+        Advice::reason(Severity::Note, "Standing by", "no-relay-is-ready",
+            "This is normal for a second instance. Otherwise stop the process that holds the slot.");
+    SINK_CHANGE_UNCONFIRMED = "sink_change_unconfirmed":
+        "Events that went to Kafka would now go to `stdout` or `null`. Restore `sink.type`, or [confirm the \
+         change](checkpoints.md#change-the-sink).";
+    SINK_CHANGED = "sink_changed":
+        "The sink has another type or address than before. Earlier events are not published again.";
+    SUPPORT_TABLE_MISSING = "support_table_missing":
+        "A [table that protects events](upgrading.md#tables-that-init-adds) is missing or not writable. Run `walpost \
+         init`.";
+    STOP_FORCED = "stop_forced": "A second signal ended the relay at once. Expect duplicates.";
+    STOP_INCOMPLETE = "stop_incomplete":
+        "The relay stopped with pending records, which the next start sends. Consider raising `stop.timeout_ms`.";
+    DELIVERY_STALLED = "delivery_stalled": "Pending work has not progressed for `http.stalled_after_ms`.";
+    ROWS_HELD = "rows_held": "Delivery waits at a row; the cause follows.",
+        Advice::reason(Severity::Error, "Delivery is held", "delivery-is-held",
+            "Later events wait until you fix the cause that the relay's log gives. The relay then resumes by itself.");
+    PROCESS_STUCK = "process_stuck": "The relay's event loop is not running. Restart it.",
+        Advice::reason(Severity::Error, "The process is stuck", "no-relay-is-ready",
+            "Restart the relay.");
+    RELAY_UNRESPONSIVE = "relay_unresponsive": "The relay accepts HTTP connections but does not answer. Restart it.";
+    SLOT_METRICS_FAILED = "slot_metrics_failed": "The query for the slot's metrics failed.",
+        Advice::reason(Severity::Warning, "Slot metrics are stale", "slot-metrics-are-stale",
+            "Run `walpost status`, and check that the relay's role can still open a new connection.");
+    GUARD_RETAINED_WAL = "guard_retained_wal":
+        "The retained WAL has reached the warning level of `[guard]`. See [The guard \
+         warns](runbook.md#the-guard-warns).",
+        Advice::reason(Severity::Warning, "The slot retains too much WAL", "the-guard-warns",
+            "Fix any other problem shown here, and end old open transactions. Raise the rate limit if it slows the \
+             relay.");
+    GUARD_PENDING_ROWS = "guard_pending_rows": "The pending rows have reached the warning level of `[guard]`.",
+        Advice::reason(Severity::Warning, "Too many rows are pending", "the-guard-warns",
+            "Fix any other problem shown here. Raise the rate limit if it slows the relay, or start another \
+             instance.");
+    GUARD_DROPPING_SLOT = "guard_dropping_slot":
+        "The guard is dropping the slot. Fix the cause, and [fill the gap](protection.md#dropping-the-slot).";
+    GUARD_DROP_FAILED = "guard_drop_failed": "The guard did not drop the slot, for the logged reason.";
+    OTLP_INVALID = "otlp_invalid": "An `OTEL_*` variable is wrong, so no spans are exported.";
+    OTLP_EXPORT_FAILED = "otlp_export_failed":
+        "The OTLP receiver is unreachable or rejects spans. Events are not affected.";
+    SYSTEMD_NOTIFY_FAILED = "systemd_notify_failed": "The relay cannot reach the socket in `NOTIFY_SOCKET`.";
+}
