@@ -11,9 +11,10 @@ use bytes::Bytes;
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::RouteError;
+use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
 use walpost_core::trace::{TRACEPARENT, TraceParent};
 use walpost_core::wal::preview::Preview;
@@ -162,24 +163,28 @@ pub(crate) async fn route(
     sql: &sql::Session,
     message: &Bytes,
 ) -> Result<Option<Result<Record, RowError>>, SetupError> {
-    let (mut routed, since) = (preview.apply(message), Instant::now());
-    while let Ok(Some(Err(error))) = &routed
-        && let Some(reason) = error.pending_reason()
-    {
+    let started_at = Instant::now();
+    let malformed = |error: ParseError| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() };
+    let routed = loop {
+        let pending = match preview.try_apply(message).map_err(malformed)? {
+            None => break None,
+            Some(Ok(record)) => break Some(Ok(record)),
+            Some(Err(RouteError::Rejected(error))) => break Some(Err(error)),
+            Some(Err(RouteError::Pending(pending))) => pending,
+        };
         // An event whose subject is missing cannot have been published, which the comparison should report.
-        if code::split(reason).0 != Some("registry_unavailable") {
-            return Ok(Some(Err(RowError::new(reason))));
+        if pending.is_missing {
+            break Some(Err(RowError::new(pending.reason)));
         }
-        if since.elapsed() >= SCHEMA_WAIT {
-            return Err(CommandError::with_message(Exit::Unreachable, reason).into());
+        if started_at.elapsed() >= SCHEMA_WAIT {
+            return Err(CommandError::with_message(Exit::Unreachable, pending.reason).into());
         }
         sleep(Duration::from_millis(5)).await;
-        routed = preview.apply(message);
-    }
+    };
     if let Some(relation) = preview.undescribed() {
         preview.described(relation, &describe(sql, relation).await?);
     }
-    routed.map_err(|error| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() }.into())
+    Ok(routed)
 }
 
 /// Returns a reader for the sink's topics.

@@ -13,20 +13,12 @@ use client::Client;
 pub(crate) use client::{FetchError, Server};
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::{PendingSchema, RouteError, codes};
 use walpost_core::time::Timestamp;
+use walpost_events::internal::{Commit, Decision, Fetch, Outcome, Policy};
 use walpost_events::registry::{Encoder, Schemas};
 
 use crate::wall_clock::wall_clock;
-
-/// How often to check for a newer version of a subject that is in use.
-const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
-
-/// How old an answer may be to justify a dead letter. It must exceed the interval at which callers ask again.
-const MAX_REJECTION_AGE: Duration = Duration::from_secs(1);
-
-/// The delay after the first failed fetch. It doubles up to the maximum.
-const FIRST_RETRY: Duration = Duration::from_millis(100);
-const MAX_RETRY: Duration = Duration::from_secs(5);
 
 /// How often to repeat the log line about a failure that lasts.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -45,8 +37,7 @@ struct Shared {
     server: Server,
     /// `None` stands for the latest version.
     version: Option<u32>,
-    /// Whether a missing subject makes dead letters instead of holding the stream.
-    rejects_missing: bool,
+    policy: Policy,
     subjects: Mutex<BTreeMap<String, Subject>>,
     client: tokio::sync::Mutex<Client>,
 }
@@ -66,8 +57,9 @@ struct Subject {
 
 impl Registry {
     pub(crate) fn new(server: Server, version: Option<u32>, rejects_missing: bool) -> Self {
-        let (subjects, client) = Default::default();
-        Self { shared: Arc::new(Shared { server, version, rejects_missing, subjects, client }) }
+        let policy = Policy { is_pinned: version.is_some(), rejects_missing };
+        let shared = Shared { server, version, policy, subjects: Mutex::default(), client: Default::default() };
+        Self { shared: Arc::new(shared) }
     }
 
     /// Fetches a subject's schema, without using or filling the cache.
@@ -78,7 +70,8 @@ impl Registry {
     fn start_fetch(&self, name: &str, subject: &mut Subject) {
         let Some(runtime) = tokio::runtime::Handle::try_current().ok().filter(|_| !subject.is_fetching) else { return };
         subject.is_fetching = true;
-        let (shared, name) = (Arc::clone(&self.shared), name.to_owned());
+        let shared = Arc::clone(&self.shared);
+        let name = name.to_owned();
         runtime.spawn(async move {
             let mut client = shared.client.lock().await;
             let began = wall_clock();
@@ -98,7 +91,11 @@ impl Shared {
 
 impl Schemas for Registry {
     fn encoder(&self, name: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError> {
-        let (mut subjects, is_pinned) = (self.shared.subjects(), self.shared.version.is_some());
+        self.try_encoder(name, committed).map_err(RouteError::into_released)
+    }
+
+    fn try_encoder(&self, name: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
+        let mut subjects = self.shared.subjects();
         let subject = match subjects.get_mut(name) {
             Some(subject) => subject,
             None => {
@@ -108,50 +105,56 @@ impl Schemas for Registry {
                 subjects.entry(name.to_owned()).or_default()
             }
         };
-        let age = subject.fetched.map_or(Duration::MAX, |(_, ended)| ended.elapsed());
-        let is_recent = age < MAX_REJECTION_AGE && committed.is_some_and(|time| subject.was_fetched_after(time));
-        if let Some(encoder) = subject.encoder.clone()
-            && (committed.is_none() || is_pinned || (is_recent && subject.error.is_none()))
-        {
-            if !is_pinned && age >= REFRESH_INTERVAL {
-                self.start_fetch(name, subject);
-            }
-            return Ok(encoder);
-        }
-        let delay = match &subject.error {
-            Some(FetchError::Missing(reason)) if self.shared.rejects_missing && is_recent => {
-                return Err(RowError::new(reason));
-            }
-            // The caller asks again with the commit time, and the last answer may suffice for that.
-            Some(FetchError::Missing(_)) if self.shared.rejects_missing && committed.is_none() => Duration::MAX,
-            Some(FetchError::Missing(_)) if self.shared.rejects_missing => Duration::ZERO,
-            Some(_) => (FIRST_RETRY * 2_u32.pow(subject.failures.clamp(1, 8) - 1)).min(MAX_RETRY),
-            None => Duration::ZERO,
-        };
-        if age >= delay {
+        let commit = committed.map(|time| Commit { time, now: wall_clock() });
+        let decision = self.shared.policy.decide(subject.last_fetch(), commit);
+        if matches!(decision, Decision::UseAndFetch | Decision::FetchAndWait) {
             self.start_fetch(name, subject);
         }
-        Err(RowError::pending(&subject.error.as_ref().map_or_else(
-            || format!("[registry_unavailable] the schema registry has not answered yet for subject {name:?}"),
-            FetchError::to_string,
-        )))
+        match (decision, &subject.encoder) {
+            (Decision::Use | Decision::UseAndFetch, Some(encoder)) => Ok(Arc::clone(encoder)),
+            (Decision::Reject, _) => Err(RowError::new(subject.unavailable(name).reason).into()),
+            _ => Err(RouteError::Pending(subject.unavailable(name))),
+        }
     }
 }
 
 impl Subject {
-    /// A commit time in the future means that the database's clock is ahead, so the order is unknown.
-    fn was_fetched_after(&self, committed: Timestamp) -> bool {
-        self.fetched.is_some_and(|(began, _)| began >= committed) || committed > wall_clock()
+    fn last_fetch(&self) -> Option<Fetch> {
+        let (began, ended) = self.fetched?;
+        let outcome = match self.error {
+            None => Outcome::Loaded,
+            Some(FetchError::Missing(_)) => Outcome::Missing,
+            Some(_) => Outcome::Failed,
+        };
+        Some(Fetch {
+            began,
+            age: ended.elapsed(),
+            outcome,
+            failures: self.failures,
+            has_schema: self.encoder.is_some(),
+        })
+    }
+
+    fn unavailable(&self, name: &str) -> PendingSchema {
+        let reason = match &self.error {
+            Some(error) => error.to_string(),
+            None => {
+                format!("{} the schema registry has not answered yet for subject {name:?}", codes::REGISTRY_UNAVAILABLE)
+            }
+        };
+        let is_missing = matches!(self.error, Some(FetchError::Missing(_) | FetchError::Unusable(_)));
+        PendingSchema { reason, is_missing }
     }
 
     fn record(&mut self, subject: &str, result: Result<Encoder, FetchError>, began: Timestamp) {
-        (self.is_fetching, self.fetched) = (false, Some((began, Instant::now())));
+        self.is_fetching = false;
+        self.fetched = Some((began, Instant::now()));
         match result {
             Ok(encoder) => {
                 if self.error.is_some() || self.encoder.as_ref().is_none_or(|old| old.id() != encoder.id()) {
                     tracing::info!(code = "schema_loaded", subject, schema_id = encoder.id(), "loaded a schema");
                 }
-                (self.encoder, self.error, self.failures, self.logged_at) = (Some(Arc::new(encoder)), None, 0, None);
+                *self = Self { encoder: Some(Arc::new(encoder)), fetched: self.fetched, ..Self::default() };
             }
             Err(error) => {
                 let message = error.to_string();
@@ -166,7 +169,8 @@ impl Subject {
                 if matches!(error, FetchError::Missing(_)) {
                     self.encoder = None;
                 }
-                (self.error, self.failures) = (Some(error), self.failures.saturating_add(1));
+                self.error = Some(error);
+                self.failures = self.failures.saturating_add(1);
             }
         }
     }
@@ -174,7 +178,7 @@ impl Subject {
 
 impl PartialEq for Registry {
     fn eq(&self, other: &Self) -> bool {
-        let (one, other) = (&self.shared, &other.shared);
-        (&one.server, one.version, one.rejects_missing) == (&other.server, other.version, other.rejects_missing)
+        let Shared { server, version, policy, .. } = &*self.shared;
+        *server == other.shared.server && *version == other.shared.version && *policy == other.shared.policy
     }
 }

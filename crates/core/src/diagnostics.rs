@@ -4,4 +4,5 @@ pub mod code;
 pub mod failure;
 pub mod finding;
 pub mod label;
+pub(crate) mod route_error;
 pub mod row_error;

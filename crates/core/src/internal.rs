@@ -1,10 +1,21 @@
 //! Unstable: only walpost's own crates may use this module, and any release can change it.
 
 pub use crate::diagnostic::Diagnostic;
+pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
 
 /// The table of all error and log codes.
 pub mod codes {
     pub use crate::codes::*;
+}
+
+/// The rules of `[guard]`.
+pub mod guard {
+    pub use crate::guard::*;
+}
+
+/// The pairing of rows and records.
+pub mod matching {
+    pub use crate::matching::*;
 }
 
 /// Kafka's rule for topic names.

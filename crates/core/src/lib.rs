@@ -23,8 +23,10 @@ pub mod delivery;
 mod diagnostic;
 pub mod diagnostics;
 pub mod dlq;
+mod guard;
 #[doc(hidden)]
 pub mod internal;
+mod matching;
 pub mod poll;
 pub mod port;
 pub mod position;

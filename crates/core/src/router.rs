@@ -47,6 +47,7 @@ pub use self::placement::{Placement, Target};
 use self::topic::{Rename, Routes, uses_schema};
 use self::transform::SharedTransform;
 use crate::connect::Value;
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{RowLayout, reference};
 use crate::protocol::pgoutput::{Cell, Message, Relation};
@@ -224,8 +225,15 @@ impl Router {
     /// also be [pending](RowError::pending).
     #[inline]
     pub fn route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
+        self.try_route(binding, event).map_err(RouteError::into_released)
+    }
+
+    /// Unstable. Like [`route`](Self::route), with a typed error.
+    #[doc(hidden)]
+    #[inline]
+    pub fn try_route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
         match &self.transform {
-            None => Self::record(binding, event),
+            None => Ok(Self::record(binding, event)?),
             Some(transform) => self.route_transformed(&*transform.0, binding, event),
         }
     }

@@ -7,6 +7,7 @@
 
 pub mod cloudevents;
 pub mod contract;
+mod freshness;
 mod json;
 mod json_schema;
 mod key;
@@ -17,3 +18,9 @@ pub mod volatile;
 
 pub use key::Key;
 pub use pipeline::Pipeline;
+
+/// Unstable: only the walpost binary may use this module, and any release can change it.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::freshness::{Commit, Decision, Fetch, Outcome, Policy};
+}

@@ -1,7 +1,7 @@
 //! Runs the steps of one outbox around its router.
 
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::codes;
+use walpost_core::internal::{RouteError, codes};
 use walpost_core::record::Record;
 use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
 
@@ -39,11 +39,14 @@ impl<S> Pipeline<S> {
     }
 
     /// A redacted value can fail to fit the schema although the row's own value fits.
-    fn with_redaction_hint(&self, mut error: RowError) -> RowError {
-        if self.redactor.is_some() && codes::SCHEMA_MISMATCH.is_code_of(&error.reason) {
+    fn with_redaction_hint(&self, mut failure: RouteError) -> RouteError {
+        if let RouteError::Rejected(error) = &mut failure
+            && self.redactor.is_some()
+            && codes::SCHEMA_MISMATCH.is_code_of(&error.reason)
+        {
             error.reason += ". A redacted value is a string, or is missing";
         }
-        error
+        failure
     }
 }
 
@@ -59,6 +62,10 @@ impl<S: Schemas> Transform for Pipeline<S> {
     }
 
     fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError> {
+        self.try_apply(event, route).map_err(RouteError::into_released)
+    }
+
+    fn try_apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
         if let Some((validation, payload)) = self.validation.as_ref().zip(event.payload) {
             validation.apply((event.event_type, event.version), payload, self.redactor.is_some())?;
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::RouteError;
 use walpost_core::record::Record;
 use walpost_core::router::transform::Attributes;
 use walpost_core::time::Timestamp;
@@ -37,6 +38,12 @@ pub trait Schemas: Debug + Send + Sync {
     /// Returns a [pending](RowError::pending) error until the schema is available, and another error if the event must
     /// become a dead letter.
     fn encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError>;
+
+    /// Unstable. Like [`encoder`](Self::encoder), with a typed error.
+    #[doc(hidden)]
+    fn try_encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
+        self.encoder(subject, committed).map_err(RouteError::from_released)
+    }
 }
 
 /// How the subject of an event is named.
@@ -96,7 +103,11 @@ impl<S: Schemas> Encoding<S> {
     }
 
     /// Encodes a record's value, and returns its content type. Leaves a tombstone and a framed value as they are.
-    pub(crate) fn apply(&self, event: &Attributes<'_>, record: &mut Record) -> Result<Option<&'static str>, RowError> {
+    pub(crate) fn apply(
+        &self,
+        event: &Attributes<'_>,
+        record: &mut Record,
+    ) -> Result<Option<&'static str>, RouteError> {
         let is_framed = |value: &[u8]| value.len() >= HEADER_BYTES && value[0] == 0;
         let Some(payload) = record.value.as_deref().filter(|value| !is_framed(value)) else { return Ok(None) };
         let event_type = event.event_type.filter(|name| (1..=MAX_TYPE_BYTES).contains(&name.len()));
@@ -106,13 +117,14 @@ impl<S: Schemas> Encoding<S> {
                 return Err(RowError::new(format!(
                     "[event_attribute_missing] the event's type names its subject, so it must have 1 to \
                      {MAX_TYPE_BYTES} bytes; correct the row"
-                )));
+                ))
+                .into());
             }
             None => self.record_name.clone(),
         };
         let subject = self.subject(&record.topic, &name);
         let encode = |committed| {
-            let encoder = self.schemas.encoder(&subject, committed)?;
+            let encoder = self.schemas.try_encoder(&subject, committed)?;
             let value = encoder.encode(payload, &name).map_err(|error| {
                 let context = format!("cannot encode the payload with schema ID {} of subject {subject:?}", encoder.id);
                 RowError::new(code::in_context(&context, &error.reason))
@@ -120,7 +132,7 @@ impl<S: Schemas> Encoding<S> {
             Ok((value, encoder.content_type()))
         };
         // The writer may have registered a schema for this event since the last lookup.
-        let (value, content_type) = encode(None).or_else(|_: RowError| encode(Some(event.commit_time)))?;
+        let (value, content_type) = encode(None).or_else(|_: RouteError| encode(Some(event.commit_time)))?;
         record.value = Some(value.into());
         Ok(Some(content_type))
     }

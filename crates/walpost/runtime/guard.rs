@@ -8,13 +8,14 @@ use indicatif::HumanBytes;
 use tokio::time::sleep;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::guard::{GRACE_PERIOD, Growth, Overflow};
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
 use walpost_postgres::client::sql;
 
 use crate::config::Settings;
 use crate::operations::backfill;
-use crate::telemetry::guard::{Assessment, GRACE_PERIOD, Growth, Overflow};
+use crate::telemetry::guard::Assessment;
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
 use crate::telemetry::status::{Phase, SharedStatus};
 
@@ -28,7 +29,9 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs forever. Returns at once if the guard is off.
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     let Some(max) = settings.guard().max else { return };
-    let (mut growth, mut measured_at, mut logged) = (Growth::default(), None, None);
+    let mut growth = Growth::default();
+    let mut measured_at = None;
+    let mut logged = None;
     let mut overflow = Overflow::default();
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -40,13 +43,14 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         if measured_at.replace(at) == Some(at) {
             continue;
         }
-        assessment.time_left = growth.time_left((at, assessment.amount), assessment.max);
+        assessment.time_left = growth.time_left(at, assessment.amount, assessment.max);
         log(&assessment, at, &mut logged);
         status.measurements().guard = Some(assessment);
         let usage = status.lock().server.usage.clone().filter(|_| settings.guard().drops_slot);
         if let Some((usage, at)) = usage
-            && let Some(sizes) = usage.retained().zip(usage.unconfirmed())
-            && overflow.must_drop(at, sizes, max)
+            && let Some(retained) = usage.retained()
+            && let Some(unconfirmed) = usage.unconfirmed()
+            && overflow.must_drop(at, retained, unconfirmed, max)
             && !is_backfilling(&settings, &status).await
         {
             drop_slot(&settings, max, usage.oldest_writer_s).await;

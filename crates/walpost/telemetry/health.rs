@@ -13,7 +13,7 @@ use std::time::Duration;
 use walpost_core::time::Moment;
 
 use super::recorder::class_label;
-use super::status::{BACKFILLING, Phase, Snapshot, StreamSnapshot};
+use super::status::{Phase, Snapshot, StreamSnapshot};
 use crate::config::Settings;
 
 /// How long the event loop may go without running before it counts as stuck. An idle loop runs every second.
@@ -73,10 +73,18 @@ impl Health {
 /// Evaluates the health of a relay from its status.
 #[must_use]
 pub fn judge(snapshot: &Snapshot, now: Moment, limits: Limits) -> Health {
+    evaluate(snapshot, false, now, limits)
+}
+
+/// Like [`judge`], but distinguishes a backfill from a reconnect, which the snapshot cannot.
+pub(crate) fn evaluate(snapshot: &Snapshot, is_backfilling: bool, now: Moment, limits: Limits) -> Health {
     let dead = dead(snapshot, now, limits.stuck_after);
     let mut unready: Vec<String> = dead.clone().into_iter().collect();
-    unready.extend(phase_reason(snapshot, now));
-    let mut state = snapshot.phase.word();
+    unready.extend(phase_reason(snapshot, is_backfilling, now));
+    let mut state = match snapshot.phase {
+        Phase::Reconnecting(_) if is_backfilling => "backfilling",
+        _ => snapshot.phase.word(),
+    };
     if let Some(stream) = &snapshot.link {
         let hold = held(stream, now);
         if hold.is_some() && state == Phase::Streaming.word() {
@@ -104,12 +112,12 @@ fn dead(snapshot: &Snapshot, now: Moment, limit: Duration) -> Option<String> {
     Some(format!("[process_stuck] the process is stuck: the stream driver has not run for {} s", age.as_secs()))
 }
 
-fn phase_reason(snapshot: &Snapshot, now: Moment) -> Option<String> {
+fn phase_reason(snapshot: &Snapshot, is_backfilling: bool, now: Moment) -> Option<String> {
     match &snapshot.phase {
         Phase::Streaming => None,
         Phase::Starting => Some("[starting] the relay is starting and has not streamed yet".to_owned()),
         Phase::StandingBy(reason) => Some(format!("[standing_by] standing by: {reason}")),
-        Phase::Reconnecting(reason) if reason.starts_with(BACKFILLING) => Some(reason.clone()),
+        Phase::Reconnecting(reason) if is_backfilling => Some(format!("[backfilling] {reason}")),
         Phase::Reconnecting(reason) => {
             let since = now.since(snapshot.down_since).as_secs();
             Some(format!("[reconnecting] the stream has been down for {since} s: {reason}"))

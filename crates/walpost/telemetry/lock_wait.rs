@@ -38,12 +38,9 @@ pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
     let message = wait.to_string();
     let (code, message) = walpost_core::diagnostics::code::split(&message);
     tracing::warn!(code, table, blockers = ?wait.blockers, "{message}");
-    let mut snapshot = status.lock();
-    if snapshot.phase == Phase::Starting {
-        snapshot.phase_since = status.clock().now();
-    }
-    if matches!(snapshot.phase, Phase::Starting | Phase::Reconnecting(_)) {
-        snapshot.phase = Phase::Reconnecting(wait.to_string());
+    let is_connecting = matches!(status.lock().phase, Phase::Starting | Phase::Reconnecting(_));
+    if is_connecting {
+        status.enter(Phase::Reconnecting(wait.to_string()), false);
     }
 }
 

@@ -14,7 +14,7 @@ use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
 use super::guard::Assessment;
-use super::health::{Health, Limits, judge};
+use super::health::{Health, Limits, evaluate, judge};
 use super::lag::behind;
 use super::measurements::Measurements;
 use super::process::{self, Process};
@@ -70,7 +70,8 @@ impl<'a> Facts<'a> {
     pub(crate) fn of(status: &SharedStatus, snapshot: &'a Snapshot, about: &'a About) -> Self {
         let facts = Self::new(snapshot, about, status.clock().now(), wall_clock());
         let measurements = status.measurements().clone();
-        Self { lossy_values: status.lossy_values(), poll: status.poll(), measurements, ..facts }
+        let health = evaluate(snapshot, status.is_backfilling(), facts.now, about.limits);
+        Self { health, lossy_values: status.lossy_values(), poll: status.poll(), measurements, ..facts }
     }
 
     /// Returns the result of the health check.

@@ -14,7 +14,7 @@ use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
 
 use super::measurements::{BackfillProgress, Publishing};
-use super::status::{BACKFILLING, DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
+use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, Totals};
 use super::traces::Tracer;
 
 /// How often a running event loop updates the shared status.
@@ -186,7 +186,7 @@ impl Recorder {
 
     /// Records the progress of a backfill.
     pub(crate) fn backfilling(&mut self, progress: &str) {
-        self.enter(Phase::Reconnecting(format!("{BACKFILLING}streaming starts after the backfill: {progress}")));
+        self.status.enter(Phase::Reconnecting(format!("streaming starts after the backfill: {progress}")), true);
     }
 
     /// Shows the counters of a running backfill's session as part of the relay's.
@@ -226,11 +226,7 @@ impl Recorder {
     }
 
     fn enter(&self, phase: Phase) {
-        let mut snapshot = self.status.lock();
-        if snapshot.phase.word() != phase.word() {
-            snapshot.phase_since = self.status.clock().now();
-        }
-        snapshot.phase = phase;
+        self.status.enter(phase, false);
     }
 
     fn copy(&mut self, session: &Session, now: Moment) {

@@ -3,7 +3,7 @@
 //! The loop takes the lock at most ten times a second, and only for the duration of a copy. Heartbeats need no lock.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ struct Shared {
     /// The time of the last heartbeat, in milliseconds since the clock's origin.
     beat_at: AtomicU64,
     turned_at: AtomicU64,
+    is_backfilling: AtomicBool,
     /// Values that records did not preserve, since the process started.
     lossy_values: AtomicU64,
     /// While the relay streams: its durable position, and its number of open dead letters at that time.
@@ -51,10 +52,6 @@ pub(crate) struct PollSnapshot {
     #[allow(clippy::option_option, reason = "an unknown age is not an empty table")]
     pub(super) oldest_pending: Option<Option<Timestamp>>,
 }
-
-/// The start of a [`Phase::Reconnecting`] reason that stands for a running backfill. That enum is public and
-/// exhaustive, so it cannot gain a variant.
-pub(super) const BACKFILLING: &str = "[backfilling] ";
 
 /// The relay's status at one point in time.
 #[derive(Debug, Clone)]
@@ -191,12 +188,16 @@ impl SharedStatus {
             marks_unread: None,
             letters: None,
         };
-        let stamp = AtomicU64::new(millis(now));
-        let turned_at = AtomicU64::new(millis(now));
-        let lossy_values = AtomicU64::new(0);
-        let (durable, poll, snapshot) = (Mutex::default(), Mutex::default(), Mutex::new(snapshot));
-        let measurements = Mutex::default();
-        let shared = Shared { beat_at: stamp, turned_at, lossy_values, durable, poll, measurements, snapshot };
+        let shared = Shared {
+            beat_at: AtomicU64::new(millis(now)),
+            turned_at: AtomicU64::new(millis(now)),
+            is_backfilling: AtomicBool::new(false),
+            lossy_values: AtomicU64::new(0),
+            durable: Mutex::default(),
+            poll: Mutex::default(),
+            measurements: Mutex::default(),
+            snapshot: Mutex::new(snapshot),
+        };
         Self { clock, shared: Arc::new(shared) }
     }
 
@@ -265,6 +266,21 @@ impl SharedStatus {
         self.shared.turned_at.store(millis(now), Ordering::Relaxed);
     }
 
+    /// Enters a phase. A backfill counts as [`Phase::Reconnecting`], because that released enum cannot gain a variant.
+    pub(crate) fn enter(&self, phase: Phase, is_backfilling: bool) {
+        let mut snapshot = self.lock();
+        let was_backfilling = self.shared.is_backfilling.swap(is_backfilling, Ordering::Relaxed);
+        if snapshot.phase.word() != phase.word() || was_backfilling != is_backfilling {
+            snapshot.phase_since = self.clock.now();
+        }
+        snapshot.phase = phase;
+    }
+
+    /// Returns whether the stream is down because a backfill is running.
+    pub(crate) fn is_backfilling(&self) -> bool {
+        self.shared.is_backfilling.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, Snapshot> {
         self.shared.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -277,7 +293,6 @@ impl Phase {
         match self {
             Self::Starting => "starting",
             Self::StandingBy(_) => "standing_by",
-            Self::Reconnecting(reason) if reason.starts_with(BACKFILLING) => "backfilling",
             Self::Reconnecting(_) => "reconnecting",
             Self::Streaming => "streaming",
             Self::Stopping => "stopping",

@@ -1,6 +1,6 @@
 //! The error for a row that cannot become a record.
 
-/// Marks a pending error. The released type cannot gain a field for that.
+/// Marks a pending error. Only the released functions use it; walpost's own code uses `RouteError`.
 const PENDING: &str = "pending: ";
 
 /// A row cannot become a record, or the broker will never accept its record.

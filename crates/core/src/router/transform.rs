@@ -9,6 +9,7 @@ use super::column::Column;
 use super::event::Event;
 use super::{Routed, Router, body, present};
 use crate::connect::postgres_text::{Kind, parse_bytea};
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::protocol::pgoutput::Cell;
 use crate::record::Record;
@@ -24,6 +25,12 @@ pub trait Transform: Debug + Send + Sync {
     /// # Errors
     /// The event cannot be published. After a [pending](RowError::pending) error, the same event is passed again.
     fn apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RowError>;
+
+    /// Unstable. Like [`apply`](Self::apply), with a typed error.
+    #[doc(hidden)]
+    fn try_apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
+        self.apply(event, route).map_err(RouteError::from_released)
+    }
 }
 
 /// Builds the router's record, from another payload if it is given one.
@@ -98,7 +105,7 @@ impl Router {
         transform: &dyn Transform,
         binding: &mut Binding,
         event: &Event<'_>,
-    ) -> Result<Routed, RowError> {
+    ) -> Result<Routed, RouteError> {
         let columns =
             binding.attributes.clone().ok_or_else(|| RowError::new("[unexpected] the row has another binding"))?;
         let AttributeColumns { id, payload: column, event_type, version } = present(&*columns)?;
@@ -114,7 +121,7 @@ impl Router {
             payload: bytes.as_deref().or(column.text(event)?.filter(|text| !is_tombstone(text))),
             commit_time: event.commit_time,
         };
-        let record = transform.apply(&attributes, &mut |payload| {
+        let record = transform.try_apply(&attributes, &mut |payload| {
             let Some(payload) = payload else { return route(event) };
             let hex = is_bytea.then(|| bytea_text(payload));
             let mut cells = event.cells.to_vec();

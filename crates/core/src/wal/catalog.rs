@@ -29,6 +29,7 @@ use names::Names;
 use shape::Shape;
 
 use crate::connect::postgres_text::oid;
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, RowLayout, WalRow};
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
@@ -196,19 +197,27 @@ impl Catalog {
     /// # Errors
     /// Fails if the row still cannot be routed.
     pub fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
+        self.try_reroute(dead_letter, description).map_err(RouteError::into_released)
+    }
+
+    pub(crate) fn try_reroute(
+        &self,
+        dead_letter: &DeadLetter,
+        description: &Description,
+    ) -> Result<Record, RouteError> {
         let TableName { schema, table } = &dead_letter.table;
         let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(schema, table));
         let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table).or_else(by_pattern)
         else {
             let reason = format!("[outbox_not_configured] {} is no longer a configured outbox", dead_letter.table);
-            return dead_letter.record.clone().ok_or_else(|| RowError::new(reason));
+            return dead_letter.record.clone().ok_or_else(|| RowError::new(reason).into());
         };
         // The stored record may be older than the transform's rules, and so contain what they redact.
         let stored = dead_letter.record.as_ref().filter(|_| !outbox.router.has_transform());
         let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
             let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";
-            return stored.cloned().ok_or_else(|| RowError::new(reason));
+            return stored.cloned().ok_or_else(|| RowError::new(reason).into());
         };
         if outbox.input() == Input::Messages {
             let content = insert.new.cells.last().and_then(|cell| cell.bytes()).unwrap_or_default();
@@ -227,7 +236,7 @@ impl Catalog {
             cells: &insert.new.cells,
             frame: &dead_letter.row.insert,
         };
-        let Routed::Record(record) = outbox.router.route(&mut binding, &event)?;
+        let Routed::Record(record) = outbox.router.try_route(&mut binding, &event)?;
         Ok(record)
     }
 
@@ -243,7 +252,7 @@ impl Catalog {
         outbox: usize,
         (content, frame): (&[u8], &Bytes),
         commit: messages::Commit,
-    ) -> Option<(Result<Record, RowError>, WalRow)> {
+    ) -> Option<(Result<Record, RouteError>, WalRow)> {
         let (index, router) = self.messages.get_mut(outbox)?;
         Some(router.route(self.outboxes.get(*index)?, (content, frame), commit))
     }

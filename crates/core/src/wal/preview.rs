@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::catalog::{Catalog, Lookup};
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::position::{Identity, NO_TIMELINE};
 use crate::protocol::lsn::Lsn;
@@ -45,6 +46,13 @@ impl Preview {
     /// # Errors
     /// The message is not valid pgoutput.
     pub fn apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RowError>>, ParseError> {
+        let routed = self.try_apply(frame)?;
+        Ok(routed.map(|routed| routed.map_err(RouteError::into_released)))
+    }
+
+    /// Unstable. Like [`apply`](Self::apply), with a typed error.
+    #[doc(hidden)]
+    pub fn try_apply(&mut self, frame: &Bytes) -> Result<Option<Result<Record, RouteError>>, ParseError> {
         let (identity, commit_time) = self.commit;
         match &Message::parse(frame)? {
             Message::Begin(begin) => {
@@ -55,7 +63,7 @@ impl Preview {
             Message::Insert(insert) => {
                 if let Some(Lookup::Outbox { outbox, binding, .. }) = self.catalog.outbox_of(insert.relation) {
                     let event = Event { identity, commit_time, cells: &insert.new.cells, frame };
-                    return Ok(Some(outbox.router.route(binding, &event).map(|Routed::Record(record)| record)));
+                    return Ok(Some(outbox.router.try_route(binding, &event).map(|Routed::Record(record)| record)));
                 }
             }
             Message::Logical(message) if message.is_transactional() => {

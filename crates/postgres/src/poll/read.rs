@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::RouteError;
 use walpost_core::poll::{Read, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -153,19 +153,20 @@ impl Reader {
         for (index, row) in unrouted.drain(..) {
             let Some(found) = rows.rows.get_mut(index) else { continue };
             let record = loop {
-                let record = self.route(&row, (found.id, 0), now);
-                match record.as_ref().err().and_then(RowError::pending_reason) {
-                    None => break record,
-                    Some(_) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
-                    Some(reason) => {
-                        self.hold_reason.get_or_insert_with(|| reason.to_owned());
+                match self.route(&row, found.id, 0, now) {
+                    Ok(record) => break Ok(record),
+                    Err(RouteError::Rejected(error)) => break Err(error),
+                    Err(RouteError::Pending(_)) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
+                    Err(RouteError::Pending(pending)) => {
+                        self.hold_reason.get_or_insert(pending.reason);
                         rows.rows.truncate(index);
                         rows.has_more = true;
                         return;
                     }
                 }
             };
-            (found.label, found.record) = (record.is_err().then(|| Box::new(self.label(&row))), Some(record));
+            found.label = record.is_err().then(|| Box::new(self.label(&row)));
+            found.record = Some(record);
         }
     }
 
@@ -187,8 +188,10 @@ impl Reader {
         }
         let id: i64 = row.number(ID)?;
         let bytes: usize = (FIELDS..row.len()).filter_map(|index| row.text(index)).map(str::len).sum();
-        let record = (!row.is_true(IS_BLOCKED)).then(|| self.route(&row, (id, bytes), now));
-        let is_pending = matches!(&record, Some(Err(error)) if error.pending_reason().is_some());
+        let routed = (!row.is_true(IS_BLOCKED)).then(|| self.route(&row, id, bytes, now));
+        let is_pending = matches!(routed, Some(Err(RouteError::Pending(_))));
+        // `route_pending` replaces a pending error, or ends the bucket before its row.
+        let record = routed.map(|routed| routed.map_err(RouteError::into_released));
         let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
         found.version = Some(row.number(VERSION)?);
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
@@ -211,7 +214,7 @@ impl Reader {
         EventLabel::new(value(&options.table_field_event_id), value(&options.table_field_event_key), &named)
     }
 
-    fn route(&mut self, row: &TextRow, (id, bytes): (i64, usize), now: Timestamp) -> Result<Record, RowError> {
+    fn route(&mut self, row: &TextRow, id: i64, bytes: usize, now: Timestamp) -> Result<Record, RouteError> {
         // The parts of the record are slices of one buffer.
         let mut buffer = BytesMut::with_capacity(bytes);
         let mut append = |text: &str| {
@@ -224,7 +227,7 @@ impl Reader {
         let cells: Vec<Cell<'_>> = ranges.into_iter().map(cell).collect();
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() };
         let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
-        let Routed::Record(record) = self.table.outbox.router.route(&mut self.binding, &event)?;
+        let Routed::Record(record) = self.table.outbox.router.try_route(&mut self.binding, &event)?;
         self.lossy.extend(self.binding.lossy_columns(&event).cloned());
         Ok(record)
     }

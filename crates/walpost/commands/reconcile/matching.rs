@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use walpost_core::internal::matching::{Pairing, pair};
 use walpost_core::wal::inserts::RowKey;
 use walpost_postgres::internal::erased::ErasedIds;
 
@@ -62,7 +63,7 @@ impl Matcher<'_> {
 
     fn decide(&self, entries: &[Entry], matched: &mut Matched) -> Result<(), CommandError> {
         let has = |source| entries.iter().any(|entry| entry.source == source);
-        let (mut records, rows): (Vec<&Entry>, Vec<&Entry>) = entries
+        let (records, rows): (Vec<&Entry>, Vec<&Entry>) = entries
             .iter()
             .filter(|entry| !matches!(entry.source, Source::OtherRow | Source::InFlight))
             .partition(|entry| matches!(entry.source, Source::Record { .. }));
@@ -74,39 +75,27 @@ impl Matcher<'_> {
             );
             return Err(CommandError::with_message(Exit::Configuration, message));
         }
-        if rows.is_empty() {
-            let needs_row = |record: &&Entry| matches!(record.source, Source::Record { needs_row: true, .. });
-            let is_known = has(Source::OtherRow) || has(Source::InFlight);
-            for record in records.into_iter().filter(|record| needs_row(record) && !is_known) {
-                matched.report.add(Kind::Unknown, || self.difference(None, Some(record)));
+        let is_in_flight = has(Source::InFlight);
+        let is_known = is_in_flight || has(Source::OtherRow);
+        let is_same = |row: &Entry, record: &Entry| {
+            row.fingerprint.differences(&record.fingerprint, &self.options.ignored).is_empty()
+        };
+        pair(&rows, records, is_same, |pairing| match pairing {
+            Pairing::Matching => matched.report.add(Kind::Matching, Difference::default),
+            Pairing::Altered { row, record } => {
+                matched.report.add(Kind::Altered, || self.difference(Some(row), Some(record)));
             }
-            return Ok(());
-        }
-        // Each row first takes a record with its content, and only then any other.
-        let differences =
-            |row: &Entry, record: &Entry| row.fingerprint.differences(&record.fingerprint, &self.options.ignored);
-        let mut unmatched = Vec::new();
-        for row in &rows {
-            match records.iter().position(|record| differences(row, record).is_empty()) {
-                Some(index) => {
-                    records.remove(index);
-                    matched.report.add(Kind::Matching, Difference::default);
+            Pairing::Duplicated { row, record } => {
+                matched.report.add(Kind::Duplicated, || self.difference(Some(row), Some(record)));
+            }
+            Pairing::RowOnly(row) => self.without_record(row, is_in_flight, matched),
+            Pairing::RecordOnly(record) => {
+                let needs_row = matches!(record.source, Source::Record { needs_row: true, .. });
+                if needs_row && !is_known {
+                    matched.report.add(Kind::Unknown, || self.difference(None, Some(record)));
                 }
-                None => unmatched.push(*row),
             }
-        }
-        let mut records = records.into_iter();
-        for row in unmatched {
-            match records.next() {
-                Some(record) => matched.report.add(Kind::Altered, || self.difference(Some(row), Some(record))),
-                None => self.without_record(row, has(Source::InFlight), matched),
-            }
-        }
-        for record in records {
-            let original = rows.iter().find(|row| differences(row, record).is_empty());
-            let kind = if original.is_some() { Kind::Duplicated } else { Kind::Altered };
-            matched.report.add(kind, || self.difference(original.or(rows.first()).copied(), Some(record)));
-        }
+        });
         Ok(())
     }
 

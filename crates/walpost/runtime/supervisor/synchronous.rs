@@ -54,9 +54,8 @@ pub(super) fn log_pause(reason: &str) {
 pub(super) fn report(status: &SharedStatus, conflict: &Conflict) {
     let reason = conflict.to_string();
     log_pause(&reason);
-    let mut snapshot = status.lock();
-    snapshot.down_since = status.clock().now();
-    snapshot.phase = Phase::Reconnecting(reason);
+    status.lock().down_since = status.clock().now();
+    status.enter(Phase::Reconnecting(reason), false);
 }
 
 /// Checks once whether the server has chosen this walsender.

@@ -3,7 +3,7 @@
 use super::Dispatcher;
 use super::admission::max_span;
 use crate::delivery::ledger::{Item, Origin};
-use crate::diagnostics::row_error::RowError;
+use crate::diagnostics::route_error::RouteError;
 use crate::dlq::{DeadLetter, Marked, Request};
 use crate::record::Record;
 use crate::time::Moment;
@@ -27,7 +27,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     pub(crate) fn route_replays(
         &mut self,
         relation: u32,
-        mut route: impl FnMut(&DeadLetter) -> Result<Record, RowError>,
+        mut route: impl FnMut(&DeadLetter) -> Result<Record, RouteError>,
     ) -> Option<String> {
         let mut described = self.dlq.take_described(relation).into_iter();
         while let Some(marked) = described.next() {
@@ -44,12 +44,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
                         origin: Origin::Letter(id),
                     });
                 }
-                Err(error) if error.pending_reason().is_some() => {
+                Err(RouteError::Pending(pending)) => {
                     let waiting: Vec<_> = described.filter(|later| self.dlq.is_replaying(later.id)).collect();
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
-                    return error.pending_reason().map(str::to_owned);
+                    return Some(pending.reason);
                 }
-                Err(error) => self.fail_replay(id, error.reason),
+                Err(RouteError::Rejected(error)) => self.fail_replay(id, error.reason),
             }
         }
         None

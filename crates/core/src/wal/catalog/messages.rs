@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use crate::connect::postgres_text::oid;
+use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{RowLayout, WalRow};
 use crate::position::Identity;
@@ -65,7 +66,7 @@ impl MessageRouter {
         outbox: &Outbox,
         (content, frame): (&[u8], &Bytes),
         (identity, commit_time): Commit,
-    ) -> (Result<Record, RowError>, WalRow) {
+    ) -> (Result<Record, RouteError>, WalRow) {
         let parsed = members(content);
         let found = parsed.as_deref().unwrap_or_default();
         let options = outbox.router.options();
@@ -74,9 +75,9 @@ impl MessageRouter {
         let new = Tuple { cells: stored.chain([Cell::Text(content)]).collect() };
         let insert = encoded(&Message::Insert(Insert { relation: 0, new }));
         let row = WalRow { head: Arc::clone(&self.layout), commit_time, insert };
-        let record = self.cells(outbox, parsed.as_deref()).and_then(|cells| {
+        let record = self.cells(outbox, parsed.as_deref()).map_err(RouteError::from).and_then(|cells| {
             let event = Event { identity, commit_time, cells: &cells, frame };
-            outbox.router.route(&mut self.binding, &event).map(|Routed::Record(record)| record)
+            outbox.router.try_route(&mut self.binding, &event).map(|Routed::Record(record)| record)
         });
         (record, row)
     }

@@ -10,6 +10,7 @@ use super::outcomes::{Counters, Notice, ProtocolError, SessionError};
 use super::schema_wait::SchemaWait;
 use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::diagnostics::failure::Failure;
+use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
 use crate::dlq::{DeadLetter, OnBadRow, WalRow};
 use crate::position::{Identity, SettledRows, Timeline};
@@ -208,8 +209,8 @@ impl Decoder {
     }
 
     /// Routes a dead letter's row with the current configuration. See [`Catalog::reroute`].
-    pub(super) fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RowError> {
-        self.catalog.reroute(dead_letter, description)
+    pub(super) fn reroute(&self, dead_letter: &DeadLetter, description: &Description) -> Result<Record, RouteError> {
+        self.catalog.try_reroute(dead_letter, description)
     }
 
     pub(super) fn received(&self) -> Lsn {
@@ -373,7 +374,7 @@ impl Decoder {
             return Ok(None);
         }
         let event = Event { identity, commit_time: open.commit_time, cells: &insert.new.cells, frame: &frame.data };
-        let made = match outbox.router.route(binding, &event) {
+        let made = match outbox.router.try_route(binding, &event) {
             Ok(Routed::Record(record)) => {
                 self.traffic.count(&outbox.table, &record);
                 for column in binding.checks.lossy_columns(event.cells, event.frame) {
@@ -381,8 +382,8 @@ impl Decoder {
                 }
                 Ok(record)
             }
-            Err(error) if error.pending_reason().is_some() => return Ok(self.wait_for_schema(&error, frame)),
-            Err(error) => Err(error),
+            Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
+            Err(RouteError::Rejected(error)) => Err(error),
         };
         let row = WalRow { head: Arc::clone(head), commit_time: open.commit_time, insert: frame.data.clone() };
         self.count_event(identity, made.as_ref().err(), &row)?;
@@ -408,9 +409,11 @@ impl Decoder {
         } else if let Some((made, row)) =
             self.catalog.route_message(outbox, (message.content, &frame.data), (identity, open.commit_time))
         {
-            if let Some(error) = made.as_ref().err().filter(|error| error.pending_reason().is_some()) {
-                return Ok(self.wait_for_schema(error, frame));
-            }
+            let made = match made {
+                Ok(record) => Ok(record),
+                Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
+                Err(RouteError::Rejected(error)) => Err(error),
+            };
             self.count_event(identity, made.as_ref().err(), &row)?;
             made.iter().for_each(|record| self.traffic.count(&row.head.table, record));
             item = Some(Item { identity, made, origin: Origin::Log(row) });
@@ -420,8 +423,8 @@ impl Decoder {
     }
 
     #[cold]
-    fn wait_for_schema(&mut self, error: &RowError, frame: &XLogData) -> Option<Item> {
-        self.schema_wait = error.pending_reason().map(|reason| SchemaWait::new(frame.clone(), reason));
+    fn wait_for_schema(&mut self, pending: &PendingSchema, frame: &XLogData) -> Option<Item> {
+        self.schema_wait = Some(SchemaWait::new(frame.clone(), &pending.reason));
         None
     }
 

@@ -42,7 +42,7 @@ impl Wait {
     }
 }
 
-/// A frame whose row got a [pending](crate::diagnostics::row_error::RowError::pending) error.
+/// A frame whose row got a [pending](crate::diagnostics::route_error::RouteError::Pending) error.
 #[derive(Debug)]
 pub(super) struct SchemaWait {
     frame: XLogData,
