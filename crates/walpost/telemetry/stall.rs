@@ -1,11 +1,13 @@
 //! Logs stalled deliveries, for operators who watch only the log. Otherwise, a broker that responds but accepts no
 //! records because it lacks replicas would show only in `/readyz` and the metrics.
 //!
-//! The reasons come from [`health::stalls`]. A stall is logged when it starts, when it gains a reason, and when it
-//! ends.
+//! The reasons come from [`health::stalls`]. A stall is logged when it starts, when it gains a reason or a cause, and
+//! when it ends.
 
 use std::convert::Infallible;
 use std::time::Duration;
+
+use walpost_core::internal::codes::{self, Code};
 
 use super::health::{self, Limits};
 use super::status::SharedStatus;
@@ -15,15 +17,47 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks for stalls forever, and logs when one starts, gains a reason or ends.
 pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
-    let mut logged_reasons = 0;
+    let mut logged = LoggedCodes::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let reasons = health::stalls(&status.read(), status.clock().now(), limits);
-        if reasons.len() > logged_reasons {
-            tracing::warn!(code = "delivery_stalled", reason = reasons.join("; "), "delivery is stalled");
-            logged_reasons = reasons.len();
-        } else if reasons.is_empty() && std::mem::take(&mut logged_reasons) > 0 {
+        let reason = health::stalls(&status.read(), status.clock().now(), limits).join("; ");
+        if logged.add(&reason) {
+            tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
+        } else if reason.is_empty() && !logged.0.is_empty() {
+            logged.0.clear();
             tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }
+    }
+}
+
+/// The codes that were logged for the current stall.
+#[derive(Default)]
+struct LoggedCodes(Vec<Code>);
+
+impl LoggedCodes {
+    /// Adds the codes of a reason, and returns whether any is new.
+    fn add(&mut self, reason: &str) -> bool {
+        let before = self.0.len();
+        for entry in codes::in_message(reason) {
+            if !self.0.contains(&entry.code) {
+                self.0.push(entry.code);
+            }
+        }
+        self.0.len() > before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_is_logged_again_only_when_its_cause_changes() {
+        let mut logged = LoggedCodes::default();
+        assert!(!logged.add(""));
+        assert!(logged.add("[rows_held] for 2 s: [record_too_large] a; [sink_stalled] b"));
+        assert!(!logged.add("[rows_held] for 3 s: [record_too_large] a; [sink_stalled] b"));
+        assert!(logged.add("[rows_held] for 4 s: [dlq_parked_limit] c; [sink_stalled] b"));
+        assert!(!logged.add("[sink_stalled] b"));
     }
 }
