@@ -6,7 +6,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends g++ make perl p
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --package walpost --features vendored,msk-iam && strip target/release/walpost
+RUN cargo build --profile dist --locked --package walpost --features vendored,msk-iam && strip target/dist/walpost
 
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
@@ -14,7 +14,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && groupadd --system --gid 999 walpost \
     && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
-COPY --from=build /src/target/release/walpost /usr/local/bin/walpost
+COPY --from=build /src/target/dist/walpost /usr/local/bin/walpost
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 999:999
 ENV WALPOST_CONFIG=/etc/walpost/walpost.toml

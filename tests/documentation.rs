@@ -175,7 +175,7 @@ fn image_uses_the_pinned_toolchain_and_build_dependencies() {
         assert!(installed.contains(package), "{package} is missing: {installed:?}");
     }
     let build = commands.iter().find(|command| command.starts_with("cargo build")).unwrap();
-    for word in ["--release", "--locked", "--package walpost", "--features vendored"] {
+    for word in ["--profile dist", "--locked", "--package walpost", "--features vendored"] {
         assert!(build.contains(word), "{build}");
     }
     assert!(read("Cargo.toml").contains(
@@ -203,7 +203,7 @@ fn image_runs_existing_commands_as_non_root() {
     };
     assert_eq!(arguments("ENTRYPOINT"), ["walpost"]);
     assert!(
-        arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("release/walpost /usr/local/bin/walpost"))
+        arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("dist/walpost /usr/local/bin/walpost"))
     );
     assert_ne!(arguments_of(&instructions, "USER"), ["root"]);
     let user = arguments_of(&instructions, "USER")[0];

@@ -10,7 +10,7 @@ use crate::documentation::{read, root};
 use crate::rig::WALPOST;
 
 /// Installs a `cargo` that compiles nothing, and puts the binary under test where a release build would.
-const STAND_IN_CARGO: &str = r"printf '#!/bin/sh\ntest -f Cargo.lock && install -D /prebuilt target/release/walpost\n' \
+const STAND_IN_CARGO: &str = r"printf '#!/bin/sh\ntest -f Cargo.lock && install -D /prebuilt target/dist/walpost\n' \
     >/usr/local/bin/cargo
 chmod +x /usr/local/bin/cargo";
 

@@ -90,9 +90,10 @@ fn build(features: &str) -> Result<PathBuf> {
     install(&[Need::Build, Need::Vendored])?;
     // Use a separate target directory, because vendored OpenSSL rebuilds every crate that depends on it.
     let target = workspace().join("target/vendored");
-    let arguments = ["build", "--quiet", "--locked", "--release", "--package", "walpost", "--features", features];
+    let arguments =
+        ["build", "--quiet", "--locked", "--profile", "dist", "--package", "walpost", "--features", features];
     run_cargo(&arguments, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
-    Ok(target.join("release/walpost"))
+    Ok(target.join("dist/walpost"))
 }
 
 /// Checks that the binary has the version and the linkage that the packages will claim.

@@ -84,8 +84,7 @@ pub(crate) fn features() -> Result<()> {
 fn test_features(kafka: &Kafka) -> Result<()> {
     install(&[Need::Kerberos])?;
     let features = ["--features", "msk-iam,kerberos"];
-    let clippy = ["clippy", "--quiet", "--locked", "--all-targets", "--workspace"];
-    run_cargo(&[&clippy[..], &features, &["--", "-D", "warnings"]].concat(), &[])?;
+    clippy(&[&["--all-targets"][..], &features].concat())?;
     test(kafka, Target::default(), &[TESTS, &features].concat(), WITH_FEATURES)
 }
 
@@ -142,22 +141,17 @@ fn install_servers(versions: &[u32]) -> Result<()> {
 
 fn check(steps: &mut Steps) -> Result<()> {
     steps.step("formatting", || run_cargo(&["fmt", "--all", "--check"], &[]))?;
-    let clippy = ["clippy", "--quiet", "--locked", "--all-targets"];
-    let deny = ["--", "-D", "warnings"];
-    steps.step("clippy", || run_cargo(&[&clippy[..], &["--workspace"], &deny].concat(), &[]))?;
-    steps.step("clippy without Kafka", || {
-        run_cargo(
-            &["clippy", "--quiet", "--locked", "-p", "walpost", "--no-default-features", "--", "-D", "warnings"],
-            &[],
-        )
-    })?;
-    steps.step("clippy with MSK IAM", || {
-        run_cargo(&[&clippy[..], &["--workspace", "--features", "msk-iam"], &deny].concat(), &[])
-    })?;
+    steps.step("clippy", || clippy(&["--all-targets"]))?;
+    // With the benchmark, cargo selects the same features of the dependencies as above, and checks none of them again.
+    steps.step("clippy without Kafka", || clippy(&["--no-default-features", "--lib", "--bench", "hot_path"]))?;
     steps.step("documentation", || {
         run_cargo(&["doc", "--quiet", "--locked", "--workspace", "--no-deps"], &[("RUSTDOCFLAGS", "-D warnings")])
     })?;
     steps.step("documentation examples", || run_cargo(&["test", "--quiet", "--locked", "--workspace", "--doc"], &[]))
+}
+
+fn clippy(selection: &[&str]) -> Result<()> {
+    run_cargo(&[&["clippy", "--quiet", "--locked", "--workspace"], selection, &["--", "-D", "warnings"]].concat(), &[])
 }
 
 fn compile(steps: &mut Steps) -> Result<()> {

@@ -2,7 +2,7 @@ apiVersion: v2
 name: walpost
 description: Publishes a PostgreSQL transactional outbox to Kafka
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+version: 0.1.1
+appVersion: "0.1.1"
 kubeVersion: ">=1.27.0-0"
 home: https://github.com/walpost/walpost
