@@ -15,6 +15,7 @@ mod headers;
 pub mod orphaned;
 mod parked;
 mod row;
+mod statements;
 mod store;
 pub(crate) mod text;
 

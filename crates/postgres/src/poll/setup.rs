@@ -1,5 +1,7 @@
 //! Finds what a database lacks for poll mode, and creates it.
 
+mod checks;
+mod columns;
 mod enqueue;
 mod indexes;
 mod locking;
@@ -83,7 +85,7 @@ impl Plan {
             return Ok(plan);
         }
         match &inspected.found {
-            Some(shape) => table::complete(&mut plan, session, (outbox, options), shape).await?,
+            Some(shape) => table::complete(&mut plan, session, outbox, options, shape).await?,
             None if with_outbox => table::create(&mut plan, outbox, options),
             None => {
                 let remedy = match &inspected.nearest {
