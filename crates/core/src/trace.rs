@@ -15,7 +15,8 @@ const TRACESTATE: &str = "tracestate";
 
 /// The header names that the router uses for a trace column. Their addresses distinguish those headers from others
 /// with the same name, which walpost must not change.
-static NAMES: LazyLock<[Arc<str>; 2]> = LazyLock::new(|| [TRACEPARENT, TRACESTATE].map(Arc::from));
+static PARENT_NAME: LazyLock<Arc<str>> = LazyLock::new(|| TRACEPARENT.into());
+static STATE_NAME: LazyLock<Arc<str>> = LazyLock::new(|| TRACESTATE.into());
 
 /// A longer column value is malformed. It leaves room for baggage, whose own limit is 8192 bytes.
 const MAX_COLUMN_BYTES: usize = 16 << 10;
@@ -25,6 +26,8 @@ const MAX_STATE_BYTES: usize = 4096;
 
 /// The length of a `traceparent` of version 0.
 const LENGTH: usize = 55;
+
+const INVALID_VERSION: u128 = 0xff;
 
 /// The value of a `traceparent` header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,39 +50,38 @@ impl TraceParent {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let (known, rest) = text.split_at_checked(LENGTH)?;
         let mut fields = known.split(|byte| *byte == b'-');
-        let mut next = |digits: usize| {
-            let is_hex = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-            let field = fields.next().filter(|field| field.len() == digits && field.iter().all(is_hex))?;
-            u128::from_str_radix(str::from_utf8(field).ok()?, 16).ok()
-        };
-        let (version, trace_id, span_id, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
-        let is_complete = rest.is_empty() || (version > 0 && rest.starts_with(b"-"));
-        (is_complete && version != 0xff && trace_id != 0 && span_id != 0).then_some(Self {
-            trace_id,
-            span_id: span_id.try_into().ok()?,
-            flags: flags.try_into().ok()?,
-        })
+        let version = hex_field(fields.next()?, 2)?;
+        let trace_id = hex_field(fields.next()?, 32)?;
+        let span_id = hex_field(fields.next()?, 16)?;
+        let flags = hex_field(fields.next()?, 2)?;
+        let has_later_fields = version > 0 && rest.starts_with(b"-");
+        if !rest.is_empty() && !has_later_fields {
+            return None;
+        }
+        if version == INVALID_VERSION || trace_id == 0 || span_id == 0 {
+            return None;
+        }
+        let span_id = span_id.try_into().ok()?;
+        let flags = flags.try_into().ok()?;
+        Some(Self { trace_id, span_id, flags })
     }
 
     /// Returns the context that the router read from the record's trace column, and its `tracestate`.
     #[must_use]
     pub fn of(record: &Record) -> Option<(Self, Option<&Bytes>)> {
-        let [parent, state] = NAMES.each_ref().map(|name| {
-            record
-                .headers
-                .iter()
-                .find(|header| Arc::ptr_eq(&header.name, name))
-                .and_then(|header| header.value.as_ref())
-        });
-        Some((Self::parse(parent?)?, state))
+        let parent = Self::parse(own_header(record, &PARENT_NAME)?)?;
+        let state = own_header(record, &STATE_NAME);
+        Some((parent, state))
     }
 
     /// Returns a copy of a record in which this context replaces the one from the trace column.
     #[must_use]
     pub fn replace_in(self, record: &Record) -> Record {
         let mut record = record.clone();
-        for header in record.headers.iter_mut().filter(|header| Arc::ptr_eq(&header.name, &NAMES[0])) {
-            header.value = Some(self.to_string().into());
+        for header in &mut record.headers {
+            if Arc::ptr_eq(&header.name, &PARENT_NAME) {
+                header.value = Some(self.to_string().into());
+            }
         }
         record
     }
@@ -91,51 +93,97 @@ impl fmt::Display for TraceParent {
     }
 }
 
+/// Parses exactly this many lowercase hexadecimal digits.
+fn hex_field(field: &[u8], digits: usize) -> Option<u128> {
+    let is_hex = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    if field.len() != digits || !field.iter().all(is_hex) {
+        return None;
+    }
+    let text = str::from_utf8(field).ok()?;
+    u128::from_str_radix(text, 16).ok()
+}
+
+/// Returns the value of a header that the router has added under this name.
+fn own_header<'a>(record: &'a Record, name: &Arc<str>) -> Option<&'a Bytes> {
+    let header = record.headers.iter().find(|header| Arc::ptr_eq(&header.name, name))?;
+    header.value.as_ref()
+}
+
 /// Puts the headers for a trace column's text before the `id` header, as Debezium does. They replace any others with
 /// those names, because two contexts in one record would be ambiguous. Malformed text changes nothing.
 #[inline(never)]
 pub(crate) fn add_headers(text: &[u8], headers: &mut Headers) {
     let Some((parent, state)) = parse_column(text) else { return };
-    headers.retain(|header| ![TRACEPARENT, TRACESTATE].contains(&&*header.name));
-    let at = headers.iter().position(|header| &*header.name == "id").unwrap_or_default();
+    headers.retain(|header| !matches!(&*header.name, TRACEPARENT | TRACESTATE));
+    let id_position = headers.iter().position(|header| &*header.name == "id");
+    let position = id_position.unwrap_or_default();
+    let mut insert = |name: &Arc<str>, value: Bytes| {
+        headers.insert(position, Header { name: Arc::clone(name), value: Some(value) });
+    };
     if let Some(state) = state {
-        headers.insert(at, Header { name: Arc::clone(&NAMES[1]), value: Some(state.into()) });
+        insert(&STATE_NAME, state.into());
     }
-    headers.insert(at, Header { name: Arc::clone(&NAMES[0]), value: Some(parent.to_string().into()) });
+    insert(&PARENT_NAME, parent.to_string().into());
 }
 
 /// Reads a bare `traceparent`, a JSON object, or the Java properties that Debezium's writers store.
 fn parse_column(text: &[u8]) -> Option<(TraceParent, Option<Vec<u8>>)> {
-    let text = Some(text.trim_ascii()).filter(|text| text.len() <= MAX_COLUMN_BYTES)?;
-    // A JSON column holds text as a JSON string.
-    let unquoted = text.starts_with(b"\"").then(|| serde_json::from_slice::<String>(text).ok()).flatten();
-    let text = unquoted.as_ref().map_or(text, |unquoted| unquoted.as_bytes().trim_ascii());
+    let mut text = text.trim_ascii();
+    if text.len() > MAX_COLUMN_BYTES {
+        return None;
+    }
+    let unquoted = json_string(text);
+    if let Some(unquoted) = &unquoted {
+        text = unquoted.as_bytes().trim_ascii();
+    }
     if let Some(parent) = TraceParent::parse(text) {
         return Some((parent, None));
     }
     let pairs = if text.starts_with(b"{") { members(text)? } else { properties(text) };
-    let value = |wanted: &str| {
+    let value_of = |wanted: &str| {
         let (_, value) = pairs.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(wanted))?;
-        value.as_deref().map(<[u8]>::trim_ascii)
+        Some(value.as_deref()?.trim_ascii())
     };
-    let is_state = |state: &&[u8]| {
-        state.len() <= MAX_STATE_BYTES && state.contains(&b'=') && state.iter().all(|byte| matches!(byte, b' '..=b'~'))
-    };
-    Some((TraceParent::parse(value(TRACEPARENT)?)?, value(TRACESTATE).filter(is_state).map(<[u8]>::to_vec)))
+    let parent = TraceParent::parse(value_of(TRACEPARENT)?)?;
+    let state = value_of(TRACESTATE).filter(|state| is_valid_state(state));
+    Some((parent, state.map(Vec::from)))
+}
+
+/// A JSON column holds text as a JSON string.
+fn json_string(text: &[u8]) -> Option<String> {
+    if !text.starts_with(b"\"") {
+        return None;
+    }
+    serde_json::from_slice(text).ok()
+}
+
+fn is_valid_state(state: &[u8]) -> bool {
+    let is_printable = state.iter().all(|byte| matches!(byte, b' '..=b'~'));
+    is_printable && state.len() <= MAX_STATE_BYTES && state.contains(&b'=')
 }
 
 /// Reads the output of Java's `Properties.store`. In the ASCII of a trace context, it only escapes punctuation.
 fn properties(text: &[u8]) -> Vec<(String, Option<Cow<'_, [u8]>>)> {
-    let property = |line: &[u8]| {
-        let (name, value) = line.split_at(line.iter().position(|byte| matches!(byte, b'=' | b':'))?);
-        let mut is_escaped = false;
-        let unescaped = value[1..].iter().copied().filter(|byte| {
-            is_escaped = *byte == b'\\' && !is_escaped;
-            !is_escaped
-        });
-        Some((String::from_utf8_lossy(name.trim_ascii()).into_owned(), Some(unescaped.collect())))
-    };
-    text.split(|byte| matches!(byte, b'\n' | b'\r')).filter_map(property).collect()
+    let mut pairs = Vec::new();
+    for line in text.split(|byte| matches!(byte, b'\n' | b'\r')) {
+        let Some(separator) = line.iter().position(|byte| matches!(byte, b'=' | b':')) else { continue };
+        let name = String::from_utf8_lossy(line[..separator].trim_ascii());
+        let value = without_escapes(&line[separator + 1..]);
+        pairs.push((name.into_owned(), Some(value.into())));
+    }
+    pairs
+}
+
+fn without_escapes(text: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::new();
+    let mut bytes = text.iter();
+    while let Some(&byte) = bytes.next() {
+        match byte {
+            b'\\' => plain.extend(bytes.next()),
+            _ => plain.push(byte),
+        }
+    }
+    plain
 }
 
 #[cfg(test)]

@@ -15,16 +15,20 @@ const HOST_SPECIFIC: [&str; 2] = ["localtime", "posixrules"];
 #[derive(Debug)]
 struct Rules(tz::TimeZone);
 
+impl Rules {
+    fn convert(&self, local_micros: i64) -> Result<[i64; 2], jiff::Error> {
+        let as_if_utc = Timestamp::from_microsecond(local_micros)?;
+        let local = tz::TimeZone::UTC.to_datetime(as_if_utc);
+        let first = self.0.to_ambiguous_timestamp(local).compatible()?;
+        let last = self.0.to_ambiguous_timestamp(local).later()?;
+        Ok([first.as_microsecond(), last.as_microsecond()])
+    }
+}
+
 impl ZoneRules for Rules {
     fn unix_micros(&self, local_micros: i64) -> [i64; 2] {
-        let convert = || {
-            let local = tz::TimeZone::UTC.to_datetime(Timestamp::from_microsecond(local_micros)?);
-            let first = self.0.to_ambiguous_timestamp(local).compatible()?;
-            let last = self.0.to_ambiguous_timestamp(local).later()?;
-            Ok::<_, jiff::Error>([first.as_microsecond(), last.as_microsecond()])
-        };
         // The library ends at the year 9999.
-        convert().unwrap_or([local_micros; 2])
+        self.convert(local_micros).unwrap_or([local_micros; 2])
     }
 }
 
@@ -33,17 +37,30 @@ pub(crate) fn find(name: &str) -> Option<TimeZone> {
     if HOST_SPECIFIC.iter().any(|file| file.eq_ignore_ascii_case(name)) {
         return None;
     }
-    let abbreviated = ABBREVIATED.iter().find(|(short, _)| short.eq_ignore_ascii_case(name));
-    let zone = tz::TimeZone::get(abbreviated.map_or(name, |(_, long)| long)).ok()?;
+    let zone = tz::TimeZone::get(unabbreviated(name)).ok()?;
     let name = zone.iana_name()?.to_owned();
-    Some(TimeZone::new(name, Arc::new(Rules(zone))))
+    let rules = Arc::new(Rules(zone));
+    Some(TimeZone::new(name, rules))
+}
+
+fn unabbreviated(name: &str) -> &str {
+    for (short, long) in ABBREVIATED {
+        if short.eq_ignore_ascii_case(name) {
+            return long;
+        }
+    }
+    name
 }
 
 /// Returns whether a value of PostgreSQL's `TimeZone` setting equals UTC throughout the coming year.
 pub(crate) fn is_utc(setting: &str) -> bool {
-    let Ok(zone) = tz::TimeZone::get(setting).or_else(|_| tz::TimeZone::posix(setting)) else { return false };
+    let zone = tz::TimeZone::get(setting).or_else(|_| tz::TimeZone::posix(setting));
+    let Ok(zone) = zone else { return false };
     let now = Timestamp::now();
-    (0..12).all(|month| zone.to_offset(now + SignedDuration::from_hours(month * 30 * 24)) == tz::Offset::UTC)
+    (0..12).all(|month| {
+        let time = now + SignedDuration::from_hours(month * 30 * 24);
+        zone.to_offset(time) == tz::Offset::UTC
+    })
 }
 
 #[cfg(test)]

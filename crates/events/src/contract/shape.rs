@@ -1,6 +1,7 @@
 //! Reduces a JSON Schema to what a consumer's code depends on: fields, their types, and which of them are required.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ptr;
 
 use referencing::{Draft, Resolver};
 use serde_json::Value;
@@ -40,94 +41,178 @@ pub(super) struct Shape<'a> {
 impl<'a> Shape<'a> {
     /// Returns the alternatives for a value to which all `nodes` apply.
     pub(super) fn alternatives(nodes: &[Node<'a>]) -> Vec<Self> {
-        nodes.iter().fold(vec![Self::default()], |shapes, node| product(&shapes, &expand(node, &mut Vec::new())))
+        let mut shapes = vec![Self::default()];
+        for node in nodes {
+            let expanded = expand(node, &mut Vec::new());
+            shapes = product(&shapes, &expanded);
+        }
+        shapes
     }
 
     /// Returns the fields that have a fixed value, by which a consumer distinguishes alternatives.
     pub(super) fn tags(&self) -> BTreeMap<&'a str, &'a Value> {
-        let tag = |(step, nodes): (&Step<'a>, &Vec<Node<'a>>)| match (step, Self::alternatives(nodes).as_slice()) {
-            (Step::Field(name), [only]) => Some((*name, only.constant?)),
-            _ => None,
-        };
-        self.parts.iter().filter_map(tag).collect()
+        let mut tags = BTreeMap::new();
+        for (step, nodes) in &self.parts {
+            if let Step::Field(name) = step
+                && let [only] = Self::alternatives(nodes).as_slice()
+                && let Some(constant) = only.constant
+            {
+                tags.insert(*name, constant);
+            }
+        }
+        tags
     }
 
+    /// Returns whether the value may have the JSON Schema type with this name.
     pub(super) fn may_be(&self, name: &str) -> bool {
-        self.types.as_ref().is_none_or(|types| types.contains(name) || (name == "integer" && types.contains("number")))
+        let Some(types) = &self.types else { return true };
+        let is_within_number = name == "integer" && types.contains("number");
+        types.contains(name) || is_within_number
     }
 
     /// Reads the keywords of one subschema, without those that combine others.
     fn own(node: &Node<'a>) -> Self {
-        let members = |keyword| node.schema.get(keyword).and_then(Value::as_object).into_iter().flatten();
-        let object = |keyword| node.schema.get(keyword).filter(|value| value.is_object());
-        let required: BTreeSet<&str> = list(node.schema, "required").filter_map(Value::as_str).collect();
-        let fields = members("properties").filter(|(_, schema)| **schema != false);
-        // Before draft 2020-12, `items` with an array meant `prefixItems`.
-        let elements = list(node.schema, "prefixItems").chain(list(node.schema, "items")).enumerate();
-        let described = (fields.map(|(name, schema)| (Step::Field(name), schema)))
-            .chain(members("patternProperties").map(|(pattern, schema)| (Step::Members(pattern), schema)))
-            .chain(object("additionalProperties").map(|schema| (Step::Members(""), schema)))
-            .chain(elements.map(|(index, schema)| (Step::Element(index), schema)))
-            .chain(object("items").map(|schema| (Step::OtherElements, schema)));
-        let mut parts: BTreeMap<_, _> = required.iter().map(|name| (Step::Field(name), Vec::new())).collect();
-        parts.extend(described.map(|(step, schema)| (step, vec![node.child(schema)])));
-        let only_member = list(node.schema, "enum").next().filter(|_| list(node.schema, "enum").count() == 1);
-        Self { types: types_of(node.schema), constant: node.schema.get("const").or(only_member), required, parts }
+        let schema = node.schema;
+        let required: BTreeSet<&str> = list(schema, "required").filter_map(Value::as_str).collect();
+        let mut parts = BTreeMap::new();
+        for name in &required {
+            parts.insert(Step::Field(name), Vec::new());
+        }
+        for (step, subschema) in subschemas(schema) {
+            parts.insert(step, vec![node.child(subschema)]);
+        }
+        Self { types: types_of(schema), constant: constant_of(schema), required, parts }
     }
 
     /// Returns the shape of a value that has both shapes, unless no value can.
     fn and(&self, other: &Self) -> Option<Self> {
         let mut both = self.clone();
-        let names = self.types.iter().chain(&other.types).flatten().copied();
-        both.types = (self.types.is_some() || other.types.is_some())
-            .then(|| names.filter(|name| self.may_be(name) && other.may_be(name)).collect());
+        if self.types.is_some() || other.types.is_some() {
+            let mut types = self.types.clone().unwrap_or_default();
+            types.extend(other.types.iter().flatten());
+            types.retain(|name| self.may_be(name) && other.may_be(name));
+            if types.is_empty() {
+                return None;
+            }
+            both.types = Some(types);
+        }
         both.constant = self.constant.or(other.constant);
         both.required.extend(&other.required);
         for (step, nodes) in &other.parts {
-            let own = both.parts.entry(*step).or_default();
+            let known = both.parts.entry(*step).or_default();
             for node in nodes {
-                if !own.iter().any(|known| std::ptr::eq(known.schema, node.schema)) {
-                    own.push(node.clone());
+                let is_known = known.iter().any(|known| ptr::eq(known.schema, node.schema));
+                if !is_known {
+                    known.push(node.clone());
                 }
             }
         }
-        Some(both).filter(|both| both.types.as_ref().is_none_or(|types| !types.is_empty()))
+        Some(both)
     }
 }
 
 impl<'a> Node<'a> {
     /// Enters a subschema, whose `$id` may change the base of its references.
     pub(super) fn child(&self, schema: &'a Value) -> Self {
-        let resolver = self.resolver.in_subresource(Draft::default().create_resource_ref(schema));
-        Self { schema, resolver: resolver.unwrap_or_else(|_| self.resolver.clone()) }
+        let resource = Draft::default().create_resource_ref(schema);
+        let resolver = match self.resolver.in_subresource(resource) {
+            Ok(resolver) => resolver,
+            Err(_) => self.resolver.clone(),
+        };
+        Self { schema, resolver }
     }
 
+    /// Follows `$ref`.
     fn target(&self) -> Option<Self> {
-        let (schema, resolver, _) = self.resolver.lookup(self.schema.get("$ref")?.as_str()?).ok()?.into_inner();
+        let reference = self.schema.get("$ref")?.as_str()?;
+        let resolved = self.resolver.lookup(reference).ok()?;
+        let (schema, resolver, _) = resolved.into_inner();
         Some(Self { schema, resolver })
     }
 }
 
 /// Resolves `$ref`, `allOf`, `anyOf` and `oneOf`. `open` has the subschemas that are being expanded, to end a cycle.
 fn expand<'a>(node: &Node<'a>, open: &mut Vec<&'a Value>) -> Vec<Shape<'a>> {
-    if open.iter().any(|schema| std::ptr::eq(*schema, node.schema)) {
+    let is_cycle = open.iter().any(|schema| ptr::eq(*schema, node.schema));
+    if is_cycle {
         return vec![Shape::default()];
     }
     open.push(node.schema);
     let mut shapes = vec![Shape::own(node)];
-    for other in node.target().into_iter().chain(list(node.schema, "allOf").map(|schema| node.child(schema))) {
-        shapes = product(&shapes, &expand(&other, open));
+    if let Some(target) = node.target() {
+        shapes = product(&shapes, &expand(&target, open));
     }
-    for keyword in ["anyOf", "oneOf"].into_iter().filter(|keyword| node.schema.get(keyword).is_some()) {
-        let branches = list(node.schema, keyword).flat_map(|schema| expand(&node.child(schema), open));
-        shapes = product(&shapes, &branches.collect::<Vec<_>>());
+    for schema in list(node.schema, "allOf") {
+        shapes = product(&shapes, &expand(&node.child(schema), open));
+    }
+    for keyword in ["anyOf", "oneOf"] {
+        if node.schema.get(keyword).is_none() {
+            continue;
+        }
+        let mut branches = Vec::new();
+        for schema in list(node.schema, keyword) {
+            branches.extend(expand(&node.child(schema), open));
+        }
+        shapes = product(&shapes, &branches);
     }
     open.pop();
     shapes
 }
 
+/// Combines each shape with each of the others.
 fn product<'a>(shapes: &[Shape<'a>], others: &[Shape<'a>]) -> Vec<Shape<'a>> {
-    shapes.iter().flat_map(|shape| others.iter().filter_map(|other| shape.and(other))).take(MAX_SHAPES).collect()
+    let mut combined = Vec::new();
+    for shape in shapes {
+        for other in others {
+            combined.extend(shape.and(other));
+            if combined.len() == MAX_SHAPES {
+                return combined;
+            }
+        }
+    }
+    combined
+}
+
+/// Returns the subschemas that describe the parts of a value.
+fn subschemas(schema: &Value) -> Vec<(Step<'_>, &Value)> {
+    let mut found = Vec::new();
+    for (name, subschema) in members(schema, "properties") {
+        let is_forbidden = *subschema == false;
+        if !is_forbidden {
+            found.push((Step::Field(name), subschema));
+        }
+    }
+    for (pattern, subschema) in members(schema, "patternProperties") {
+        found.push((Step::Members(pattern), subschema));
+    }
+    if let Some(subschema @ Value::Object(_)) = schema.get("additionalProperties") {
+        found.push((Step::Members(""), subschema));
+    }
+    // Before draft 2020-12, `items` with an array meant `prefixItems`.
+    let elements = list(schema, "prefixItems").chain(list(schema, "items"));
+    for (index, subschema) in elements.enumerate() {
+        found.push((Step::Element(index), subschema));
+    }
+    if let Some(subschema @ Value::Object(_)) = schema.get("items") {
+        found.push((Step::OtherElements, subschema));
+    }
+    found
+}
+
+/// Returns the only value that a schema allows, by `const` or by an `enum` with one member.
+fn constant_of(schema: &Value) -> Option<&Value> {
+    if let Some(constant) = schema.get("const") {
+        return Some(constant);
+    }
+    match schema.get("enum")?.as_array()?.as_slice() {
+        [only] => Some(only),
+        _ => None,
+    }
+}
+
+fn members<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
+    let object = schema.get(keyword).and_then(Value::as_object);
+    object.into_iter().flatten()
 }
 
 fn list<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
@@ -135,7 +220,20 @@ fn list<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = &'a Value>
 }
 
 fn types_of(schema: &Value) -> Option<BTreeSet<&str>> {
-    let type_of = |value: &Value| match value {
+    match schema.get("type") {
+        Some(Value::String(name)) => return Some(BTreeSet::from([name.as_str()])),
+        Some(Value::Array(names)) => return Some(names.iter().filter_map(Value::as_str).collect()),
+        _ => {}
+    }
+    if let Some(Value::Array(values)) = schema.get("enum") {
+        return Some(values.iter().map(type_of).collect());
+    }
+    let constant = schema.get("const")?;
+    Some(BTreeSet::from([type_of(constant)]))
+}
+
+fn type_of(value: &Value) -> &'static str {
+    match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
         Value::Number(number) if number.is_f64() => "number",
@@ -143,11 +241,5 @@ fn types_of(schema: &Value) -> Option<BTreeSet<&str>> {
         Value::String(_) => "string",
         Value::Array(_) => "array",
         Value::Object(_) => "object",
-    };
-    match (schema.get("type"), schema.get("enum"), schema.get("const")) {
-        (Some(Value::String(name)), ..) => Some([name.as_str()].into()),
-        (Some(Value::Array(names)), ..) => Some(names.iter().filter_map(Value::as_str).collect()),
-        (_, Some(Value::Array(values)), _) => Some(values.iter().map(type_of).collect()),
-        (_, _, constant) => constant.map(|value| [type_of(value)].into()),
     }
 }

@@ -5,7 +5,7 @@ mod inspect;
 use std::collections::BTreeMap;
 
 use prost::Message as _;
-use prost_reflect::{DynamicMessage, MessageDescriptor};
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use walpost_core::diagnostics::row_error::RowError;
@@ -21,8 +21,34 @@ const MAX_NESTING: usize = 100;
 
 #[derive(Debug)]
 pub(super) struct Encoder {
-    /// Each message with the indexes that lead to it. The top-level ones come first, in file order. Never empty.
-    messages: Vec<(Vec<usize>, MessageDescriptor)>,
+    /// The top-level messages come first, in file order. Never empty.
+    messages: Vec<MessageType>,
+}
+
+#[derive(Debug, Clone)]
+struct MessageType {
+    /// The indexes that lead from the file to this message.
+    path: Vec<usize>,
+    descriptor: MessageDescriptor,
+}
+
+impl MessageType {
+    /// A nested message needs its full name, so that an event's type cannot select one by chance.
+    fn is_named(&self, name: &str) -> bool {
+        let is_top_level = self.path.len() == 1;
+        self.descriptor.full_name() == name || (is_top_level && self.descriptor.name() == name)
+    }
+
+    /// Writes the path as a counted list of indexes. The path `[0]` is abbreviated to an empty list.
+    fn write_path(&self, output: &mut Vec<u8>) {
+        if self.path == [0] {
+            return write_count(0, output);
+        }
+        write_count(self.path.len(), output);
+        for &index in &self.path {
+            write_count(index, output);
+        }
+    }
 }
 
 /// The text of each file by its name. The well-known types are built in.
@@ -39,52 +65,74 @@ impl FileResolver for Sources {
 
 impl Encoder {
     pub(super) fn new(text: &str, references: &[(String, String)]) -> Result<Self, String> {
-        let sources: BTreeMap<_, _> = references.iter().cloned().chain([(ROOT.to_owned(), text.to_owned())]).collect();
+        let mut sources: BTreeMap<_, _> = references.iter().cloned().collect();
+        sources.insert(ROOT.to_owned(), text.to_owned());
         if sources.values().any(|text| nesting(text) > MAX_NESTING) {
             return Err(format!("it has more than {MAX_NESTING} levels of nesting"));
         }
         let mut compiler = Compiler::with_file_resolver(Sources(sources));
         compiler.open_file(ROOT).map_err(|error| error.to_string())?;
         let file = compiler.descriptor_pool().get_file_by_name(ROOT);
-        let top_level = file.iter().flat_map(prost_reflect::FileDescriptor::messages).enumerate();
-        let mut messages: Vec<_> = top_level.map(|(index, message)| (vec![index], message)).collect();
-        let mut next = 0;
-        while let Some((path, parent)) = messages.get(next).cloned() {
-            // A map's entry type is not in the schema's text, which is what Confluent's Java client counts in.
-            let children = parent.child_messages().filter(|child| !child.is_map_entry()).enumerate();
-            messages.extend(children.map(|(index, child)| ([&path[..], &[index]].concat(), child)));
-            next += 1;
+        let messages = file.as_ref().map(message_types).unwrap_or_default();
+        if messages.is_empty() {
+            return Err("it defines no message".to_owned());
         }
-        if messages.is_empty() { Err("it defines no message".to_owned()) } else { Ok(Self { messages }) }
+        Ok(Self { messages })
     }
 
     pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<(), RowError> {
-        // A nested message needs its full name, so that an event's type cannot select one by chance.
-        let is_named = |(path, message): &&(Vec<usize>, MessageDescriptor)| {
-            message.full_name() == name || (path.len() == 1 && message.name() == name)
-        };
-        let (path, descriptor) = self.messages.iter().find(is_named).unwrap_or(&self.messages[0]);
+        let named = self.messages.iter().find(|message| message.is_named(name));
+        let message_type = named.unwrap_or(&self.messages[0]);
+        let descriptor = &message_type.descriptor;
         let value = json::raw(payload)?;
         let message = convert(descriptor, value.get());
         inspect::message(descriptor, value, message.is_none())?;
-        let message = message.ok_or_else(|| Mismatch::new(format!("is not a valid {}", descriptor.full_name())))?;
-        // The path to the message is a counted list of indexes. The path [0] is abbreviated to an empty list.
-        let path = if path[..] == [0] { &[] } else { &path[..] };
-        write_count(path.len(), output);
-        path.iter().for_each(|index| write_count(*index, output));
-        Ok(message.encode(output).map_err(|error| Mismatch::new(error.to_string()))?)
+        let Some(message) = message else {
+            return Err(Mismatch::new(format!("is not a valid {}", descriptor.full_name())).into());
+        };
+        message_type.write_path(output);
+        message.encode(output).map_err(|error| Mismatch::new(error.to_string()))?;
+        Ok(())
     }
+}
+
+/// Lists the messages of a file, breadth first.
+fn message_types(file: &FileDescriptor) -> Vec<MessageType> {
+    let mut messages = Vec::new();
+    for (index, descriptor) in file.messages().enumerate() {
+        messages.push(MessageType { path: vec![index], descriptor });
+    }
+    let mut next = 0;
+    while let Some(parent) = messages.get(next).cloned() {
+        // A map's entry type is not in the schema's text, which is what Confluent's Java client counts in.
+        let children = parent.descriptor.child_messages().filter(|child| !child.is_map_entry());
+        for (index, descriptor) in children.enumerate() {
+            let mut path = parent.path.clone();
+            path.push(index);
+            messages.push(MessageType { path, descriptor });
+        }
+        next += 1;
+    }
+    messages
 }
 
 /// Drops the library's error, because it may quote the value.
 fn convert(descriptor: &MessageDescriptor, json: &str) -> Option<DynamicMessage> {
-    DynamicMessage::deserialize(descriptor.clone(), &mut serde_json::Deserializer::from_str(json)).ok()
+    let mut deserializer = serde_json::Deserializer::from_str(json);
+    DynamicMessage::deserialize(descriptor.clone(), &mut deserializer).ok()
 }
 
+/// Returns the greatest depth of braces.
 fn nesting(text: &str) -> usize {
-    let depths = text.bytes().scan(0_usize, |depth, byte| {
-        *depth = (*depth + usize::from(byte == b'{')).saturating_sub(usize::from(byte == b'}'));
-        Some(*depth)
-    });
-    depths.max().unwrap_or(0)
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    for byte in text.bytes() {
+        match byte {
+            b'{' => depth += 1,
+            b'}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
 }

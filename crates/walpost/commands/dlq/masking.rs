@@ -30,19 +30,41 @@ impl<'a> Masking<'a> {
 
     /// Returns the text to show for a column. Only what a record would reveal is shown.
     pub(super) fn column(self, name: &str, text: &[u8]) -> Vec<u8> {
-        let (options, extensions) = (self.router.options(), self.router.extensions());
-        if name == options.table_field_event_payload {
-            let bytes = text.starts_with(b"\\x").then(|| parse_bytea(text).ok()).flatten();
-            return self.redactor.masked(bytes.as_deref().unwrap_or(text)).unwrap_or_else(|_| MASK.into());
+        if self.is_payload(name) {
+            return self.payload(text);
         }
-        let mut placements = options.table_fields_additional_placement.iter().filter(|placed| placed.column == name);
-        let is_redacted = placements
-            .any(|placed| matches!(&placed.target, Target::Header(header) if self.redactor.redacts_header(header)));
-        let is_read =
-            self.router.required_columns().into_iter().chain(self.router.optional_columns()).any(|read| read == name);
-        let has_headers =
-            [&extensions.headers_column, &extensions.trace_column].map(Option::as_deref).contains(&Some(name));
-        if is_read && !is_redacted && !has_headers { text.to_vec() } else { MASK.into() }
+        let is_shown = self.is_read(name) && !self.becomes_redacted_header(name) && !self.holds_headers(name);
+        if is_shown { text.to_vec() } else { MASK.into() }
+    }
+
+    fn is_payload(self, column: &str) -> bool {
+        column == self.router.options().table_field_event_payload
+    }
+
+    fn payload(self, text: &[u8]) -> Vec<u8> {
+        let is_bytea = text.starts_with(b"\\x");
+        let bytes = if is_bytea { parse_bytea(text).ok() } else { None };
+        let payload = bytes.as_deref().unwrap_or(text);
+        self.redactor.masked(payload).unwrap_or_else(|_| MASK.into())
+    }
+
+    fn is_read(self, column: &str) -> bool {
+        let mut read = self.router.required_columns();
+        read.extend(self.router.optional_columns());
+        read.contains(&column)
+    }
+
+    fn becomes_redacted_header(self, column: &str) -> bool {
+        let placements = &self.router.options().table_fields_additional_placement;
+        placements.iter().any(|placed| match &placed.target {
+            Target::Header(header) => placed.column == column && self.redactor.redacts_header(header),
+            _ => false,
+        })
+    }
+
+    fn holds_headers(self, column: &str) -> bool {
+        let extensions = self.router.extensions();
+        extensions.headers_column.as_deref() == Some(column) || extensions.trace_column.as_deref() == Some(column)
     }
 
     /// Masks the row, and replaces the record's value with the masked payload. The stored record cannot be trusted,
@@ -50,10 +72,15 @@ impl<'a> Masking<'a> {
     pub(super) fn dead_letter(self, mut entry: DeadLetter) -> DeadLetter {
         let (insert, payload) = self.row(&entry).unwrap_or_default();
         entry.row.insert = insert;
-        if let Some(record) = &mut entry.record {
-            record.value = record.value.as_ref().map(|_| payload.unwrap_or_else(|| MASK.into()));
-            for header in record.headers.iter_mut().filter(|header| self.redactor.redacts_header(&header.name)) {
-                header.value = header.value.as_ref().map(|_| MASK.into());
+        let Some(record) = &mut entry.record else { return entry };
+        if let Some(value) = &mut record.value {
+            *value = payload.unwrap_or_else(|| MASK.into());
+        }
+        for header in &mut record.headers {
+            if let Some(value) = &mut header.value
+                && self.redactor.redacts_header(&header.name)
+            {
+                *value = MASK.into();
             }
         }
         entry
@@ -63,14 +90,23 @@ impl<'a> Masking<'a> {
     fn row(self, entry: &DeadLetter) -> Option<(Bytes, Option<Bytes>)> {
         let Ok(Message::Relation(relation)) = &Message::parse(&entry.row.relation) else { return None };
         let Ok(Message::Insert(insert)) = &Message::parse(&entry.row.insert) else { return None };
-        let columns = || relation.columns.iter().zip(&insert.new.cells);
-        let texts: Vec<_> = columns().map(|(column, cell)| Some(self.column(column.name, cell.bytes()?))).collect();
-        let cells = columns().zip(&texts).map(|((_, cell), text)| text.as_deref().map_or(*cell, Cell::Text));
+        let mut texts = Vec::new();
+        let mut payload = None;
+        for (column, cell) in relation.columns.iter().zip(&insert.new.cells) {
+            let text = cell.bytes().map(|text| self.column(column.name, text));
+            if self.is_payload(column.name) {
+                payload = text.clone().map(Bytes::from);
+            }
+            texts.push(text);
+        }
+        let mut masked = Tuple { cells: insert.new.cells.iter().take(texts.len()).copied().collect() };
+        for (cell, text) in masked.cells.iter_mut().zip(&texts) {
+            if let Some(text) = text {
+                *cell = Cell::Text(text);
+            }
+        }
         let mut encoded = BytesMut::new();
-        Message::Insert(Insert { relation: insert.relation, new: Tuple { cells: cells.collect() } })
-            .encode(&mut encoded);
-        let name = &self.router.options().table_field_event_payload;
-        let payload = columns().zip(texts).find(|((column, _), _)| column.name == name).and_then(|(_, text)| text);
-        Some((encoded.freeze(), payload.map(Bytes::from)))
+        Message::Insert(Insert { relation: insert.relation, new: masked }).encode(&mut encoded);
+        Some((encoded.freeze(), payload))
     }
 }

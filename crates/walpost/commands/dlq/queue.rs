@@ -9,7 +9,8 @@ use crate::commands::hint::quoted;
 /// Returns the options that select the open dead letters in the queue of `affected`.
 pub(super) async fn options(admin: &AnyDlqAdmin, affected: &Affected) -> Result<String, Error> {
     let outbox = quoted(&affected.outbox.to_string());
-    let Some(key) = &affected.key else { return Ok(format!("--outbox {outbox}")) };
+    let by_outbox = format!("--outbox {outbox}");
+    let Some(key) = &affected.key else { return Ok(by_outbox) };
     let filter = Filter {
         outbox: Some(affected.outbox.clone()),
         key: Some(key.clone()),
@@ -17,23 +18,30 @@ pub(super) async fn options(admin: &AnyDlqAdmin, affected: &Affected) -> Result<
         ..Filter::default()
     };
     let same_key = admin.list(&filter, -1).await?;
-    let by_key = format!("--outbox {outbox} --key {}", quoted(key));
+    let by_key = format!("{by_outbox} --key {}", quoted(key));
     Ok(narrowed(by_key, &same_key, affected.first))
 }
 
 /// Narrows `by_key`, because `--key` also matches other routes with the same key. Adds `--topic` if that excludes them,
 /// and otherwise lists IDs.
-fn narrowed(by_key: String, same_key: &[Listed], first: i64) -> String {
-    let Some(first) = same_key.iter().find(|entry| entry.id == first) else { return by_key };
-    let (ours, others): (Vec<&Listed>, Vec<&Listed>) = same_key.iter().partition(|entry| entry.route == first.route);
-    if others.is_empty() {
+fn narrowed(by_key: String, same_key: &[Listed], first_id: i64) -> String {
+    let Some(first) = same_key.iter().find(|entry| entry.id == first_id) else { return by_key };
+    let is_in_queue = |entry: &Listed| entry.route == first.route;
+    if same_key.iter().all(is_in_queue) {
         return by_key;
     }
-    let has_topic = |entry: &&Listed| entry.topic == first.topic;
-    match &first.topic {
-        Some(topic) if ours.iter().all(has_topic) && !others.iter().any(has_topic) => {
-            format!("{by_key} --topic {}", quoted(topic))
-        }
-        _ => format!("--id {}", ours.iter().map(|entry| entry.id.to_string()).collect::<Vec<_>>().join(",")),
+    let has_topic = |entry: &Listed| entry.topic == first.topic;
+    let topic_selects_queue = same_key.iter().all(|entry| has_topic(entry) == is_in_queue(entry));
+    if let Some(topic) = &first.topic
+        && topic_selects_queue
+    {
+        return format!("{by_key} --topic {}", quoted(topic));
     }
+    let mut ids = Vec::new();
+    for entry in same_key {
+        if is_in_queue(entry) {
+            ids.push(entry.id.to_string());
+        }
+    }
+    format!("--id {}", ids.join(","))
 }

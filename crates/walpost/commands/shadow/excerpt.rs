@@ -11,46 +11,81 @@ const LENGTH: usize = 70;
 
 /// Returns two lines for each part: walpost's version and the topic's.
 pub(super) fn describe(parts: &[Part], ours: &Record, theirs: &Consumed<'_>) -> String {
-    let lines = |part: &Part| {
-        let (name, [ours, theirs]) = match part {
-            Part::Key => ("key", excerpts([ours.key.as_deref(), theirs.key])),
-            Part::Value => ("value", excerpts([ours.value.as_deref(), theirs.value])),
-            Part::Headers => {
-                let (ours, theirs) = (joined(&compare::headers_of(ours)), joined(&theirs.headers));
-                ("headers", excerpts([Some(&ours), Some(&theirs)]))
-            }
-            Part::Timestamp => ("timestamp", [ours.timestamp_ms, theirs.timestamp_ms].map(|time| time.to_string())),
-            Part::Partition => ("partition", [ours.partition.unwrap_or(-1), theirs.partition].map(|at| at.to_string())),
+    let mut lines = Vec::new();
+    for part in parts {
+        let name = match part {
+            Part::Key => "key",
+            Part::Value => "value",
+            Part::Headers => "headers",
+            Part::Timestamp => "timestamp",
+            Part::Partition => "partition",
         };
-        format!("{name} from walpost: {ours}\n{name} in the topic: {theirs}")
-    };
-    parts.iter().map(lines).collect::<Vec<_>>().join("\n")
+        let [our_text, their_text] = versions(part, ours, theirs);
+        lines.push(format!("{name} from walpost: {our_text}"));
+        lines.push(format!("{name} in the topic: {their_text}"));
+    }
+    lines.join("\n")
 }
 
+/// Returns walpost's version of a part, and the topic's.
+fn versions(part: &Part, ours: &Record, theirs: &Consumed<'_>) -> [String; 2] {
+    match part {
+        Part::Key => excerpts([ours.key.as_deref(), theirs.key]),
+        Part::Value => excerpts([ours.value.as_deref(), theirs.value]),
+        Part::Headers => {
+            let our_headers = joined(&compare::headers_of(ours));
+            let their_headers = joined(&theirs.headers);
+            excerpts([Some(&our_headers), Some(&their_headers)])
+        }
+        Part::Timestamp => [ours.timestamp_ms.to_string(), theirs.timestamp_ms.to_string()],
+        Part::Partition => {
+            let our_partition = ours.partition.unwrap_or(-1);
+            [our_partition.to_string(), theirs.partition.to_string()]
+        }
+    }
+}
+
+/// Formats headers as `name=value, name=value`.
 fn joined(headers: &[Header<'_>]) -> Vec<u8> {
-    let text = |(name, value): Header<'_>| [name.as_bytes(), b"=", value.unwrap_or(b"(null)")].concat();
-    compare::comparable(headers).into_iter().map(text).collect::<Vec<_>>().join(&b", "[..])
+    let mut text = Vec::new();
+    for (name, value) in compare::comparable(headers) {
+        if !text.is_empty() {
+            text.extend_from_slice(b", ");
+        }
+        text.extend_from_slice(name.as_bytes());
+        text.push(b'=');
+        text.extend_from_slice(value.unwrap_or(b"(null)"));
+    }
+    text
 }
 
 /// Returns both values around their first difference, with unprintable bytes escaped.
 fn excerpts(values: [Option<&[u8]>; 2]) -> [String; 2] {
     let [ours, theirs] = values.map(Option::unwrap_or_default);
-    let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
-    let start = if ours.len().max(theirs.len()) <= LENGTH { 0 } else { same.saturating_sub(CONTEXT) };
-    values.map(|value| {
-        let Some(value) = value else { return "(null)".to_owned() };
-        let end = value.len().min(start + LENGTH);
-        let dots = |is_cut| if is_cut { "…" } else { "" };
-        let escaped = |byte: &u8| {
-            if matches!(byte, b' '..=b'~') { char::from(*byte).to_string() } else { format!("\\x{byte:02x}") }
-        };
-        format!(
-            "{}{}{}",
-            dots(start > 0),
-            value[start..end].iter().map(escaped).collect::<String>(),
-            dots(end < value.len())
-        )
-    })
+    let pairs = ours.iter().zip(theirs);
+    let equal_bytes = pairs.take_while(|(a, b)| a == b).count();
+    let are_short = ours.len() <= LENGTH && theirs.len() <= LENGTH;
+    let start = if are_short { 0 } else { equal_bytes.saturating_sub(CONTEXT) };
+    values.map(|value| excerpt(value, start))
+}
+
+fn excerpt(value: Option<&[u8]>, start: usize) -> String {
+    let Some(value) = value else { return "(null)".to_owned() };
+    let end = value.len().min(start + LENGTH);
+    let mut text = String::new();
+    if start > 0 {
+        text.push('…');
+    }
+    for &byte in &value[start..end] {
+        match byte {
+            b' '..=b'~' => text.push(char::from(byte)),
+            _ => text += &format!("\\x{byte:02x}"),
+        }
+    }
+    if end < value.len() {
+        text.push('…');
+    }
+    text
 }
 
 #[cfg(test)]

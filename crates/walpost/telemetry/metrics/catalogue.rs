@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::session::View;
+use walpost_core::time::Moment;
+use walpost_core::wal::session::{Counters, View};
 
 use super::{Facts, Kind, Metric, Values, number};
 use crate::telemetry::recorder::class_label;
-use crate::telemetry::status::StreamSnapshot;
+use crate::telemetry::status::{StreamSnapshot, Totals};
 
 /// The values of `wal_status`, and `missing` for a slot that does not exist.
 const WAL_STATUSES: [&str; 5] = ["reserved", "extended", "unreserved", "lost", "missing"];
@@ -56,9 +57,9 @@ metrics! {
         to.of(&[&about.relay, &about.slot, &about.database, env!("CARGO_PKG_VERSION")], 1.0);
     };
     /// 1 if `/livez` would return 200, otherwise 0.
-    Gauge "walpost_live" [] = |facts, to| to.put(f64::from(u8::from(facts.health.is_live())));
+    Gauge "walpost_live" [] = |facts, to| to.flag(facts.health.is_live());
     /// 1 if `/readyz` would return 200, otherwise 0.
-    Gauge "walpost_ready" [] = |facts, to| to.put(f64::from(u8::from(facts.health.is_ready())));
+    Gauge "walpost_ready" [] = |facts, to| to.flag(facts.health.is_ready());
     /// 1 for the relay's current state and 0 for the others.
     Gauge "walpost_state" ["state"] = |facts, to| one_of(to, &STATES, facts.health.state);
     /// Connection attempts that ended and were retried, by cause: `source_lost`, `source_silent`, `postgres` (an error
@@ -66,7 +67,7 @@ metrics! {
     /// relay's previous connection still holds the slot), `checkpoint`, `checkpoint_moved`, `dead_letters`,
     /// `transaction`, `fenced`, `sink`, `unprepared` (setup for `source.create`).
     Counter "walpost_reconnects_total" ["cause"] = |facts, to| {
-        from_zero(to, &RECONNECT_CAUSES, &facts.snapshot.totals.reconnects);
+        from_zero(to, &RECONNECT_CAUSES, &facts.totals().reconnects);
     };
 
     /// The relay's lag in seconds. It is the longest of: the age of the oldest received transaction that is not fully
@@ -83,8 +84,12 @@ metrics! {
     Gauge "walpost_pending_events" [] = |facts, to| to.put_known(facts.pending_events());
     /// Commit time of the last settled transaction, as a Unix timestamp. An old value is normal for an idle outbox.
     Gauge "walpost_last_settled_commit_time_seconds" [] = |facts, to| {
-        let micros = facts.snapshot.last.as_ref().and_then(|view| view.last_settled).map(|time| time.unix_micros());
-        to.put_known(micros.and_then(|micros| u64::try_from(micros).ok()).map(|micros| number(micros) / 1e6));
+        if let Some(view) = &facts.snapshot.last
+            && let Some(time) = view.last_settled
+            && let Ok(micros) = u64::try_from(time.unix_micros())
+        {
+            to.put(number(micros) / 1e6);
+        }
     };
     /// WAL position up to which the stream was received, as a byte offset.
     Gauge "walpost_received_position_bytes" [] = |facts, to| position(facts, to, |view| view.received);
@@ -109,33 +114,34 @@ metrics! {
         }
     };
     /// Transactions received in full, including those without outbox rows.
-    Counter "walpost_transactions_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.transactions));
+    Counter "walpost_transactions_total" [] = |facts, to| to.count(facts.counters().transactions);
     /// Inserts received for tables that are not outboxes. A narrower publication would avoid this traffic.
-    Counter "walpost_other_inserts_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.other_inserts));
+    Counter "walpost_other_inserts_total" [] = |facts, to| to.count(facts.counters().other_inserts);
     /// Rows that were received again and skipped because they were already settled.
-    Counter "walpost_skipped_rows_total" [] = |facts, to| to.put(number(facts.snapshot.totals.counters.skipped_rows));
+    Counter "walpost_skipped_rows_total" [] = |facts, to| to.count(facts.counters().skipped_rows);
     /// Column values that were published as null, as the column's DEFAULT or as a different value, because Debezium's
     /// format cannot represent them. The log event `value_lost` names the column.
-    Counter "walpost_lossy_values_total" [] = |facts, to| to.put(number(facts.lossy_values));
+    Counter "walpost_lossy_values_total" [] = |facts, to| to.count(facts.lossy_values);
 
     /// Records that the sink acknowledged. Each counts once, even if it was retried.
-    Counter "walpost_delivered_records_total" [] = |facts, to| to.put(number(facts.snapshot.totals.delivered));
+    Counter "walpost_delivered_records_total" [] = |facts, to| to.count(facts.totals().delivered);
     /// Records that the sink rejected or failed to deliver, by class: `row`, `route` (the topic is missing, is
     /// forbidden, or rejects records of this age), `sink` (the broker is unreachable), `withdrawn` (an earlier record
     /// failed), `configuration`. These records are retried.
     Counter "walpost_undelivered_records_total" ["class"] = |facts, to| {
-        from_zero(to, &FAILURE_CLASSES.map(class_label), &facts.snapshot.totals.undelivered);
+        from_zero(to, &FAILURE_CLASSES.map(class_label), &facts.totals().undelivered);
     };
     /// Failed deliveries, each of which leads to a retry or a dead letter. It is the sum of the classes above.
-    Counter "walpost_retries_total" [] = |facts, to| to.put(number(facts.snapshot.totals.undelivered.values().sum()));
+    Counter "walpost_retries_total" [] = |facts, to| to.count(facts.totals().undelivered.values().sum());
     /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the broker is failing) or
     /// `half_open` (retried records are probing it).
     Gauge "walpost_circuit_breaker_state" ["state"] = |facts, to| {
-        one_of(to, &[Breaker::Closed, Breaker::Open, Breaker::HalfOpen].map(Breaker::name), facts.circuit_breaker());
+        let states = [Breaker::Closed, Breaker::Open, Breaker::HalfOpen];
+        one_of(to, &states.map(Breaker::name), facts.circuit_breaker());
     };
     /// Times that the circuit breaker left the state `closed`.
     Counter "walpost_circuit_breaker_opened_total" [] = |facts, to| {
-        to.put(number(facts.measurements.publishing.breaker_openings));
+        to.count(facts.measurements.publishing.breaker_openings);
     };
     /// Seconds for which records waited for the rate limits in `[limits]`.
     Counter "walpost_rate_limited_seconds_total" [] = |facts, to| {
@@ -143,11 +149,11 @@ metrics! {
     };
     /// Times that the sink applied backpressure, because its queue was full or it was waiting for a partition's first
     /// record or for the last batch. A steady increase is normal under load.
-    Counter "walpost_sink_full_total" [] = |facts, to| to.put(number(facts.snapshot.totals.full));
+    Counter "walpost_sink_full_total" [] = |facts, to| to.count(facts.totals().full);
     /// Sink resets after a failed delivery, by outcome: `done` or `failed`.
     Counter "walpost_sink_resets_total" ["outcome"] = |facts, to| {
-        to.of(&["done"], number(facts.snapshot.totals.resets));
-        to.of(&["failed"], number(facts.snapshot.totals.failed_resets));
+        to.count_of(&["done"], facts.totals().resets);
+        to.count_of(&["failed"], facts.totals().failed_resets);
     };
     /// Pending records: read from the WAL but not yet settled.
     Gauge "walpost_owed_records" [] = |facts, to| {
@@ -166,41 +172,45 @@ metrics! {
     };
     /// Seconds since the sink became unreachable, otherwise 0. Brokers are probed after two seconds without a response.
     Gauge "walpost_sink_away_seconds" [] = |facts, to| {
-        let outage = facts.snapshot.sink_away.as_ref();
-        of_stream(facts, to, |_| outage.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
+        let since = facts.snapshot.sink_away.as_ref().map(|(_, since)| *since);
+        of_stream(facts, to, |_| facts.age_or_zero(since));
     };
     /// Seconds for which rows have been held after a failed delivery or because the DLQ is full, by class. Omitted
     /// while no rows are held.
     Gauge "walpost_held_seconds" ["class"] = |facts, to| {
-        let stream = facts.snapshot.link.as_ref();
-        if let Some((failure, since)) = stream.and_then(|stream| stream.view.trouble.as_ref().zip(stream.held_since)) {
+        if let Some(stream) = &facts.snapshot.link
+            && let Some(failure) = &stream.view.trouble
+            && let Some(since) = stream.held_since
+        {
             to.of(&[class_label(failure.class)], facts.seconds_since(since));
         }
     };
 
     /// Rows moved to the DLQ, by cause: `own` (the row failed) or `parked` (an earlier row with its key is in the DLQ).
     Counter "walpost_dead_letters_total" ["cause"] = |facts, to| {
-        to.of(&["own"], number(facts.snapshot.totals.counters.set_aside));
-        to.of(&["parked"], number(facts.snapshot.totals.counters.parked));
+        to.count_of(&["own"], facts.counters().set_aside);
+        to.count_of(&["parked"], facts.counters().parked);
     };
     /// Marked dead letters that were processed, by outcome: `sent`, `returned` (the replay failed) or `dropped`.
     Counter "walpost_dead_letters_ended_total" ["outcome"] = |facts, to| {
-        to.of(&["sent"], number(facts.snapshot.totals.counters.replayed));
-        to.of(&["returned"], number(facts.snapshot.totals.counters.returned));
-        to.of(&["dropped"], number(facts.snapshot.totals.counters.given_up));
+        to.count_of(&["sent"], facts.counters().replayed);
+        to.count_of(&["returned"], facts.counters().returned);
+        to.count_of(&["dropped"], facts.counters().given_up);
     };
     /// Dead letters that have been neither replayed nor dropped.
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
-        to.put_known(facts.snapshot.letters.as_ref().map(|dlq| number(dlq.open)));
+        let Some(dlq) = &facts.snapshot.letters else { return };
+        to.count(dlq.open);
     };
     /// Keys whose later events are parked behind a dead letter.
     Gauge "walpost_parked_keys" [] = |facts, to| {
-        to.put_known(facts.snapshot.letters.as_ref().map(|dlq| number(dlq.parked_keys)));
+        let Some(dlq) = &facts.snapshot.letters else { return };
+        to.count(dlq.parked_keys);
     };
     /// Seconds for which DLQ replay and drop requests have been unreadable, otherwise 0. Publishing is not affected.
     Gauge "walpost_marks_unread_seconds" [] = |facts, to| {
-        let unread = facts.snapshot.marks_unread.as_ref();
-        of_stream(facts, to, |_| unread.map_or(0.0, |(_, since)| facts.seconds_since(*since)));
+        let since = facts.snapshot.marks_unread.as_ref().map(|(_, since)| *since);
+        of_stream(facts, to, |_| facts.age_or_zero(since));
     };
 
     /// In poll mode, the number of buckets that this instance has leased. The instances of a table share 16.
@@ -218,13 +228,13 @@ metrics! {
     /// Times that an outbox was removed from its publication and added back, its publication was altered and restored,
     /// or either was recreated. Rows committed in between may have been skipped, unless the change was one transaction.
     Counter "walpost_publication_breaks_total" [] = |facts, to| {
-        to.put(number(facts.snapshot.server.publication_breaks));
+        to.count(facts.snapshot.server.publication_breaks);
     };
 
     /// Checkpoint writes, by outcome: `written` or `failed`.
     Counter "walpost_checkpoints_total" ["outcome"] = |facts, to| {
-        to.of(&["written"], number(facts.snapshot.totals.checkpoints));
-        to.of(&["failed"], number(facts.snapshot.totals.failed_checkpoints));
+        to.count_of(&["written"], facts.totals().checkpoints);
+        to.count_of(&["failed"], facts.totals().failed_checkpoints);
     };
     /// Seconds since this process last wrote a checkpoint. A high value is normal on an idle server.
     Gauge "walpost_checkpoint_age_seconds" [] = |facts, to| {
@@ -232,7 +242,7 @@ metrics! {
     };
     /// Seconds for which a due checkpoint has remained unwritten, otherwise 0.
     Gauge "walpost_checkpoint_due_seconds" [] = |facts, to| {
-        of_stream(facts, to, |stream| stream.checkpoint_due_since.map_or(0.0, |since| facts.seconds_since(since)));
+        of_stream(facts, to, |stream| facts.age_or_zero(stream.checkpoint_due_since));
     };
 
     /// Bytes of WAL that the slot retains on the server's disk (after `restart_lsn`).
@@ -246,25 +256,31 @@ metrics! {
     /// Bytes of WAL that can be written before the slot may be lost (`safe_wal_size`). Negative once the limit is
     /// exceeded. Omitted if `max_slot_wal_keep_size` is not set.
     Gauge "walpost_slot_safe_bytes" [] = |facts, to| {
-        let safe = facts.slot().and_then(|slot| slot.safe_bytes);
-        to.put_known(safe.map(|bytes| number(bytes.unsigned_abs()) * if bytes < 0 { -1.0 } else { 1.0 }));
+        let Some(bytes) = facts.slot().and_then(|slot| slot.safe_bytes) else { return };
+        let magnitude = number(bytes.unsigned_abs());
+        to.put(if bytes < 0 { -magnitude } else { magnitude });
     };
     /// 1 for the slot's current `wal_status` and 0 for the others. The status is `missing` if the slot does not exist.
     Gauge "walpost_slot_wal_status" ["status"] = |facts, to| {
         let Some(usage) = facts.usage() else { return };
-        let status = usage.slot.as_ref().map_or(Some("missing"), |slot| slot.wal_status.as_deref());
-        if let Some(status) = status {
+        let Some(slot) = &usage.slot else { return one_of(to, &WAL_STATUSES, "missing") };
+        if let Some(status) = &slot.wal_status {
             one_of(to, &WAL_STATUSES, status);
         }
     };
     /// PID of the walsender that reads the slot for this or another relay, or 0 if there is none.
     Gauge "walpost_slot_active_pid" [] = |facts, to| {
-        to.put_known(facts.slot().map(|slot| f64::from(slot.active_pid.unwrap_or_default())));
+        let Some(slot) = facts.slot() else { return };
+        to.put(slot.active_pid.unwrap_or_default().into());
     };
     /// Transactions by which the slot holds back VACUUM of the system catalogs.
     Gauge "walpost_slot_catalog_age_transactions" [] = |facts, to| {
-        let age = facts.slot().and_then(|slot| slot.catalog_age).and_then(|age| u64::try_from(age).ok());
-        to.put_known(age.map(number));
+        if let Some(slot) = facts.slot()
+            && let Some(age) = slot.catalog_age
+            && let Ok(age) = u64::try_from(age)
+        {
+            to.count(age);
+        }
     };
     /// Age in seconds of the oldest open transaction that has written or is prepared, or 0 if there is none.
     /// `restart_lsn` cannot advance past it. Transactions of other roles are visible only with `pg_monitor`.
@@ -273,41 +289,46 @@ metrics! {
     };
     /// Age in seconds of the slot and server metrics, which are omitted once they are 30 s old.
     Gauge "walpost_slot_figures_age_seconds" [] = |facts, to| {
-        to.put_known(facts.snapshot.server.usage.as_ref().map(|(_, at)| facts.seconds_since(*at)));
+        let Some((_, measured_at)) = &facts.snapshot.server.usage else { return };
+        to.put(facts.seconds_since(*measured_at));
     };
     /// Failed queries for the slot and server metrics.
-    Counter "walpost_slot_query_failures_total" [] = |facts, to| to.put(number(facts.snapshot.server.failures));
+    Counter "walpost_slot_query_failures_total" [] = |facts, to| to.count(facts.snapshot.server.failures);
 
     /// 1 while the retained WAL or the pending rows are at or above the warning level of `[guard]`, otherwise 0.
     Gauge "walpost_guard_exceeded" [] = |facts, to| {
-        to.put(f64::from(u8::from(facts.measurements.guard.as_ref().is_some_and(|guard| guard.is_exceeded))));
+        let guard = facts.measurements.guard.as_ref();
+        to.flag(guard.is_some_and(|guard| guard.is_exceeded));
     };
     /// Estimated seconds until the maximum of `[guard]` is reached. Omitted while the backlog is not growing.
     Gauge "walpost_guard_seconds_left" [] = |facts, to| {
-        to.put_known(facts.measurements.guard.as_ref().and_then(|guard| Some(guard.time_left?.as_secs_f64())));
+        let Some(guard) = &facts.measurements.guard else { return };
+        to.put_known(guard.time_left.map(|left| left.as_secs_f64()));
     };
     /// Rows that the running backfill has published. Omitted while none is running.
     Gauge "walpost_backfill_rows" [] = |facts, to| {
-        to.put_known(facts.measurements.backfill.map(|backfill| number(backfill.rows)));
+        let Some(backfill) = facts.measurements.backfill else { return };
+        to.count(backfill.rows);
     };
     /// The planner's estimate of all rows of the running backfill. Omitted while none is running.
     Gauge "walpost_backfill_estimated_rows" [] = |facts, to| {
-        to.put_known(facts.measurements.backfill.and_then(|backfill| backfill.estimate).map(number));
+        let Some(backfill) = facts.measurements.backfill else { return };
+        to.put_known(backfill.estimate.map(number));
     };
     /// Expired rows that the last round of `[retention]` kept, by reason: `unproven`, `dead_letter` or `other_relay`.
     /// Omitted in poll mode, and before the first round.
     Gauge "walpost_retention_kept_rows" ["reason"] = |facts, to| {
         let Some(kept) = facts.measurements.kept_rows else { return };
-        to.of(&["unproven"], number(kept.unproven));
-        to.of(&["dead_letter"], number(kept.dead_letters));
-        to.of(&["other_relay"], number(kept.for_other_relays));
+        to.count_of(&["unproven"], kept.unproven);
+        to.count_of(&["dead_letter"], kept.dead_letters);
+        to.count_of(&["other_relay"], kept.for_other_relays);
     };
     /// Spans by outcome: `exported`, or `dropped` because the queue was full or the receiver failed. Omitted unless
     /// spans are exported.
     Counter "walpost_spans_total" ["outcome"] = |facts, to| {
         let Some(spans) = facts.measurements.spans else { return };
-        to.of(&["exported"], number(spans.exported));
-        to.of(&["dropped"], number(spans.dropped));
+        to.count_of(&["exported"], spans.exported);
+        to.count_of(&["dropped"], spans.dropped);
     };
 
     /// Resident memory of the process in bytes.
@@ -318,6 +339,35 @@ metrics! {
     Counter "process_cpu_seconds_total" [] = |facts, to| {
         to.put_known(facts.process.map(|process| process.cpu_seconds));
     };
+}
+
+impl Facts<'_> {
+    fn totals(&self) -> &Totals {
+        &self.snapshot.totals
+    }
+
+    fn counters(&self) -> &Counters {
+        &self.snapshot.totals.counters
+    }
+
+    fn age_or_zero(&self, since: Option<Moment>) -> f64 {
+        since.map_or(0.0, |since| self.seconds_since(since))
+    }
+}
+
+impl Values<'_> {
+    fn count(&mut self, count: u64) {
+        self.put(number(count));
+    }
+
+    fn count_of(&mut self, labels: &[&str], count: u64) {
+        self.of(labels, number(count));
+    }
+
+    /// Writes 1 or 0.
+    fn flag(&mut self, is_set: bool) {
+        self.put(is_set.into());
+    }
 }
 
 /// Writes a series for each known label, also at 0: Prometheus' `increase()` misses the first value of a new series.
@@ -331,13 +381,15 @@ fn from_zero(to: &mut Values<'_>, known: &[&'static str], counts: &BTreeMap<&'st
 
 fn one_of(to: &mut Values<'_>, all: &[&str], current: &str) {
     for label in all {
-        to.of(&[label], f64::from(u8::from(*label == current)));
+        to.of(&[label], f64::from(*label == current));
     }
 }
 
 /// Writes a position of the current session, or of the last one.
 fn position(facts: &Facts<'_>, to: &mut Values<'_>, which: fn(&View) -> Lsn) {
-    to.put_known(facts.snapshot.last.as_ref().map(|view| number(which(view).get())));
+    if let Some(view) = &facts.snapshot.last {
+        to.count(which(view).get());
+    }
 }
 
 /// Writes a value of the current session, or nothing if there is no stream.

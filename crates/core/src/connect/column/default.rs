@@ -9,6 +9,8 @@
 //!
 //! Sources: `PostgresDefaultValueConverter`, and pgjdbc's `TimestampUtils` for dates.
 
+use std::str::FromStr;
+
 use bytes::Bytes;
 
 use super::bits;
@@ -39,18 +41,25 @@ pub(super) fn value(
     if let Some(TypeDescription { name, kind: TypeKind::Enum { .. }, .. }) = described {
         return label(name, expression).map(text);
     }
-    let extracted = extract(if is_trimmed(type_id) { trimmed(expression) } else { expression })?;
+    let expression = if is_trimmed(type_id) { trimmed(expression) } else { expression };
+    let extracted = extract(expression)?;
     let default = match (type_id, reader) {
         (oid::TEXT | oid::VARCHAR | oid::BPCHAR | oid::XML, _) => text(extracted.or("")),
         (oid::JSON | oid::JSONB, _) => text(extracted.or("{}")),
         (oid::UUID, _) => text(&uuid(extracted.or("0-0-0-0-0"))?),
-        (oid::BOOL, _) => Value::Boolean(extracted.or("false").eq_ignore_ascii_case("true")),
-        (oid::INT2, _) => Value::Integer(extracted.or("0").parse::<i16>().ok()?.into()),
-        (oid::INT4, _) => Value::Integer(extracted.or("0").parse::<i32>().ok()?.into()),
-        (oid::INT8, _) => Value::Integer(extracted.or("0").parse().ok()?),
-        (oid::FLOAT4, _) => Value::Float32(number(extracted.or("0.0"))?.parse().ok()?),
-        (oid::FLOAT8, _) => Value::Float64(number(extracted.or("0.0"))?.parse().ok()?),
-        (oid::NUMERIC, ValueReader::Numeric(numeric)) => numeric.value(decimal(extracted.or("0.0"))?).ok()?,
+        (oid::BOOL, _) => {
+            let is_true = extracted.or("false").eq_ignore_ascii_case("true");
+            Value::Boolean(is_true)
+        }
+        (oid::INT2, _) => integer::<i16>(extracted)?,
+        (oid::INT4, _) => integer::<i32>(extracted)?,
+        (oid::INT8, _) => integer::<i64>(extracted)?,
+        (oid::FLOAT4, _) => Value::Float32(float(extracted)?),
+        (oid::FLOAT8, _) => Value::Float64(float(extracted)?),
+        (oid::NUMERIC, ValueReader::Numeric(numeric)) => {
+            let number = decimal(extracted.or("0.0"))?;
+            numeric.value(number).ok()?
+        }
         (oid::BIT, ValueReader::Bits(length)) => bit_string(*length, extracted.or("00"))?,
         (oid::VARBIT, ValueReader::Bits(length)) => bits_of(*length, extracted.or("0"))?,
         (oid::DATE, ValueReader::Date(mode)) => temporal::date_value(*mode, date_time(extracted)?.days),
@@ -68,6 +77,7 @@ pub(super) fn value(
 }
 
 impl<'a> Extracted<'a> {
+    /// Returns the literal, or the placeholder for a function call.
     fn or(self, placeholder: &'a str) -> &'a str {
         match self {
             Self::Call => placeholder,
@@ -102,10 +112,12 @@ fn extract(expression: &str) -> Option<Extracted<'_>> {
 
 /// Returns whether the expression matches Debezium's pattern `^[(]?[A-Za-z0-9_.]+\((?:.+(?:, ?.+)*)?\)`.
 fn is_call(expression: &str) -> bool {
-    let name_and_rest = expression.strip_prefix('(').unwrap_or(expression);
-    let name = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '_' | '.');
-    let rest = name_and_rest.trim_start_matches(name);
-    rest.len() < name_and_rest.len() && rest.strip_prefix('(').is_some_and(|rest| first_line(rest).contains(')'))
+    let expression = expression.strip_prefix('(').unwrap_or(expression);
+    let is_in_name = |ch: char| ch.is_ascii_alphanumeric() || matches!(ch, '_' | '.');
+    let after_name = expression.trim_start_matches(is_in_name);
+    let has_name = after_name.len() < expression.len();
+    let Some(arguments) = after_name.strip_prefix('(') else { return false };
+    has_name && first_line(arguments).contains(')')
 }
 
 fn is_current_time(expression: &str) -> bool {
@@ -116,8 +128,14 @@ fn is_current_time(expression: &str) -> bool {
 
 /// Returns the first capture of Debezium's pattern `'(.*?)'`.
 fn first_literal(expression: &str) -> Option<&str> {
-    let after_quotes = expression.match_indices('\'').filter_map(|(at, quote)| expression.get(at + quote.len()..));
-    after_quotes.filter_map(|rest| first_line(rest).split_once('\'')).map(|(literal, _)| literal).next()
+    let mut rest = expression;
+    while let Some((_, after_quote)) = rest.split_once('\'') {
+        if let Some((literal, _)) = first_line(after_quote).split_once('\'') {
+            return Some(literal);
+        }
+        rest = after_quote;
+    }
+    None
 }
 
 /// Returns the text before the first line terminator, which `.` does not match in a Java regex.
@@ -130,74 +148,101 @@ fn label<'a>(type_name: &str, expression: &'a str) -> Option<&'a str> {
     let (quoted, cast) = expression.rsplit_once("::")?;
     let (own_schema, own_name) = type_parts(type_name)?;
     let (schema, name) = type_parts(cast)?;
-    let is_own_type = own_name == name && (own_schema == schema || own_schema.is_none() || schema.is_none());
-    if is_own_type { quoted.strip_prefix('\'')?.strip_suffix('\'') } else { None }
+    let may_be_own_schema = own_schema == schema || own_schema.is_none() || schema.is_none();
+    if own_name != name || !may_be_own_schema {
+        return None;
+    }
+    quoted.strip_prefix('\'')?.strip_suffix('\'')
 }
 
 /// Splits a type name into its unquoted schema and name.
 fn type_parts(text: &str) -> Option<(Option<String>, String)> {
-    let mut parts = vec![String::new()];
+    let mut parts = Vec::new();
+    let mut part = String::new();
     let mut is_quoted = false;
     let mut chars = text.chars().peekable();
     while let Some(ch) = chars.next() {
-        match (ch, parts.last_mut()) {
-            ('"', Some(part)) if is_quoted && chars.next_if_eq(&'"').is_some() => part.push('"'),
-            ('"', _) => is_quoted = !is_quoted,
-            ('.', _) if !is_quoted => parts.push(String::new()),
-            (ch, Some(part)) => part.push(ch),
-            (_, None) => {}
+        match ch {
+            '"' if is_quoted && chars.next_if_eq(&'"').is_some() => part.push('"'),
+            '"' => is_quoted = !is_quoted,
+            '.' if !is_quoted => parts.push(std::mem::take(&mut part)),
+            _ => part.push(ch),
         }
     }
+    parts.push(part);
     let mut parts = parts.into_iter().filter(|part| !part.is_empty());
     let first = parts.next()?;
-    Some(parts.next().map_or((None, first.clone()), |second| (Some(first), second)))
+    match parts.next() {
+        Some(name) => Some((Some(first), name)),
+        None => Some((None, first)),
+    }
 }
 
 /// Normalizes a UUID like `UUID.fromString` followed by `toString`: five hexadecimal numbers, each truncated to its
 /// width.
 fn uuid(text: &str) -> Option<String> {
-    let numbers = text.split('-').map(|part| u64::from_str_radix(part, 16).ok()).collect::<Option<Vec<_>>>()?;
-    let [a, b, c, d, e] = numbers.as_slice() else { return None };
-    let truncate = |number: &u64, digits: u32| number & ((1 << (4 * digits)) - 1);
-    Some(format!(
-        "{:08x}-{:04x}-{:04x}-{:04x}-{:012x}",
-        truncate(a, 8),
-        truncate(b, 4),
-        truncate(c, 4),
-        truncate(d, 4),
-        truncate(e, 12)
-    ))
+    const WIDTHS: [usize; 5] = [8, 4, 4, 4, 12];
+    let parts: Vec<&str> = text.split('-').collect();
+    if parts.len() != WIDTHS.len() {
+        return None;
+    }
+    let mut groups = Vec::new();
+    for (part, width) in parts.into_iter().zip(WIDTHS) {
+        let number = u64::from_str_radix(part, 16).ok()?;
+        let mask = (1 << (4 * width)) - 1;
+        groups.push(format!("{:0width$x}", number & mask));
+    }
+    Some(groups.join("-"))
 }
 
-/// Returns `literal` if it is a floating-point number in a form that both Java and PostgreSQL use.
-fn number(literal: &str) -> Option<&str> {
-    let is_non_finite = matches!(literal.trim_start_matches(['+', '-']), "NaN" | "Infinity");
+fn integer<T: FromStr + Into<i64>>(extracted: Extracted<'_>) -> Option<Value> {
+    let number: T = extracted.or("0").parse().ok()?;
+    Some(Value::Integer(number.into()))
+}
+
+/// Parses a floating-point number in a form that both Java and PostgreSQL use.
+fn float<T: FromStr>(extracted: Extracted<'_>) -> Option<T> {
+    let literal = extracted.or("0.0");
+    let unsigned = literal.trim_start_matches(['+', '-']);
+    let is_non_finite = matches!(unsigned, "NaN" | "Infinity");
     let is_number = literal.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    (is_non_finite || is_number).then_some(literal)
+    if !is_non_finite && !is_number {
+        return None;
+    }
+    literal.parse().ok()
 }
 
 /// Parses a decimal with an optional exponent, which a floating-point literal may have.
 fn decimal(literal: &str) -> Option<Decimal> {
     const MAX_EXPONENT: i32 = 1000;
     let (digits, exponent) = literal.split_once(['e', 'E']).unwrap_or((literal, "0"));
-    let exponent: i32 = exponent.parse().ok().filter(|exponent: &i32| exponent.abs() <= MAX_EXPONENT)?;
-    let number = Digits::parse(digits.as_bytes(), "a numeric").and_then(|digits| digits.decimal("a numeric")).ok()?;
+    let exponent: i32 = exponent.parse().ok()?;
+    if !(-MAX_EXPONENT..=MAX_EXPONENT).contains(&exponent) {
+        return None;
+    }
+    let digits = Digits::parse(digits.as_bytes(), "a numeric").ok()?;
+    let number = digits.decimal("a numeric").ok()?;
     Some(Decimal { scale: number.scale - exponent, ..number })
 }
 
 /// Converts a `bit` default. A single bit is treated as a boolean, even if the column is longer.
 fn bit_string(length: i32, literal: &str) -> Option<Value> {
-    match literal.as_bytes() {
-        [bit] if length > 1 => Some(Value::Bytes(Bytes::copy_from_slice(&[u8::from(*bit == b'1')]))),
-        [bit] => Some(Value::Boolean(*bit == b'1')),
-        _ => bits_of(length, literal),
+    let [bit] = literal.as_bytes() else { return bits_of(length, literal) };
+    let is_set = *bit == b'1';
+    if length > 1 {
+        let byte = u8::from(is_set);
+        return Some(Value::Bytes(Bytes::from(vec![byte])));
     }
+    Some(Value::Boolean(is_set))
 }
 
 /// Converts a bit string. In a multi-bit column every character other than `1` counts as 0, even in `(5)::bit(3)`.
 fn bits_of(length: i32, literal: &str) -> Option<Value> {
+    if length <= 1 {
+        return bits::read(length, literal.as_bytes()).ok();
+    }
     let to_bit = |ch| if ch == '1' { b'1' } else { b'0' };
-    let bits: Vec<u8> = if length > 1 { literal.chars().map(to_bit).collect() } else { literal.bytes().collect() };
+    let bits: Vec<u8> = literal.chars().map(to_bit).collect();
     bits::read(length, &bits).ok()
 }
 
@@ -212,14 +257,16 @@ fn date_time(extracted: Extracted<'_>) -> Option<DateTime> {
 
 /// Formats a `timestamptz` default. The infinities have no zoned form, so they give no default.
 fn zoned(date_time: DateTime, digits: i32) -> Option<Value> {
-    (date_time != DateTime::MIN && date_time != DateTime::MAX).then(|| date_time.zoned(digits))
+    let is_finite = date_time != DateTime::MIN && date_time != DateTime::MAX;
+    is_finite.then(|| date_time.zoned(digits))
 }
 
 /// Returns nanoseconds since midnight. 24:00 becomes the last nanosecond of the day (`LocalTime.MAX`).
 fn time(extracted: Extracted<'_>) -> Option<i64> {
     const LAST: i64 = 86_399_999_999_999;
     let Extracted::Literal(literal) = extracted else { return Some(0) };
-    parse_time(literal.as_bytes()).ok().map(|micros| (micros * 1000).min(LAST))
+    let micros = parse_time(literal.as_bytes()).ok()?;
+    Some(LAST.min(micros * 1000))
 }
 
 fn interval(extracted: Extracted<'_>) -> Option<Interval> {

@@ -10,12 +10,13 @@ use crate::connect::{Field, Schema, SchemaType, Value, logical};
 
 pub(super) fn point_schema() -> Schema {
     let fields = vec![
-        field("x", Schema::of(SchemaType::Float64)),
-        field("y", Schema::of(SchemaType::Float64)),
-        field("wkb", Schema::of(SchemaType::Bytes).optional()),
-        field("srid", Schema::of(SchemaType::Int32).optional()),
+        required("x", SchemaType::Float64),
+        required("y", SchemaType::Float64),
+        optional("wkb", SchemaType::Bytes),
+        optional("srid", SchemaType::Int32),
     ];
-    Schema::of(SchemaType::Struct(fields)).named(logical::POINT, 1).documented("Geometry (POINT)")
+    let schema = Schema::of(SchemaType::Struct(fields));
+    schema.named(logical::POINT, 1).documented("Geometry (POINT)")
 }
 
 /// Returns the `geometry` schema, which is optional even for a NOT NULL column.
@@ -28,23 +29,34 @@ pub(super) fn geography_schema() -> Schema {
 }
 
 fn ewkb_schema() -> Schema {
-    let srid = Schema::of(SchemaType::Int32).optional();
-    Schema::of(SchemaType::Struct(vec![field("wkb", Schema::of(SchemaType::Bytes)), field("srid", srid)]))
+    let wkb = required("wkb", SchemaType::Bytes);
+    let srid = optional("srid", SchemaType::Int32);
+    Schema::of(SchemaType::Struct(vec![wkb, srid]))
 }
 
-fn field(name: &str, schema: Schema) -> Field {
+fn required(name: &str, kind: SchemaType) -> Field {
+    let schema = Schema::of(kind);
+    Field { name: name.into(), schema: schema.into() }
+}
+
+fn optional(name: &str, kind: SchemaType) -> Field {
+    let schema = Schema::of(kind).optional();
     Field { name: name.into(), schema: schema.into() }
 }
 
 /// Converts a `point`, such as `(1.5,2)`.
 pub(super) fn point(text: &[u8]) -> Result<Value, ValueError> {
-    let (x, y) = coordinates(text).ok_or(ValueError::Malformed { expected: "a point", offset: 0 })?;
-    Ok(Value::Struct(vec![Value::Float64(x), Value::Float64(y), Value::Bytes(wkb_point(x, y)), Value::Null]))
+    let malformed = ValueError::Malformed { expected: "a point", offset: 0 };
+    let (x, y) = coordinates(text).ok_or(malformed)?;
+    let wkb = Value::Bytes(wkb_point(x, y));
+    let srid = Value::Null;
+    Ok(Value::Struct(vec![Value::Float64(x), Value::Float64(y), wkb, srid]))
 }
 
 fn coordinates(text: &[u8]) -> Option<(f64, f64)> {
     let text = std::str::from_utf8(text).ok()?;
-    let (x, y) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
+    let inner = text.strip_prefix('(')?.strip_suffix(')')?;
+    let (x, y) = inner.split_once(',')?;
     Some((x.parse().ok()?, y.parse().ok()?))
 }
 
@@ -62,37 +74,38 @@ fn wkb_point(x: f64, y: f64) -> Bytes {
 /// Converts a `geometry` or `geography`. Invalid text becomes null, as in Debezium, which also logs a warning.
 pub(super) fn ewkb(text: &[u8]) -> Value {
     let Ok(ewkb) = from_hex(text) else { return Value::Null };
-    match srid(&ewkb) {
-        Some(srid) => Value::Struct(vec![Value::Bytes(Bytes::from(ewkb)), srid]),
-        None => Value::Null,
-    }
+    let Some(srid) = srid(&ewkb) else { return Value::Null };
+    let wkb = Value::Bytes(ewkb.into());
+    Value::Struct(vec![wkb, srid])
 }
 
 /// Returns the SRID that follows the EWKB type word, or null if the type word has no SRID flag.
 fn srid(ewkb: &[u8]) -> Option<Value> {
-    const HAS_SRID: u32 = 0x2000_0000;
-    let (order, rest) = ewkb.split_first()?;
-    let (kind, rest) = rest.split_first_chunk::<4>()?;
-    let number = |bytes: [u8; 4]| if *order == 0 { u32::from_be_bytes(bytes) } else { u32::from_le_bytes(bytes) };
-    let first = *rest.first_chunk::<4>()?;
-    let srid = i32::from_ne_bytes(number(first).to_ne_bytes());
-    Some(if number(*kind) & HAS_SRID == 0 { Value::Null } else { Value::Integer(i64::from(srid)) })
+    const BIG_ENDIAN: u8 = 0;
+    const HAS_SRID: i32 = 0x2000_0000;
+    let (&byte_order, rest) = ewkb.split_first()?;
+    let (&type_word, rest) = rest.split_first_chunk()?;
+    let &next_word = rest.first_chunk()?;
+    let read = if byte_order == BIG_ENDIAN { i32::from_be_bytes } else { i32::from_le_bytes };
+    if read(type_word) & HAS_SRID == 0 {
+        return Some(Value::Null);
+    }
+    Some(Value::Integer(read(next_word).into()))
 }
 
 /// Reformats the numbers in the text of a geometric type (`box`, `path`, …) as Java prints them.
 pub(super) fn java_text(text: &Bytes) -> Bytes {
+    const PUNCTUATION: [char; 9] = ['(', ')', '[', ']', '{', '}', '<', '>', ','];
     let Ok(text) = std::str::from_utf8(text) else { return text.clone() };
     let mut out = Vec::with_capacity(text.len() + 8);
-    let mut rest = text;
-    while let Some(first) = rest.chars().next() {
-        let is_in_number = |ch: char| !matches!(ch, '(' | ')' | '[' | ']' | '{' | '}' | '<' | '>' | ',');
-        let end = rest.find(|ch| !is_in_number(ch)).unwrap_or(rest.len());
-        let (number, tail) = rest.split_at_checked(end.max(first.len_utf8())).unwrap_or((rest, ""));
-        match number.parse::<f64>() {
+    for piece in text.split_inclusive(PUNCTUATION) {
+        let word = piece.trim_end_matches(PUNCTUATION);
+        match word.parse::<f64>() {
             Ok(number) => double_text(&mut out, number),
-            Err(_) => out.extend_from_slice(number.as_bytes()),
+            Err(_) => out.extend_from_slice(word.as_bytes()),
         }
-        rest = tail;
+        let punctuation = piece.strip_prefix(word).unwrap_or_default();
+        out.extend_from_slice(punctuation.as_bytes());
     }
     Bytes::from(out)
 }

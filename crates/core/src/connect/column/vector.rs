@@ -12,18 +12,29 @@ use crate::connect::{Field, Schema, SchemaType, Value, logical};
 const UNREADABLE: ValueError = ValueError::Unrepresentable { expected: "a vector that Debezium cannot parse" };
 
 pub(super) fn double_schema() -> Schema {
-    Schema::of(SchemaType::Array(Schema::of(SchemaType::Float64).into())).named(logical::DOUBLE_VECTOR, 1)
+    array_of(SchemaType::Float64).named(logical::DOUBLE_VECTOR, 1)
 }
 
 pub(super) fn float_schema() -> Schema {
-    Schema::of(SchemaType::Array(Schema::of(SchemaType::Float32).into())).named(logical::FLOAT_VECTOR, 1)
+    array_of(SchemaType::Float32).named(logical::FLOAT_VECTOR, 1)
+}
+
+fn array_of(element: SchemaType) -> Schema {
+    let element = Schema::of(element);
+    Schema::of(SchemaType::Array(element.into()))
 }
 
 pub(super) fn sparse_schema() -> Schema {
-    let map = SchemaType::Map(Schema::of(SchemaType::Int16).into(), Schema::of(SchemaType::Float64).into());
-    let field = |name: &str, kind| Field { name: name.into(), schema: Schema::of(kind).into() };
-    let fields = vec![field("dimensions", SchemaType::Int16), field("vector", map)];
-    Schema::of(SchemaType::Struct(fields)).named(logical::SPARSE_DOUBLE_VECTOR, 1).documented("Sparse double vector")
+    let index = Schema::of(SchemaType::Int16);
+    let number = Schema::of(SchemaType::Float64);
+    let elements = SchemaType::Map(index.into(), number.into());
+    let fields = vec![field("dimensions", SchemaType::Int16), field("vector", elements)];
+    let schema = Schema::of(SchemaType::Struct(fields));
+    schema.named(logical::SPARSE_DOUBLE_VECTOR, 1).documented("Sparse double vector")
+}
+
+fn field(name: &str, kind: SchemaType) -> Field {
+    Field { name: name.into(), schema: Schema::of(kind).into() }
 }
 
 /// Converts a `vector`, such as `[1,2.5,-3]`.
@@ -36,29 +47,41 @@ pub(super) fn floats(text: &[u8]) -> Result<Value, ValueError> {
     numbers(text, Value::Float32)
 }
 
-fn numbers<T: FromStr>(text: &[u8], value: impl Fn(T) -> Value) -> Result<Value, ValueError> {
-    let inner = std::str::from_utf8(text).ok().and_then(|text| text.strip_prefix('[')?.strip_suffix(']'));
-    let numbers = inner.ok_or(UNREADABLE)?.split(',').map(|number| number.parse().map(&value));
-    numbers.collect::<Result<_, _>>().map(Value::Array).map_err(|_| UNREADABLE)
+fn numbers<T: FromStr>(text: &[u8], to_value: impl Fn(T) -> Value) -> Result<Value, ValueError> {
+    let text = str::from_utf8(text).map_err(|_| UNREADABLE)?;
+    let text = text.strip_prefix('[').ok_or(UNREADABLE)?;
+    let list = text.strip_suffix(']').ok_or(UNREADABLE)?;
+    let mut values = Vec::new();
+    for element in list.split(',') {
+        let number = element.parse().map_err(|_| UNREADABLE)?;
+        values.push(to_value(number));
+    }
+    Ok(Value::Array(values))
 }
 
 /// Converts a `sparsevec`, such as `{1:1.5,3:2}/5`.
 pub(super) fn sparse(text: &[u8]) -> Result<Value, ValueError> {
-    std::str::from_utf8(text).ok().and_then(read_sparse).ok_or(UNREADABLE)
+    let text = str::from_utf8(text).map_err(|_| UNREADABLE)?;
+    read_sparse(text).ok_or(UNREADABLE)
 }
 
 fn read_sparse(text: &str) -> Option<Value> {
-    let (elements, dimensions) = text.strip_prefix('{')?.split_once("}/")?;
+    let (list, dimensions) = text.strip_prefix('{')?.split_once("}/")?;
     let dimensions: i16 = dimensions.parse().ok()?;
-    let elements = elements.split(',').filter(|element| !element.is_empty()).map(|element| {
+    let mut keys = Vec::new();
+    let mut entries = Vec::new();
+    for element in list.split(',').filter(|element| !element.is_empty()) {
         let (index, number) = element.split_once(':')?;
-        Some((index.parse::<i16>().ok()?, number.parse::<f64>().ok()?))
-    });
-    let elements = elements.collect::<Option<Vec<_>>>()?;
-    let keys: Vec<Key> = elements.iter().map(|(index, _)| Key::from_number(*index)).collect();
-    let entry = |at: usize| {
-        elements.get(at).map(|(index, number)| (Value::Integer(i64::from(*index)), Value::Float64(*number)))
-    };
-    let map = iteration_order(&keys, keys.len()).into_iter().filter_map(entry).collect();
-    Some(Value::Struct(vec![Value::Integer(i64::from(dimensions)), Value::Map(map)]))
+        let index: i16 = index.parse().ok()?;
+        let number: f64 = number.parse().ok()?;
+        keys.push(Key::from_number(index));
+        entries.push((Value::Integer(index.into()), Value::Float64(number)));
+    }
+    // Debezium publishes the entries in the order of a Java `HashMap`.
+    let mut map = Vec::new();
+    for position in iteration_order(&keys, keys.len()) {
+        map.extend(entries.get(position).cloned());
+    }
+    let dimensions = Value::Integer(dimensions.into());
+    Some(Value::Struct(vec![dimensions, Value::Map(map)]))
 }

@@ -28,10 +28,22 @@ pub(super) const HORIZONTAL: &[(char, char)] = &[
 /// `\v`.
 pub(super) const VERTICAL: &[(char, char)] = &[('\n', '\r'), ('\u{85}', '\u{85}'), ('\u{2028}', '\u{2029}')];
 
-/// The non-ASCII characters that case-fold to ASCII: dotted I, dotless i, long s and the Kelvin sign. Each entry holds
-/// the character, its simple uppercase in Java, and the lowercase of that.
-const FOLDED_INTO_ASCII: &[(char, char, char)] =
-    &[('\u{130}', '\u{130}', 'i'), ('\u{131}', 'I', 'i'), ('\u{17F}', 'S', 's'), ('\u{212A}', '\u{212A}', 'k')];
+/// A character outside ASCII that case-folds to an ASCII letter.
+struct Folded {
+    character: char,
+    /// Its simple uppercase in Java.
+    upper: char,
+    /// The lowercase of that.
+    lower: char,
+}
+
+/// Dotted I, dotless i, long s and the Kelvin sign.
+const FOLDED_INTO_ASCII: [Folded; 4] = [
+    Folded { character: '\u{130}', upper: '\u{130}', lower: 'i' },
+    Folded { character: '\u{131}', upper: 'I', lower: 'i' },
+    Folded { character: '\u{17F}', upper: 'S', lower: 's' },
+    Folded { character: '\u{212A}', upper: '\u{212A}', lower: 'k' },
+];
 
 /// A set of characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +51,8 @@ pub(super) struct Set(ClassUnicode);
 
 impl Set {
     pub(super) fn from_ranges(ranges: &[(char, char)]) -> Self {
-        Self(ClassUnicode::new(ranges.iter().map(|(from, to)| ClassUnicodeRange::new(*from, *to))))
+        let ranges = ranges.iter().map(|&(from, to)| ClassUnicodeRange::new(from, to));
+        Self(ClassUnicode::new(ranges))
     }
 
     pub(super) fn from_class(class: ClassUnicode) -> Self {
@@ -56,22 +69,32 @@ impl Set {
     ///
     /// Without `(?u)`, Java's `(?i)` affects only ASCII characters.
     pub(super) fn of_range(from: char, to: char, flags: Flags) -> Option<Self> {
-        let within = |ch: char| from <= ch && ch <= to;
+        let range = from..=to;
+        let is_single = from == to;
         let mut ranges = vec![(from, to)];
         if flags.case_insensitive {
-            let letters = ('a'..='z').chain('A'..='Z');
-            let other_case = letters.filter(|ch| within(ch.to_ascii_uppercase()) || within(ch.to_ascii_lowercase()));
-            ranges.extend(other_case.map(|ch| (ch, ch)));
+            for lower in 'a'..='z' {
+                let upper = lower.to_ascii_uppercase();
+                if range.contains(&lower) || range.contains(&upper) {
+                    ranges.push((lower, lower));
+                    ranges.push((upper, upper));
+                }
+            }
         }
         if flags.case_insensitive && flags.unicode_case {
-            if !to.is_ascii() && (from != to || has_case(from)) {
+            if !to.is_ascii() && (!is_single || has_case(from)) {
                 return None;
             }
-            let folded = FOLDED_INTO_ASCII.iter().filter(|(_, upper, lower)| match from == to {
-                true => from.to_ascii_lowercase() == *lower,
-                false => within(*upper) || within(*lower),
-            });
-            ranges.extend(folded.map(|(ch, _, _)| (*ch, *ch)));
+            for Folded { character, upper, lower } in FOLDED_INTO_ASCII {
+                let is_matched = if is_single {
+                    from.to_ascii_lowercase() == lower
+                } else {
+                    range.contains(&upper) || range.contains(&lower)
+                };
+                if is_matched {
+                    ranges.push((character, character));
+                }
+            }
         }
         Some(Self::from_ranges(&ranges))
     }
@@ -102,8 +125,11 @@ impl Set {
             [] => format!("[^{}-{}]", hex('\0'), hex(char::MAX)),
             [only] if only.start() == only.end() => literal(only.start()),
             ranges => {
-                let spans = ranges.iter().map(|range| format!("{}-{}", hex(range.start()), hex(range.end())));
-                format!("[{}]", spans.collect::<String>())
+                let mut class = String::from("[");
+                for range in ranges {
+                    class += &format!("{}-{}", hex(range.start()), hex(range.end()));
+                }
+                class + "]"
             }
         }
     }
@@ -119,5 +145,7 @@ fn hex(ch: char) -> String {
 }
 
 fn has_case(ch: char) -> bool {
-    !ch.to_lowercase().eq(std::iter::once(ch)) || !ch.to_uppercase().eq(std::iter::once(ch))
+    let is_own_lowercase = ch.to_lowercase().eq([ch]);
+    let is_own_uppercase = ch.to_uppercase().eq([ch]);
+    !is_own_lowercase || !is_own_uppercase
 }

@@ -18,7 +18,11 @@ const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Appends a value. The error says what the schema expects.
 pub(super) fn write(schema: &Schema, value: &RawValue, is_default: bool, output: &mut Vec<u8>) -> Result<(), String> {
-    try_write(schema, value, is_default, output).ok_or_else(|| match schema {
+    try_write(schema, value, is_default, output).ok_or_else(|| expectation(schema, value))
+}
+
+fn expectation(schema: &Schema, value: &RawValue) -> String {
+    match schema {
         Schema::Null => "null".to_owned(),
         Schema::Boolean => "a boolean".to_owned(),
         Schema::Int => "a 32-bit integer".to_owned(),
@@ -40,42 +44,42 @@ pub(super) fn write(schema: &Schema, value: &RawValue, is_default: bool, output:
             "a timestamp such as \"2026-01-31T09:30:00Z\", or an integer".to_owned()
         }
         _ => "a local timestamp such as \"2026-01-31T09:30:00\", or an integer".to_owned(),
-    })
+    }
 }
 
 fn try_write(schema: &Schema, value: &RawValue, is_default: bool, output: &mut Vec<u8>) -> Option<()> {
     let text = value.get();
-    let bytes = || {
-        let text = json::string(value)?;
-        // In a default, each character stands for one byte.
-        if is_default { text.chars().map(|ch| u8::try_from(ch).ok()).collect() } else { STANDARD.decode(&*text).ok() }
-    };
     match schema {
-        Schema::Null => (text == "null").then_some(())?,
-        Schema::Boolean => output.push(text.parse::<bool>().ok()?.into()),
-        Schema::Int => write_long(i32::try_from(integer(value)?).ok()?.into(), output),
+        Schema::Null if text == "null" => {}
+        Schema::Null => return None,
+        Schema::Boolean => {
+            let boolean: bool = text.parse().ok()?;
+            output.push(boolean.into());
+        }
+        Schema::Int => {
+            let number = i32::try_from(integer(value)?).ok()?;
+            write_long(number.into(), output);
+        }
         Schema::Long => write_long(integer(value)?, output),
-        Schema::Float => output.extend(text.parse::<f32>().ok().filter(|number| number.is_finite())?.to_le_bytes()),
-        Schema::Double => output.extend(text.parse::<f64>().ok().filter(|number| number.is_finite())?.to_le_bytes()),
+        Schema::Float => {
+            let number = text.parse().ok().filter(|number: &f32| number.is_finite())?;
+            output.extend(number.to_le_bytes());
+        }
+        Schema::Double => {
+            let number = text.parse().ok().filter(|number: &f64| number.is_finite())?;
+            output.extend(number.to_le_bytes());
+        }
         Schema::String => write_bytes(json::string(value)?.as_bytes(), output),
-        Schema::Bytes => write_bytes(&bytes()?, output),
-        Schema::Fixed(fixed) | Schema::Duration(fixed) => write_fixed(fixed, &bytes()?, output)?,
+        Schema::Bytes => write_bytes(&binary(value, is_default)?, output),
+        Schema::Fixed(fixed) | Schema::Duration(fixed) => write_fixed(fixed, &binary(value, is_default)?, output)?,
         Schema::Enum(schema) => {
             let symbol = json::string(value)?;
-            write_count(schema.symbols.iter().position(|known| *known == symbol)?, output);
+            let index = schema.symbols.iter().position(|known| *known == symbol)?;
+            write_count(index, output);
         }
-        Schema::Uuid(UuidSchema::String) => {
-            write_bytes(json::string(value).filter(|text| is_default || uuid(text).is_some())?.as_bytes(), output);
-        }
-        Schema::Uuid(form) => {
-            let bytes = if is_default { bytes()? } else { uuid(&json::string(value)?)?.to_vec() };
-            match form {
-                UuidSchema::Fixed(fixed) => write_fixed(fixed, &bytes, output)?,
-                _ => write_bytes(&bytes, output),
-            }
-        }
+        Schema::Uuid(form) => write_uuid(form, value, is_default, output)?,
         Schema::Decimal(schema) => {
-            let bytes = if is_default { bytes()? } else { decimal(schema, value)? };
+            let bytes = if is_default { binary(value, true)? } else { decimal(schema, value)? };
             match &schema.inner {
                 InnerDecimalSchema::Bytes => write_bytes(&bytes, output),
                 InnerDecimalSchema::Fixed(fixed) => write_fixed(fixed, &bytes, output)?,
@@ -86,53 +90,112 @@ fn try_write(schema: &Schema, value: &RawValue, is_default: bool, output: &mut V
     Some(())
 }
 
+/// Decodes a string as base64. In a schema's default, each character stands for one byte instead.
+fn binary(value: &RawValue, is_default: bool) -> Option<Vec<u8>> {
+    let text = json::string(value)?;
+    if is_default {
+        return text.chars().map(|ch| u8::try_from(ch).ok()).collect();
+    }
+    STANDARD.decode(&*text).ok()
+}
+
+fn write_uuid(form: &UuidSchema, value: &RawValue, is_default: bool, output: &mut Vec<u8>) -> Option<()> {
+    let text = json::string(value)?;
+    if matches!(form, UuidSchema::String) {
+        if !is_default && uuid(&text).is_none() {
+            return None;
+        }
+        write_bytes(text.as_bytes(), output);
+        return Some(());
+    }
+    let bytes = if is_default { binary(value, true)? } else { uuid(&text)?.to_vec() };
+    match form {
+        UuidSchema::Fixed(fixed) => write_fixed(fixed, &bytes, output)?,
+        _ => write_bytes(&bytes, output),
+    }
+    Some(())
+}
+
 pub(super) fn write_bytes(bytes: &[u8], output: &mut Vec<u8>) {
     write_count(bytes.len(), output);
     output.extend_from_slice(bytes);
 }
 
 fn write_fixed(schema: &FixedSchema, bytes: &[u8], output: &mut Vec<u8>) -> Option<()> {
-    (bytes.len() == schema.size).then(|| output.extend_from_slice(bytes))
+    if bytes.len() != schema.size {
+        return None;
+    }
+    output.extend_from_slice(bytes);
+    Some(())
 }
 
 /// Returns a number that has no fraction, such as `5` or `5.0`.
 fn integer(value: &RawValue) -> Option<i64> {
-    let text = Some(value.get()).filter(|_| Kind::of(value) == Kind::Number)?;
-    text.parse().ok().or_else(|| unscaled(text, 0)?.try_into().ok())
+    if Kind::of(value) != Kind::Number {
+        return None;
+    }
+    match value.get().parse() {
+        Ok(number) => Some(number),
+        Err(_) => unscaled(value.get(), 0)?.try_into().ok(),
+    }
 }
 
 /// Returns the unscaled value in two's complement, big-endian.
 fn decimal(schema: &DecimalSchema, value: &RawValue) -> Option<Vec<u8>> {
-    let number = unscaled(&json::string(value).unwrap_or(value.get().into()), schema.scale)?;
-    if number.magnitude().to_string().len() > usize::from(schema.precision) {
+    // A decimal may be a JSON string or a JSON number.
+    let text = json::string(value).unwrap_or(value.get().into());
+    let number = unscaled(&text, schema.scale)?;
+    let digits = number.magnitude().to_string().len();
+    if digits > usize::from(schema.precision) {
         return None;
     }
     let bytes = number.to_signed_bytes_be();
     let InnerDecimalSchema::Fixed(fixed) = &schema.inner else { return Some(bytes) };
-    let sign = if number.sign() == Sign::Minus { 0xFF } else { 0 };
-    let padding = fixed.size.checked_sub(bytes.len()).filter(|padding| *padding <= MAX_DIGITS)?;
-    Some([vec![sign; padding], bytes].concat())
+    let padding = fixed.size.checked_sub(bytes.len())?;
+    if padding > MAX_DIGITS {
+        return None;
+    }
+    let sign_byte = if number.sign() == Sign::Minus { 0xFF } else { 0 };
+    Some([vec![sign_byte; padding], bytes].concat())
 }
 
 /// Multiplies a decimal number by 10^`scale`. Returns `None` unless the result is an integer.
 fn unscaled(text: &str, scale: usize) -> Option<BigInt> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-    let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    if text.len() > MAX_DIGITS || whole.is_empty() || !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit())
-    {
+    let magnitude = mantissa.strip_prefix('-').unwrap_or(mantissa);
+    let (whole, fraction) = magnitude.split_once('.').unwrap_or((magnitude, ""));
+    let digits = format!("{whole}{fraction}");
+    let is_numeric = digits.bytes().all(|byte| byte.is_ascii_digit());
+    if text.len() > MAX_DIGITS || whole.is_empty() || !is_numeric {
         return None;
     }
-    let number: BigInt = format!("{sign}{whole}{fraction}").parse().ok()?;
-    let shift = i64::from(exponent.parse::<i16>().ok()?) + i64::from(i16::try_from(scale).ok()?)
-        - i64::try_from(fraction.len()).ok()?;
-    let factor = BigInt::from(10).pow(u32::try_from(shift.abs()).ok().filter(|digits| *digits as usize <= MAX_DIGITS)?);
-    if shift >= 0 { Some(number * factor) } else { (&number % &factor == BigInt::ZERO).then(|| number / factor) }
+    let mut number: BigInt = digits.parse().ok()?;
+    if mantissa.starts_with('-') {
+        number = -number;
+    }
+    let exponent: i16 = exponent.parse().ok()?;
+    let scale = i16::try_from(scale).ok()?;
+    let fraction_digits = i32::try_from(fraction.len()).ok()?;
+    let shift = i32::from(exponent) + i32::from(scale) - fraction_digits;
+    if shift.unsigned_abs() as usize > MAX_DIGITS {
+        return None;
+    }
+    let factor = BigInt::from(10).pow(shift.unsigned_abs());
+    if shift >= 0 {
+        return Some(number * factor);
+    }
+    let is_exact = &number % &factor == BigInt::ZERO;
+    is_exact.then(|| number / factor)
 }
 
 fn uuid(text: &str) -> Option<[u8; 16]> {
-    let has_form = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && !text.contains('+');
-    u128::from_str_radix(&Some(text).filter(|_| has_form)?.replace('-', ""), 16).ok().map(u128::to_be_bytes)
+    let group_lengths = text.split('-').map(str::len);
+    // `from_str_radix` would accept a leading plus sign.
+    if !group_lengths.eq([8, 4, 4, 4, 12]) || text.contains('+') {
+        return None;
+    }
+    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok()?;
+    Some(number.to_be_bytes())
 }
 
 /// Returns a date, time or timestamp in the unit of its type. Finer digits are dropped.
@@ -155,13 +218,17 @@ fn time(schema: &Schema, value: &RawValue) -> Option<i64> {
         return integer(value).filter(|number| !is_int || i32::try_from(*number).is_ok());
     };
     // The parser reads at most six digits of a fraction, but Java and Go write nine.
-    let (start, rest) = text.split_at(text.find('.').map_or(text.len(), |dot| dot + 1));
-    let (fraction, zone) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
-    let (coarse, fine) = fraction.split_at(fraction.len().min(6));
-    let micros = Timestamp::from_rfc3339(&[before, start, coarse, zone, after].concat())?.unix_micros();
-    if unit == 0 {
-        micros.checked_mul(1000)?.checked_add(format!("{fine:0<3.3}").parse().ok()?)
-    } else {
-        Some(micros.div_euclid(unit))
+    let fraction_at = text.find('.').map_or(text.len(), |dot| dot + 1);
+    let (start, rest) = text.split_at(fraction_at);
+    let fraction_digits = rest.bytes().take_while(u8::is_ascii_digit).count();
+    let (fraction, zone) = rest.split_at(fraction_digits);
+    let (micro_digits, nano_digits) = fraction.split_at(fraction_digits.min(6));
+    let complete = [before, start, micro_digits, zone, after].concat();
+    let micros = Timestamp::from_rfc3339(&complete)?.unix_micros();
+    if unit != 0 {
+        return Some(micros.div_euclid(unit));
     }
+    // Pads or cuts to three digits.
+    let nanos: i64 = format!("{nano_digits:0<3.3}").parse().ok()?;
+    micros.checked_mul(1000)?.checked_add(nanos)
 }

@@ -1,7 +1,6 @@
 //! Filters and selects dead letters in the index, as SQL queries do for the DLQ table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use walpost_core::dlq::ParkingKey;
 use walpost_core::dlq::admin::{Affected, CauseKind, FOLLOWS, Filter, Listed, Mark, Selection, State, TimeBound};
@@ -24,9 +23,11 @@ struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    fn of(index: &Index, (id, row, entry): (i64, &'a RowId, &'a Entry)) -> Option<Self> {
+    fn of(index: &Index, id: i64, row: &'a RowId, entry: &'a Entry) -> Option<Self> {
         let document = entry.document.as_ref()?;
-        Some(Self { id, state: index.state_of(id, entry), row, entry, document, details: document.details.as_deref()? })
+        let details = document.details.as_deref()?;
+        let state = index.state_of(id, entry);
+        Some(Self { id, state, row, entry, document, details })
     }
 
     /// Returns whether only earlier dead letters with the same key hold this one back.
@@ -35,27 +36,41 @@ impl<'a> Candidate<'a> {
     }
 
     fn reason(self) -> Option<&'a str> {
-        let waits = self.entry.cause() == CauseKind::Parked;
-        self.entry.new_reason().or(self.details.reason.as_deref()).filter(|_| !waits)
+        if self.entry.cause() == CauseKind::Parked {
+            return None;
+        }
+        let first_reason = self.details.reason.as_deref();
+        self.entry.new_reason().or(first_reason)
     }
 
     fn key(self) -> Option<&'a ParkingKey> {
         self.document.queue.as_deref()
     }
+
+    fn group(self) -> Group<'a> {
+        (self.key(), &self.details.table)
+    }
 }
 
 fn all(index: &Index) -> impl Iterator<Item = Candidate<'_>> {
-    index.after(-1).filter_map(|item| Candidate::of(index, item))
+    after(index, -1)
+}
+
+fn after(index: &Index, after_id: i64) -> impl Iterator<Item = Candidate<'_>> {
+    let entries = index.after(after_id);
+    entries.filter_map(|(id, row, entry)| Candidate::of(index, id, row, entry))
+}
+
+fn limit_of(filter: &Filter) -> usize {
+    let Some(limit) = filter.limit else { return usize::MAX };
+    usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
 /// Returns the matching dead letters whose id is greater than `after_id`, in order.
 pub(super) fn list(index: &Index, filter: &Filter, after_id: i64, now: Timestamp) -> Vec<Listed> {
-    let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let matching = index
-        .after(after_id)
-        .filter_map(|item| Candidate::of(index, item))
-        .filter(|candidate| matches_filter(*candidate, filter, now));
-    matching.take(limit).map(|candidate| to_listed(candidate, now)).collect()
+    let matching = after(index, after_id).filter(|candidate| matches_filter(*candidate, filter, now));
+    let limited = matching.take(limit_of(filter));
+    limited.map(|candidate| to_listed(candidate, now)).collect()
 }
 
 /// Counts the matching dead letters, ignoring the filter's limit.
@@ -66,20 +81,31 @@ pub(super) fn count(index: &Index, filter: &Filter, now: Timestamp) -> i64 {
 
 /// Returns the rows of the matching dead letters that were sent or dropped, ignoring the filter's limit.
 pub(super) fn ended(index: &Index, filter: &Filter, now: Timestamp) -> BTreeSet<RowId> {
-    let matching = all(index).filter(|candidate| !candidate.entry.is_open() && matches_filter(*candidate, filter, now));
-    matching.map(|candidate| *candidate.row).collect()
+    let mut rows = BTreeSet::new();
+    for candidate in all(index) {
+        if !candidate.entry.is_open() && matches_filter(candidate, filter, now) {
+            rows.insert(*candidate.row);
+        }
+    }
+    rows
 }
 
 /// Returns the listing of one dead letter.
 pub(super) fn listed(index: &Index, id: i64, row: &RowId, entry: &Entry, now: Timestamp) -> Option<Listed> {
-    Candidate::of(index, (id, row, entry)).map(|candidate| to_listed(candidate, now))
+    let candidate = Candidate::of(index, id, row, entry)?;
+    Some(to_listed(candidate, now))
 }
 
 fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
     let Candidate { id, state, row, entry, document, details } = candidate;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mark_record = entry.mark_record();
-    let follows = state == State::Replay && entry.may_follow() || entry.has_followed();
+    let is_automatic = (state == State::Replay && entry.may_follow()) || entry.has_followed();
+    let marked_by = match mark_record {
+        Some(mark_record) => Some(mark_record.by.clone()),
+        None if is_automatic => Some(FOLLOWS.to_owned()),
+        None => None,
+    };
     Listed {
         id,
         state: state.word().to_owned(),
@@ -97,7 +123,7 @@ fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
         commit_time: row.commit_time.to_rfc3339(),
         first_at: document.first_at.to_rfc3339(),
         last_at: entry.last_at().unwrap_or(document.first_at).to_rfc3339(),
-        marked_by: mark_record.map(|mark_record| mark_record.by.clone()).or(follows.then(|| FOLLOWS.to_owned())),
+        marked_by,
         marked_at: mark_record.map(|mark_record| mark_record.at.to_rfc3339()),
         ended_at: entry.ended_at().map(Timestamp::to_rfc3339),
         bytes: i64::try_from(details.bytes).unwrap_or(i64::MAX),
@@ -108,90 +134,108 @@ fn to_listed(candidate: Candidate<'_>, now: Timestamp) -> Listed {
 /// Returns whether a dead letter matches every condition in the filter.
 fn matches_filter(candidate: Candidate<'_>, filter: &Filter, now: Timestamp) -> bool {
     let Filter { ids, outbox, topic, key, reason, causes, states, since, until, limit: _ } = filter;
-    let is_at_or_after = |when: &TimeBound| match when {
-        TimeBound::At(time) => candidate.document.first_at >= *time,
-        TimeBound::Ago(time) => age(candidate.document.first_at, now) <= *time,
+    let Details { table, topic: own_topic, .. } = candidate.details;
+    let first_at = candidate.document.first_at;
+    let is_at_or_after = |bound: &TimeBound| match bound {
+        TimeBound::At(time) => first_at >= *time,
+        TimeBound::Ago(time) => age(first_at, now) <= *time,
     };
-    let contains =
-        |part: &String| candidate.reason().is_some_and(|reason| reason.to_lowercase().contains(&part.to_lowercase()));
-    (ids.is_empty() || ids.contains(&candidate.id))
-        && (causes.is_empty() || causes.contains(&candidate.entry.cause()))
-        && (states.is_empty() || states.contains(&candidate.state))
-        && outbox.as_ref().is_none_or(|outbox| candidate.details.table == *outbox)
-        && topic.as_ref().is_none_or(|topic| candidate.details.topic.as_ref() == Some(topic))
-        && key.as_ref().is_none_or(|key| candidate.key().is_some_and(|ours| *ours.key == *key.as_bytes()))
-        && reason.as_ref().is_none_or(contains)
+    let has_key = |wanted: &str| candidate.key().is_some_and(|own| *own.key == *wanted.as_bytes());
+    let has_in_reason = |part: &str| {
+        let Some(own_reason) = candidate.reason() else { return false };
+        own_reason.to_lowercase().contains(&part.to_lowercase())
+    };
+    allows(ids, &candidate.id)
+        && allows(causes, &candidate.entry.cause())
+        && allows(states, &candidate.state)
+        && outbox.as_ref().is_none_or(|outbox| outbox == table)
+        && (topic.is_none() || topic == own_topic)
+        && key.as_deref().is_none_or(has_key)
+        && reason.as_deref().is_none_or(has_in_reason)
         && since.as_ref().is_none_or(is_at_or_after)
-        && until.as_ref().is_none_or(|until| !is_at_or_after(until))
+        && !until.as_ref().is_some_and(is_at_or_after)
+}
+
+/// An empty list allows every value.
+fn allows<T: PartialEq>(list: &[T], value: &T) -> bool {
+    list.is_empty() || list.contains(value)
 }
 
 /// Returns the open dead letters in a selection, in order.
 fn selected<'a>(index: &'a Index, selection: &Selection, now: Timestamp) -> Vec<Candidate<'a>> {
     let Selection { filter, with_those_behind } = selection;
-    let limit = filter.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-    let is_chosen = |candidate: &Candidate<'_>| candidate.entry.is_open() && matches_filter(*candidate, filter, now);
-    let mut chosen: Vec<Candidate<'a>> = all(index).filter(is_chosen).take(limit).collect();
+    let open = all(index).filter(|candidate| candidate.entry.is_open());
+    let matching = open.filter(|candidate| matches_filter(*candidate, filter, now));
+    let mut chosen: Vec<_> = matching.take(limit_of(filter)).collect();
     if *with_those_behind {
-        let ids: BTreeSet<i64> = chosen.iter().map(|candidate| candidate.id).collect();
-        let mut firsts: BTreeMap<&Arc<ParkingKey>, i64> = BTreeMap::new();
-        for candidate in &chosen {
-            if let Some(queue) = &candidate.document.queue {
-                firsts.entry(queue).or_insert(candidate.id);
-            }
-        }
-        let is_later = |candidate: &Candidate<'_>| {
-            let first = candidate.document.queue.as_ref().and_then(|queue| firsts.get(queue));
-            let waits = candidate.state == State::Waiting && !ids.contains(&candidate.id);
-            waits && first.is_some_and(|first| *first < candidate.id)
-        };
-        let behind: Vec<Candidate<'a>> = all(index).filter(is_later).collect();
-        chosen.extend(behind);
+        chosen.extend(waiting_after(index, &chosen));
         chosen.sort_by_key(|candidate| candidate.id);
     }
     chosen
 }
 
+/// Returns the other waiting dead letters that follow a chosen one with the same key.
+fn waiting_after<'a>(index: &'a Index, chosen: &[Candidate<'a>]) -> Vec<Candidate<'a>> {
+    let mut chosen_ids = BTreeSet::new();
+    let mut first_ids = BTreeMap::new();
+    for candidate in chosen {
+        chosen_ids.insert(candidate.id);
+        if let Some(key) = candidate.key() {
+            first_ids.entry(key).or_insert(candidate.id);
+        }
+    }
+    let mut later = Vec::new();
+    for candidate in all(index) {
+        if candidate.state == State::Waiting
+            && !chosen_ids.contains(&candidate.id)
+            && let Some(key) = candidate.key()
+            && let Some(&first_id) = first_ids.get(key)
+            && first_id < candidate.id
+        {
+            later.push(candidate);
+        }
+    }
+    later
+}
+
 /// Returns the rows of the selected dead letters that do not already have this mark.
 pub(super) fn to_mark(index: &Index, selection: &Selection, mark: Mark, now: Timestamp) -> Vec<RowId> {
-    let needs_mark = |candidate: &Candidate<'_>| {
-        let accepts_changed = mark == Mark::ReplayChanged;
+    let accepts_changed = mark == Mark::ReplayChanged;
+    let mut rows = Vec::new();
+    for candidate in selected(index, selection, now) {
         let has_mark = candidate.state == mark.state() && candidate.entry.accepts_changed() == accepts_changed;
-        // Unmarking a parked dead letter still writes a mark, which stops it from following automatically.
-        !has_mark || mark == Mark::Nothing && candidate.may_follow()
-    };
-    selected(index, selection, now).into_iter().filter(needs_mark).map(|candidate| *candidate.row).collect()
+        // Unmarking a parked dead letter still writes a mark, which stops its automatic replay.
+        let stops_replay = mark == Mark::Nothing && candidate.may_follow();
+        if !has_mark || stops_replay {
+            rows.push(*candidate.row);
+        }
+    }
+    rows
 }
 
 /// Groups dead letters by key. Those without a key form one group per outbox.
-type Group<'a> = (Option<&'a Arc<ParkingKey>>, &'a TableName);
+type Group<'a> = (Option<&'a ParkingKey>, &'a TableName);
 
 /// Returns the effect that marking the selection would have on each key.
 pub(super) fn preview(index: &Index, selection: &Selection, now: Timestamp) -> Vec<Affected> {
-    let chosen = selected(index, selection, now);
-    let ids: BTreeSet<i64> = chosen.iter().map(|candidate| candidate.id).collect();
+    let mut chosen_ids = BTreeSet::new();
     let mut groups: BTreeMap<Group<'_>, KeyCounts> = BTreeMap::new();
-    for candidate in &chosen {
-        let key = candidate.key().map(|key| String::from_utf8_lossy(&key.key).into_owned());
-        let new = || Affected::of(candidate.details.table.clone(), key, candidate.id);
-        let group = (candidate.document.queue.as_ref(), &candidate.details.table);
-        let counts = groups.entry(group).or_insert_with(|| KeyCounts {
-            affected: new(),
-            last: candidate.id,
-            is_unblocked: true,
-        });
+    for candidate in selected(index, selection, now) {
+        chosen_ids.insert(candidate.id);
+        let counts = groups.entry(candidate.group()).or_insert_with(|| KeyCounts::starting_at(candidate));
         counts.affected.letters += 1;
         counts.last = candidate.id;
     }
-    let are_others = |candidate: &Candidate<'_>| {
-        matches!(candidate.state, State::Waiting | State::Replay) && !ids.contains(&candidate.id)
-    };
-    for candidate in all(index).filter(are_others) {
-        let Some(queue) = &candidate.document.queue else { continue };
-        if let Some(counts) = groups.get_mut(&(Some(queue), &candidate.details.table)) {
+    for candidate in all(index) {
+        if matches!(candidate.state, State::Waiting | State::Replay)
+            && !chosen_ids.contains(&candidate.id)
+            && candidate.key().is_some()
+            && let Some(counts) = groups.get_mut(&candidate.group())
+        {
             counts.count(candidate);
         }
     }
-    let mut affected: Vec<Affected> = groups.into_values().map(|counts| counts.affected).collect();
+    let mut affected: Vec<_> = groups.into_values().map(|counts| counts.affected).collect();
     affected.sort_by_key(|affected| affected.first);
     affected
 }
@@ -206,14 +250,26 @@ struct KeyCounts {
 }
 
 impl KeyCounts {
+    fn starting_at(first: Candidate<'_>) -> Self {
+        let key = first.key().map(|key| String::from_utf8_lossy(&key.key).into_owned());
+        let affected = Affected::of(first.details.table.clone(), key, first.id);
+        Self { affected, last: first.id, is_unblocked: true }
+    }
+
     /// Counts the next unselected dead letter that is waiting or due for replay.
     fn count(&mut self, candidate: Candidate<'_>) {
-        let Self { affected, last, is_unblocked } = self;
-        let (waits, is_later) = (candidate.state == State::Waiting, candidate.id > *last);
-        *is_unblocked &= !waits || candidate.may_follow();
-        affected.in_front += i64::from(!is_later && waits && !*is_unblocked);
-        affected.behind += i64::from(is_later && waits);
-        affected.staying += i64::from(is_later && waits && !*is_unblocked);
-        affected.following += i64::from(is_later && *is_unblocked);
+        let is_waiting = candidate.state == State::Waiting;
+        let is_after_selection = candidate.id > self.last;
+        if is_waiting && !candidate.may_follow() {
+            self.is_unblocked = false;
+        }
+        let stays = is_waiting && !self.is_unblocked;
+        if is_after_selection {
+            self.affected.behind += i64::from(is_waiting);
+            self.affected.staying += i64::from(stays);
+            self.affected.following += i64::from(self.is_unblocked);
+        } else {
+            self.affected.in_front += i64::from(stays);
+        }
     }
 }

@@ -30,51 +30,91 @@ impl Coverage {
     /// Returns the coverage of the subject's outboxes.
     #[must_use]
     pub fn of(publications: &[Publication], subject: &Subject) -> Self {
-        let entries = |table: &TableName| {
-            let publications = publications.iter().filter(|publication| publication.inserts);
-            let tables = publications.flat_map(|publication| &publication.tables);
-            tables.filter(|published| published.name == *table).map(|published| published.entry.clone()).collect()
-        };
-        Self(subject.outboxes.iter().map(|outbox| (outbox.table.clone(), entries(&outbox.table))).collect())
+        let mut by_table = BTreeMap::new();
+        for outbox in &subject.outboxes {
+            by_table.insert(outbox.table.clone(), entries_of(&outbox.table, publications));
+        }
+        Self(by_table)
     }
 
     /// Returns the outboxes by OID.
     #[must_use]
     pub fn relations(&self) -> BTreeMap<u32, TableName> {
-        self.0.iter().filter_map(|(table, entries)| Some((entries.first()?.relation?, table.clone()))).collect()
+        let mut by_oid = BTreeMap::new();
+        for (table, entries) in &self.0 {
+            if let Some(oid) = entries.first().and_then(|entry| entry.relation) {
+                by_oid.insert(oid, table.clone());
+            }
+        }
+        by_oid
     }
 
     /// Returns a text that changes whenever the catalog entries that publish this outbox do.
     #[must_use]
     pub fn fingerprint(&self, table: &TableName) -> String {
-        let text = |Entry { publication, writer, relation, members, restriction, .. }: &Entry| {
-            let members = members.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-            let (relation, restriction) = (relation.unwrap_or(0), restriction.as_deref().unwrap_or_default());
-            format!("{publication}/{writer}/{relation}/{members}/{restriction}")
-        };
-        self.0.get(table).into_iter().flatten().map(text).collect::<Vec<_>>().join(" ")
+        let texts: Vec<String> = self.entries(table).iter().map(entry_fingerprint).collect();
+        texts.join(" ")
     }
 
     /// Returns the outboxes that no longer have any of their earlier catalog entries unchanged.
     #[must_use]
     pub fn changes_since<'a>(&self, before: &'a Self) -> Vec<(&'a TableName, Change)> {
-        let now = |table| self.0.get(table).map(Vec::as_slice).unwrap_or_default();
-        let before = before.0.iter().filter(|(_, then)| !then.is_empty());
-        before.filter_map(|(table, then)| Some((table, change(then, now(table))?))).collect()
+        let mut changes = Vec::new();
+        for (table, then) in &before.0 {
+            if !then.is_empty()
+                && let Some(change) = change(then, self.entries(table))
+            {
+                changes.push((table, change));
+            }
+        }
+        changes
     }
+
+    fn entries(&self, table: &TableName) -> &[Entry] {
+        self.0.get(table).map_or(&[], Vec::as_slice)
+    }
+}
+
+/// Returns the entries that publish a table's inserts.
+fn entries_of(table: &TableName, publications: &[Publication]) -> Vec<Entry> {
+    let mut entries = Vec::new();
+    for publication in publications {
+        for published in &publication.tables {
+            if publication.inserts && published.name == *table {
+                entries.push(published.entry.clone());
+            }
+        }
+    }
+    entries
+}
+
+fn entry_fingerprint(entry: &Entry) -> String {
+    let Entry { publication, writer, .. } = entry;
+    let relation = entry.relation.unwrap_or(0);
+    let members: Vec<String> = entry.members.iter().map(u32::to_string).collect();
+    let members = members.join(",");
+    let restriction = entry.restriction.as_deref().unwrap_or_default();
+    format!("{publication}/{writer}/{relation}/{members}/{restriction}")
 }
 
 /// Returns the mildest change among the entries. One unchanged entry guarantees that no row was skipped.
 fn change(then: &[Entry], now: &[Entry]) -> Option<Change> {
-    let pairs = then.iter().flat_map(|then| now.iter().map(move |now| (then, now)));
-    pairs.map(|(then, now)| entry_change(then, now)).min().unwrap_or(Some(Change::Broken))
+    let mut mildest = Change::Broken;
+    for earlier in then {
+        for current in now {
+            let change = entry_change(earlier, current)?;
+            mildest = mildest.min(change);
+        }
+    }
+    Some(mildest)
 }
 
 fn entry_change(then: &Entry, now: &Entry) -> Option<Change> {
     if then.publication != now.publication || then.relation != now.relation {
         return Some(Change::Broken);
     }
-    let is_still_member = then.members == now.members || then.members.iter().any(|member| now.members.contains(member));
+    let shares_member = then.members.iter().any(|member| now.members.contains(member));
+    let is_still_member = shares_member || then.members == now.members;
     let publication = classify(then.writer != now.writer, then.settings != now.settings);
     let membership = classify(!is_still_member, then.restriction != now.restriction);
     publication.max(membership)

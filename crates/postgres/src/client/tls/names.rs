@@ -13,27 +13,46 @@ pub(super) fn matches(certificate: &X509Ref, host: &str) -> bool {
     let host_address = host.parse::<IpAddr>().ok();
     let mut uses_common_name = true;
     for name in certificate.subject_alt_names().iter().flatten() {
-        if name.dnsname().is_some_and(|pattern| matches_pattern(pattern, host))
-            || (host_address.is_some() && address(name) == host_address)
+        if let Some(pattern) = name.dnsname()
+            && matches_pattern(pattern, host)
         {
             return true;
         }
-        let has_host_type = if host_address.is_some() { name.ipaddress().is_some() } else { name.dnsname().is_some() };
+        if host_address.is_some() && address(name) == host_address {
+            return true;
+        }
+        let has_host_type = match host_address {
+            Some(_) => name.ipaddress().is_some(),
+            None => name.dnsname().is_some(),
+        };
         uses_common_name &= !has_host_type;
     }
-    uses_common_name && common_name(certificate).is_some_and(|pattern| matches_pattern(&pattern, host))
+    match common_name(certificate) {
+        Some(pattern) if uses_common_name => matches_pattern(&pattern, host),
+        _ => false,
+    }
 }
 
 /// Returns the DNS names and IP addresses among the subject alternative names.
 pub(super) fn alternative(certificate: &X509Ref) -> Vec<String> {
-    let text = |name: &GeneralNameRef| name.dnsname().map(str::to_owned).or_else(|| Some(address(name)?.to_string()));
-    certificate.subject_alt_names().iter().flatten().filter_map(text).collect()
+    let mut names = Vec::new();
+    for name in certificate.subject_alt_names().iter().flatten() {
+        if let Some(dns_name) = name.dnsname() {
+            names.push(dns_name.to_owned());
+        } else if let Some(address) = address(name) {
+            names.push(address.to_string());
+        }
+    }
+    names
 }
 
 /// Returns the names to show in an error.
 pub(super) fn all(certificate: &X509Ref) -> Vec<String> {
-    let names = alternative(certificate);
-    if names.is_empty() { common_name(certificate).into_iter().collect() } else { names }
+    let mut names = alternative(certificate);
+    if names.is_empty() {
+        names.extend(common_name(certificate));
+    }
+    names
 }
 
 fn common_name(certificate: &X509Ref) -> Option<String> {
@@ -44,18 +63,24 @@ fn common_name(certificate: &X509Ref) -> Option<String> {
 
 fn address(name: &GeneralNameRef) -> Option<IpAddr> {
     let bytes = name.ipaddress()?;
-    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+    if let Ok(ipv4) = <[u8; 4]>::try_from(bytes) {
+        return Some(ipv4.into());
+    }
+    let ipv6 = <[u8; 16]>::try_from(bytes).ok()?;
+    Some(ipv6.into())
 }
 
 /// A leading `*` matches exactly one label of a host name.
 fn matches_pattern(pattern: &str, host: &str) -> bool {
-    let (pattern, host) = (pattern.trim_end_matches('.'), host.trim_end_matches('.'));
-    match (pattern.strip_prefix("*."), host.split_once('.')) {
-        (Some(domain), Some((label, rest))) => {
-            !label.is_empty() && host.parse::<IpAddr>().is_err() && rest.eq_ignore_ascii_case(domain)
-        }
-        _ => pattern.eq_ignore_ascii_case(host),
+    let pattern = pattern.trim_end_matches('.');
+    let host = host.trim_end_matches('.');
+    if let Some(domain) = pattern.strip_prefix("*.")
+        && let Some((label, rest)) = host.split_once('.')
+    {
+        let is_address = host.parse::<IpAddr>().is_ok();
+        return !is_address && !label.is_empty() && rest.eq_ignore_ascii_case(domain);
     }
+    pattern.eq_ignore_ascii_case(host)
 }
 
 #[cfg(test)]

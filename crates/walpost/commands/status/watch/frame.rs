@@ -20,22 +20,16 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
         Level::Warning => "WARNING: ",
         Level::Error => "ERROR: ",
     };
-    let name = report.details.as_ref().map_or(String::new(), |details| format!("{}, ", details.relay));
-    let uptime = age(Duration::from_secs(report.uptime_seconds));
-    let mut lines = vec![
-        labelled("state", &format!("{level}{}", report.summary)),
-        labelled(
-            "relay",
-            &format!("{name}walpost {}, {} mode, up {uptime}", report.version, report.mode.replace("wal", "WAL")),
-        ),
-    ];
+    let state = format!("{level}{}", report.summary);
+    let mut lines = vec![labelled("state", &state), labelled("relay", &identity(report))];
     for problem in &report.problems {
         let text = problem.message.as_ref().unwrap_or(&problem.title);
         lines.push(match problem.codes.first() {
             Some(code) => labelled("problem", &format!("[{code}] {text}")),
             None => labelled("note", text),
         });
-        lines.push(labelled("next step", &format!("{} See {}", problem.next_step, problem.runbook)));
+        let next_step = format!("{} See {}", problem.next_step, problem.runbook);
+        lines.push(labelled("next step", &next_step));
     }
     lines.extend(measurements(report));
     match &report.details {
@@ -46,48 +40,85 @@ pub(super) fn lines(report: &Report) -> Vec<String> {
     lines
 }
 
-pub(super) fn labelled(label: &str, text: &str) -> String {
-    format!("{:<17}{text}", format!("{label}:")).trim_end().to_owned()
+fn identity(report: &Report) -> String {
+    let mode = report.mode.replace("wal", "WAL");
+    let uptime = age(Duration::from_secs(report.uptime_seconds));
+    let process = format!("walpost {}, {mode} mode, up {uptime}", report.version);
+    match &report.details {
+        Some(details) => format!("{}, {process}", details.relay),
+        None => process,
+    }
 }
 
-fn measurements(report: &Report) -> [String; 5] {
-    let recent = &report.history[report.history.len().saturating_sub(CHART_WIDTH)..];
-    let chart = |label: &str, value: Option<String>, read: fn(&Point) -> Option<f64>| {
+pub(super) fn labelled(label: &str, text: &str) -> String {
+    let label = format!("{label}:");
+    let line = format!("{label:<17}{text}");
+    line.trim_end().to_owned()
+}
+
+fn measurements(report: &Report) -> Vec<String> {
+    let first_point = report.history.len().saturating_sub(CHART_WIDTH);
+    let recent = &report.history[first_point..];
+    let mut lines = Vec::new();
+    let mut chart = |label: &str, current: Option<String>, read: fn(&Point) -> Option<f64>| {
+        let current = current.as_deref().unwrap_or("unknown");
         let values: Vec<_> = recent.iter().map(read).collect();
-        labelled(label, &format!("{:<18}{}", value.as_deref().unwrap_or("unknown"), sparkline(&values)))
+        lines.push(labelled(label, &format!("{current:<18}{}", sparkline(&values))));
     };
     let Gauges { lag_seconds, retained_wal_bytes, pending_events } = report.gauges;
-    let throughput = recent.last().map(|point| format!("{:.0} events/s", point.events_per_second));
-    let oldest = report.oldest_pending_seconds.filter(|seconds| *seconds > 0.0);
-    let oldest = oldest.map_or(String::new(), |seconds| format!("; the oldest pending event is {seconds:.1} s old"));
-    [
-        chart("throughput", throughput, |point| Some(point.events_per_second)),
-        chart("lag", lag_seconds.map(|seconds| format!("{seconds:.2} s")), |point| point.gauges.lag_seconds),
-        if report.mode == "poll" {
-            chart("pending rows", pending_events.map(|rows| format!("{rows:.0}")), |point| point.gauges.pending_events)
-        } else {
-            chart("retained WAL", retained_wal_bytes.map(bytes), |point| Some(point.gauges.retained_wal_bytes? as f64))
-        },
-        labelled("delivered", &format!("{} events{oldest}", report.delivered_events)),
-        labelled("circuit breaker", &report.circuit_breaker.replace('_', "-")),
-    ]
+    let throughput = recent.last().map(|point| rate(point.events_per_second));
+    chart("throughput", throughput, |point| Some(point.events_per_second));
+    let lag = lag_seconds.map(|seconds| format!("{seconds:.2} s"));
+    chart("lag", lag, |point| point.gauges.lag_seconds);
+    if report.mode == "poll" {
+        let rows = pending_events.map(|rows| format!("{rows:.0}"));
+        chart("pending rows", rows, |point| point.gauges.pending_events);
+    } else {
+        let size = retained_wal_bytes.map(bytes);
+        chart("retained WAL", size, |point| Some(point.gauges.retained_wal_bytes? as f64));
+    }
+    let mut delivered = format!("{} events", report.delivered_events);
+    if let Some(seconds) = report.oldest_pending_seconds
+        && seconds > 0.0
+    {
+        delivered += &format!("; the oldest pending event is {seconds:.1} s old");
+    }
+    lines.push(labelled("delivered", &delivered));
+    lines.push(labelled("circuit breaker", &report.circuit_breaker.replace('_', "-")));
+    lines
+}
+
+fn rate(events_per_second: f64) -> String {
+    format!("{events_per_second:.0} events/s")
 }
 
 /// Draws values on a scale from zero to their maximum. An unknown value is a gap.
 fn sparkline(values: &[Option<f64>]) -> String {
-    let max = values.iter().flatten().copied().fold(f64::MIN_POSITIVE, f64::max);
-    let bars = "▁▂▃▄▅▆▇█".chars().zip(1..);
-    let bar = |value: f64| bars.clone().find(|(_, eighths)| value / max * 8.0 <= f64::from(*eighths));
-    values.iter().map(|value| value.and_then(bar).map_or(' ', |(bar, _)| bar)).collect()
+    let known = values.iter().flatten().copied();
+    let max = known.fold(f64::MIN_POSITIVE, f64::max);
+    let draw = |value: &Option<f64>| value.map_or(' ', |value| bar(value / max));
+    values.iter().map(draw).collect()
+}
+
+/// Returns the lowest bar that reaches this fraction of the full height.
+fn bar(fraction: f64) -> char {
+    for (bar, eighths) in "▁▂▃▄▅▆▇█".chars().zip(1..) {
+        if fraction * 8.0 <= f64::from(eighths) {
+            return bar;
+        }
+    }
+    ' '
 }
 
 fn topics(details: &Details) -> Vec<String> {
-    let line = |topic: &Topic| {
-        labelled("topic", &format!("{:<18}{}", format!("{:.0} events/s", topic.events_per_second), topic.name))
-    };
-    let mut lines: Vec<String> = details.topics.iter().take(MAX_TOPICS).map(line).collect();
-    if details.topic_count > MAX_TOPICS {
-        lines.push(labelled("topic", &format!("and {} more", details.topic_count - MAX_TOPICS)));
+    let mut lines = Vec::new();
+    for Topic { name, events_per_second, .. } in details.topics.iter().take(MAX_TOPICS) {
+        let rate = rate(*events_per_second);
+        lines.push(labelled("topic", &format!("{rate:<18}{name}")));
+    }
+    let others = details.topic_count.saturating_sub(MAX_TOPICS);
+    if others > 0 {
+        lines.push(labelled("topic", &format!("and {others} more")));
     }
     lines
 }
@@ -95,18 +126,24 @@ fn topics(details: &Details) -> Vec<String> {
 fn dead_letters(report: &Report) -> Vec<String> {
     let counts = &report.dead_letters;
     if !counts.exist() {
-        return vec![labelled("dead letters", if counts.open.is_some() { "none" } else { "unknown" })];
+        let state = if counts.open.is_some() { "none" } else { "unknown" };
+        return vec![labelled("dead letters", state)];
     }
-    let [open, keys] = [counts.open, counts.parked_keys].map(Option::unwrap_or_default);
-    let retrying = counts.retrying.map_or(String::new(), |rows| format!(", {rows} retrying"));
-    let summary = format!("{open} open{retrying}, keys blocked: {keys}; run: {}", command("dlq list"));
+    let mut summary = format!("{} open", counts.open.unwrap_or_default());
+    if let Some(rows) = counts.retrying {
+        summary += &format!(", {rows} retrying");
+    }
+    let keys = counts.parked_keys.unwrap_or_default();
+    summary += &format!(", keys blocked: {keys}; run: {}", command("dlq list"));
     let mut lines = vec![labelled("dead letters", &summary)];
-    if let Some(listing) = report.details.as_ref().and_then(|details| details.failed_rows.as_ref()) {
-        lines.extend(listing.error.iter().map(|error| labelled("problem", error)));
-        lines.extend(listing.rows.iter().take(MAX_FAILED_ROWS).map(|row| {
-            let [key, reason] = [&row.key, &row.reason].map(|text| text.as_deref().unwrap_or("-"));
-            labelled("failed row", &format!("{}, key {key}: {reason}", row.id))
-        }));
+    let Some(Details { failed_rows: Some(listing), .. }) = &report.details else { return lines };
+    if let Some(error) = &listing.error {
+        lines.push(labelled("problem", error));
+    }
+    for row in listing.rows.iter().take(MAX_FAILED_ROWS) {
+        let key = row.key.as_deref().unwrap_or("-");
+        let reason = row.reason.as_deref().unwrap_or("-");
+        lines.push(labelled("failed row", &format!("{}, key {key}: {reason}", row.id)));
     }
     lines
 }
