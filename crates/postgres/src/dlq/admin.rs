@@ -36,53 +36,67 @@ const DEADLOCK: &str = "40P01";
 const MARK_TRIES: u32 = 5;
 
 /// The columns of [`Listed`].
-const LISTED: &str = "letter.id, letter.state, letter.cause, letter.reason, letter.attempts, letter.outbox_schema, letter.outbox_table, letter.event_id,
-    letter.route, letter.key, letter.topic, letter.timeline, letter.commit_lsn, letter.ordinal, {utc(commit_time)}, {utc(first_at)}, {utc(last_at)},
-    letter.marked_by, {utc(marked_at)}, {utc(ended_at)}, CASE WHEN isfinite(letter.first_at) THEN extract(epoch FROM now() - letter.first_at)::float8 ELSE 0 END AS age,
-    octet_length(letter.relation_message)::bigint + octet_length(letter.insert_message) + coalesce(octet_length(letter.payload), 0) AS bytes";
+const LISTED: &str = "
+entry.id, entry.state, entry.cause, entry.reason, entry.attempts,
+entry.outbox_schema, entry.outbox_table, entry.event_id, entry.route, entry.key, entry.topic,
+entry.timeline, entry.commit_lsn, entry.ordinal,
+{utc(commit_time)}, {utc(first_at)}, {utc(last_at)}, entry.marked_by, {utc(marked_at)}, {utc(ended_at)},
+CASE WHEN isfinite(entry.first_at) THEN extract(epoch FROM now() - entry.first_at)::float8 ELSE 0 END AS age,
+octet_length(entry.relation_message)::bigint + octet_length(entry.insert_message)
+    + coalesce(octet_length(entry.payload), 0) AS bytes";
 
 const LIST: &str = "
-SELECT {listed} FROM walpost.dead_letter AS letter WHERE {fits} AND letter.id > $15::bigint ORDER BY letter.id LIMIT $14::bigint";
+SELECT {listed} FROM walpost.dead_letter AS entry
+WHERE {fits} AND entry.id > $15::bigint
+ORDER BY entry.id LIMIT $14::bigint";
 
 // Every filter query takes the limit as $14. The count must mention that parameter, but ignores it.
-const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS letter WHERE {fits} AND ($14::bigint IS NULL OR true)";
+const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS entry WHERE {fits} AND ($14::bigint IS NULL OR true)";
 
 const SHOW: &str =
-    "SELECT {listed}, {columns} FROM walpost.dead_letter AS letter WHERE letter.relay = $1 AND letter.id = $2";
+    "SELECT {listed}, {columns} FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.id = $2";
 
 // An entry that is only parked, or is marked for replay, blocks later entries only if it is blocked itself.
-const PREVIEW: &str = "{selected}, placed AS (
-    SELECT *, queue IS NOT NULL AND NOT is_selected AND state <> 'drop' AS is_other, state = 'waiting' AS waits,
-        id > max(id) FILTER (WHERE is_selected) OVER (PARTITION BY queue) AS is_behind,
-        bool_and(state = 'replay' OR cause = 'parked' AND marked_at IS NULL)
-            FILTER (WHERE NOT is_selected AND state <> 'drop') OVER (PARTITION BY queue ORDER BY id) AS goes
+const PREVIEW: &str = "{selected}, classified AS (
+    SELECT *,
+           queue IS NOT NULL AND NOT is_selected AND state <> 'drop' AS is_other,
+           state = 'waiting' AS is_waiting,
+           id > max(id) FILTER (WHERE is_selected) OVER (PARTITION BY queue) AS is_later,
+           bool_and(state = 'replay' OR (cause = 'parked' AND marked_at IS NULL))
+               FILTER (WHERE NOT is_selected AND state <> 'drop') OVER (PARTITION BY queue ORDER BY id) AS is_unblocked
     FROM entries
 ), counted AS (
-    SELECT outbox_schema, outbox_table, key, min(id) FILTER (WHERE is_selected) AS first,
-        count(*) FILTER (WHERE is_selected) AS letters,
-        sum(count(*) FILTER (WHERE is_other AND NOT is_behind AND waits AND NOT goes)) OVER one::bigint AS in_front,
-        sum(count(*) FILTER (WHERE is_other AND is_behind AND waits)) OVER one::bigint AS behind,
-        sum(count(*) FILTER (WHERE is_other AND is_behind AND waits AND NOT goes)) OVER one::bigint AS staying,
-        sum(count(*) FILTER (WHERE is_other AND is_behind AND goes)) OVER one::bigint AS following
-    FROM placed GROUP BY queue, outbox_schema, outbox_table, key WINDOW one AS (PARTITION BY queue)
+    SELECT outbox_schema, outbox_table, key,
+           min(id) FILTER (WHERE is_selected) AS first,
+           count(*) FILTER (WHERE is_selected) AS entries,
+           sum(count(*) FILTER (WHERE is_other AND NOT is_later AND is_waiting AND NOT is_unblocked))
+               OVER same_queue::bigint AS in_front,
+           sum(count(*) FILTER (WHERE is_other AND is_later AND is_waiting)) OVER same_queue::bigint AS behind,
+           sum(count(*) FILTER (WHERE is_other AND is_later AND is_waiting AND NOT is_unblocked))
+               OVER same_queue::bigint AS staying,
+           sum(count(*) FILTER (WHERE is_other AND is_later AND is_unblocked)) OVER same_queue::bigint AS following
+    FROM classified
+    GROUP BY queue, outbox_schema, outbox_table, key
+    WINDOW same_queue AS (PARTITION BY queue)
 )
-SELECT * FROM counted WHERE letters > 0 ORDER BY first";
+SELECT * FROM counted WHERE entries > 0 ORDER BY first";
 
 // Unmarking a parked entry that was never marked also sets `marked_at`, which disables its automatic replay.
 //
 // `NOT IN` does not match the partial indexes, so the primary key finds the rows whatever the statistics say.
 const MARK: &str = "{selected}, done AS (
-    UPDATE walpost.dead_letter AS letter SET state = $16::text, marked_by = session_user::text || $17::text, marked_at = now(), accepts_changed = $18::bool
-    WHERE letter.id = ANY (ARRAY(SELECT id FROM entries WHERE is_selected)) AND letter.state NOT IN ('sent', 'dropped')
-    AND ((letter.state, letter.accepts_changed) IS DISTINCT FROM ($16::text, $18::bool)
-         OR $16::text = 'waiting' AND letter.cause = 'parked' AND letter.marked_at IS NULL) RETURNING 1
+    UPDATE walpost.dead_letter AS entry
+    SET state = $16::text, marked_by = session_user::text || $17::text, marked_at = now(), accepts_changed = $18::bool
+    WHERE entry.id = ANY (ARRAY(SELECT id FROM entries WHERE is_selected)) AND entry.state NOT IN ('sent', 'dropped')
+    AND ((entry.state, entry.accepts_changed) IS DISTINCT FROM ($16::text, $18::bool)
+         OR $16::text = 'waiting' AND entry.cause = 'parked' AND entry.marked_at IS NULL) RETURNING 1
 )
 SELECT count(*) FROM done";
 
 const ERASE_ENDED: &str = "
 WITH done AS (
-    DELETE FROM walpost.dead_letter AS letter
-    WHERE {fits} AND letter.state IN ('sent', 'dropped') AND ($14::bigint IS NULL OR true) RETURNING 1
+    DELETE FROM walpost.dead_letter AS entry
+    WHERE {fits} AND entry.state IN ('sent', 'dropped') AND ($14::bigint IS NULL OR true) RETURNING 1
 )
 SELECT count(*) FROM done";
 
@@ -191,7 +205,7 @@ fn sql(statement: &str) -> String {
     sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS);
     for column in ["commit_time", "first_at", "last_at", "marked_at", "ended_at"] {
         let text = format!(
-            "coalesce(to_char(letter.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), letter.{column}::text) AS {column}_text"
+            "coalesce(to_char(entry.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), entry.{column}::text) AS {column}_text"
         );
         sql = sql.replace(&format!("{{utc({column})}}"), &text);
     }
@@ -235,7 +249,7 @@ fn affected(row: &Row) -> Result<Affected, Error> {
         outbox: outbox(row)?,
         key: unescaped(row, "key")?,
         first: field(row, "first")?,
-        letters: field(row, "letters")?,
+        letters: field(row, "entries")?,
         in_front: field(row, "in_front")?,
         behind: field(row, "behind")?,
         staying: field(row, "staying")?,

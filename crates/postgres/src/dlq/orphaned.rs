@@ -14,7 +14,7 @@ AND system_identifier = (SELECT system_identifier::numeric + CASE WHEN system_id
 ORDER BY updated_at DESC, relay";
 
 const COUNT_OPEN: &str = "
-SELECT count(*) AS letters FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
+SELECT count(*) AS entries FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
 
 /// Returns the other relay names that have a checkpoint for this slot in the source database, the most recently updated
 /// first. The list is empty if the checkpoint table does not exist.
@@ -32,7 +32,7 @@ pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Ve
 /// The table cannot be read.
 pub async fn open_letters(session: &Session, relay: &str) -> Result<u64, Error> {
     let rows = or_empty(session.query(COUNT_OPEN, &[&relay]).await)?;
-    let counts: Vec<i64> = rows.iter().map(|row| field(row, "letters")).collect::<Result<_, _>>()?;
+    let counts: Vec<i64> = rows.iter().map(|row| field(row, "entries")).collect::<Result<_, _>>()?;
     Ok(counts.first().and_then(|count| u64::try_from(*count).ok()).unwrap_or_default())
 }
 

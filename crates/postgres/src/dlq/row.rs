@@ -37,10 +37,11 @@ const BATCH_BYTES: usize = 8 << 20;
 const BATCH_ENTRIES: usize = 500;
 
 /// The columns that [`read`] needs. The query must alias the table as `entry`.
-pub(super) const COLUMNS: &str = "letter.id, letter.timeline, letter.commit_lsn, letter.ordinal, letter.commit_time, letter.outbox_schema, \
-     letter.outbox_table, letter.event_id, letter.route, letter.key, letter.queue, letter.cause, letter.reason, letter.topic, letter.partition, \
-     letter.record_key, letter.headers::text AS headers, letter.timestamp_ms, letter.payload, letter.payload_column, \
-     letter.relation_message, letter.insert_message, letter.row_sha256";
+pub(super) const COLUMNS: &str = "
+entry.id, entry.timeline, entry.commit_lsn, entry.ordinal, entry.commit_time,
+entry.outbox_schema, entry.outbox_table, entry.event_id, entry.route, entry.key, entry.queue, entry.cause, entry.reason,
+entry.topic, entry.partition, entry.record_key, entry.headers::text AS headers, entry.timestamp_ms,
+entry.payload, entry.payload_column, entry.relation_message, entry.insert_message, entry.row_sha256";
 
 /// The parameters of one INSERT, with one array per column.
 #[derive(Default)]

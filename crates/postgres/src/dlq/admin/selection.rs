@@ -7,15 +7,15 @@ use super::super::text::{self, Charset};
 use crate::client::server_time::ServerTime;
 
 /// The conditions of a [`Filter`]; the order of the parameters is that of `Parameters`.
-pub(super) const MATCHES_FILTER: &str = "letter.relay = $1 AND ($2::bigint[] IS NULL OR letter.id = ANY ($2))
-    AND ($3::text IS NULL OR letter.outbox_schema = $3) AND ($4::text IS NULL OR letter.outbox_table = $4)
-    AND ($5::text IS NULL OR letter.topic = $5) AND ($6::text IS NULL OR letter.key = $6)
-    AND ($7::text IS NULL OR strpos(lower(letter.reason), lower($7)) > 0)
-    AND ($8::text[] IS NULL OR letter.cause = ANY ($8)) AND ($9::text[] IS NULL OR letter.state = ANY ($9))
-    AND ($10::timestamptz IS NULL OR letter.first_at >= $10)
-    AND ($11::float8 IS NULL OR letter.first_at >= now() - make_interval(secs => $11))
-    AND ($12::timestamptz IS NULL OR letter.first_at < $12)
-    AND ($13::float8 IS NULL OR letter.first_at < now() - make_interval(secs => $13))";
+pub(super) const MATCHES_FILTER: &str = "entry.relay = $1 AND ($2::bigint[] IS NULL OR entry.id = ANY ($2))
+    AND ($3::text IS NULL OR entry.outbox_schema = $3) AND ($4::text IS NULL OR entry.outbox_table = $4)
+    AND ($5::text IS NULL OR entry.topic = $5) AND ($6::text IS NULL OR entry.key = $6)
+    AND ($7::text IS NULL OR strpos(lower(entry.reason), lower($7)) > 0)
+    AND ($8::text[] IS NULL OR entry.cause = ANY ($8)) AND ($9::text[] IS NULL OR entry.state = ANY ($9))
+    AND ($10::timestamptz IS NULL OR entry.first_at >= $10)
+    AND ($11::float8 IS NULL OR entry.first_at >= now() - make_interval(secs => $11))
+    AND ($12::timestamptz IS NULL OR entry.first_at < $12)
+    AND ($13::float8 IS NULL OR entry.first_at < now() - make_interval(secs => $13))";
 
 /// The relay's open dead letters; `is_selected` is true for those in the
 /// [`Selection`](walpost_core::dlq::admin::Selection).
@@ -24,15 +24,15 @@ pub(super) const MATCHES_FILTER: &str = "letter.relay = $1 AND ($2::bigint[] IS 
 /// choose nested loops whose time grows with the square of the real count.
 pub(super) const SELECTED: &str = "
 WITH flagged AS (
-    SELECT letter.id, letter.queue, letter.outbox_schema, letter.outbox_table, letter.key, letter.state, letter.cause,
-        letter.marked_at,
-        ({fits} AND ($14::bigint IS NULL OR letter.id <= (
+    SELECT entry.id, entry.queue, entry.outbox_schema, entry.outbox_table, entry.key, entry.state, entry.cause,
+        entry.marked_at,
+        ({fits} AND ($14::bigint IS NULL OR entry.id <= (
             SELECT max(id) FROM (
-                SELECT letter.id FROM walpost.dead_letter AS letter
-                WHERE {fits} AND letter.state IN ('waiting', 'replay', 'drop') ORDER BY letter.id LIMIT $14::bigint
+                SELECT entry.id FROM walpost.dead_letter AS entry
+                WHERE {fits} AND entry.state IN ('waiting', 'replay', 'drop') ORDER BY entry.id LIMIT $14::bigint
             ) AS within_limit
         ))) IS TRUE AS matches
-    FROM walpost.dead_letter AS letter WHERE letter.relay = $1 AND letter.state IN ('waiting', 'replay', 'drop')
+    FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.state IN ('waiting', 'replay', 'drop')
 ), entries AS (
     SELECT *, matches OR $15::bool AND queue IS NOT NULL AND state = 'waiting'
         AND bool_or(matches) OVER (PARTITION BY queue ORDER BY id) AS is_selected

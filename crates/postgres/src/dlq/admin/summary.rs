@@ -8,7 +8,7 @@ use crate::client::sql::Session;
 
 // An entry is open until it is sent or dropped.
 const SUMMARY: &str = "
-SELECT count(*) AS letters, count(*) FILTER (WHERE cause <> 'parked') AS roots, count(DISTINCT queue) AS keys,
+SELECT count(*) AS entries, count(*) FILTER (WHERE cause <> 'parked') AS failed_entries, count(DISTINCT queue) AS keys,
        coalesce(sum(octet_length(insert_message)::bigint) FILTER (WHERE cause = 'parked'), 0)::bigint AS parked_bytes,
        count(*) FILTER (WHERE state <> 'waiting') AS marked, extract(epoch FROM now() - min(first_at))::float8 AS age
 FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
@@ -38,8 +38,8 @@ pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
     let row = session.query_one(SUMMARY, &[&relay]).await?;
     let age: Option<f64> = field(&row, "age")?;
     Ok(Summary {
-        letters: field(&row, "letters")?,
-        roots: field(&row, "roots")?,
+        letters: field(&row, "entries")?,
+        roots: field(&row, "failed_entries")?,
         keys: field(&row, "keys")?,
         parked_bytes: field(&row, "parked_bytes")?,
         marked: field(&row, "marked")?,
