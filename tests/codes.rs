@@ -32,7 +32,7 @@ fn add_sources(directory: &Path, sources: &mut Vec<(PathBuf, String)>) {
     }
 }
 
-fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
+pub(crate) fn sources(directories: &[&str]) -> Vec<(PathBuf, String)> {
     let mut sources = Vec::new();
     for directory in directories {
         add_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut sources);

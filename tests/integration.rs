@@ -30,6 +30,7 @@ mod faults;
 mod import;
 mod input;
 mod kafka_client;
+mod layout;
 mod limits;
 mod neighbours;
 mod outages;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use walpost_testkit::servers::{Need, install};
 
 use crate::interrupt;
-use crate::steps::run_cargo;
+use crate::steps::{run_cargo, target_directory};
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let mut options = options.to_vec();
@@ -22,9 +22,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
         install(&[Need::PostgresVersions])?;
     }
     build(harness, is_release, other_binary.is_none())?;
-    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
-    let directory =
-        xtask.parent().and_then(|directory| directory.parent()).context("cannot locate cargo's target directory")?;
+    let directory = target_directory()?;
     let built = |name: &str| directory.join(if is_release { "release" } else { "debug" }).join(name);
     let walpost = match other_binary {
         Some(path) => std::fs::canonicalize(path).with_context(|| format!("cannot find {path}"))?,

@@ -30,6 +30,7 @@ mod handover;
 mod interrupt;
 mod mutants;
 mod panics;
+mod public_items;
 mod sanitize;
 mod semver;
 mod services;

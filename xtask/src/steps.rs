@@ -85,6 +85,13 @@ pub(crate) fn run_tests(arguments: &[&str], filters: &[&str], environment: &[(&s
     }
 }
 
+/// Returns cargo's target directory, which holds xtask itself.
+pub(crate) fn target_directory() -> Result<PathBuf> {
+    let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
+    let directory = xtask.ancestors().nth(2).context("cannot locate cargo's target directory")?;
+    Ok(directory.to_owned())
+}
+
 /// Returns the workspace root.
 pub(crate) fn workspace() -> PathBuf {
     let manifest = PathBuf::from(env!("CARGO_MANIFEST_DIR"));

@@ -12,7 +12,7 @@ use walpost_testkit::servers::{
 };
 
 use crate::steps::{Steps, run_cargo, run_tests};
-use crate::{dependencies, mutants, semver};
+use crate::{dependencies, mutants, public_items, semver};
 
 const TESTS: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast", "--lib", "--bins", "--tests"];
 /// Selects the whole workspace, because for one package cargo would rebuild everything with fewer features.
@@ -147,6 +147,7 @@ fn check(steps: &mut Steps) -> Result<()> {
     steps.step("documentation", || {
         run_cargo(&["doc", "--quiet", "--locked", "--workspace", "--no-deps"], &[("RUSTDOCFLAGS", "-D warnings")])
     })?;
+    steps.step("public items", public_items::check)?;
     steps.step("documentation examples", || run_cargo(&["test", "--quiet", "--locked", "--workspace", "--doc"], &[]))
 }
 

@@ -1,0 +1,73 @@
+//! The top-level modules of each crate depend on each other in one direction only.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::codes::sources;
+use crate::documentation::root;
+
+const CRATES: [&str; 5] =
+    ["crates/core/src", "crates/events/src", "crates/kafka/src", "crates/postgres/src", "crates/walpost"];
+
+/// `compat` re-exports every module under its old name, and `random` exists only in tests.
+const EXEMPT: [&str; 2] = ["compat", "random"];
+
+type Graph = BTreeMap<String, BTreeSet<String>>;
+
+/// Returns the top-level modules that a file names in `crate::` paths, outside comments.
+fn imported_modules(text: &str) -> BTreeSet<String> {
+    let code: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let mut modules = BTreeSet::new();
+    for rest in code.join(" ").split("crate::").skip(1) {
+        let paths = match rest.strip_prefix('{') {
+            Some(list) => list.split('}').next().unwrap().split(',').collect(),
+            None => vec![rest],
+        };
+        for path in paths {
+            let name = path.trim_start().split(|ch: char| !ch.is_alphanumeric() && ch != '_').next().unwrap();
+            modules.insert(name.to_owned());
+        }
+    }
+    modules
+}
+
+fn graph_of(directory: &str) -> Graph {
+    let mut graph = Graph::new();
+    for (path, text) in sources(&[directory]) {
+        if EXEMPT.iter().any(|name| path.file_stem().unwrap() == *name) {
+            continue;
+        }
+        let relative = path.strip_prefix(root().join(directory)).unwrap().with_extension("");
+        let module = relative.iter().next().unwrap().to_string_lossy().into_owned();
+        let mut imported = imported_modules(&text);
+        imported.remove(&module);
+        graph.entry(module).or_default().extend(imported);
+    }
+    graph
+}
+
+/// Returns the modules that are in a cycle, or import one.
+fn cyclic_modules(mut graph: Graph) -> Vec<String> {
+    loop {
+        let remaining: BTreeSet<String> = graph.keys().cloned().collect();
+        graph.retain(|_, imported| !imported.is_disjoint(&remaining));
+        if graph.len() == remaining.len() {
+            return graph.into_keys().collect();
+        }
+    }
+}
+
+#[test]
+fn no_crate_has_an_import_cycle() {
+    for directory in CRATES {
+        let graph = graph_of(directory);
+        assert!(graph.values().any(|imported| !imported.is_empty()), "{directory}");
+        assert_eq!(cyclic_modules(graph), Vec::<String>::new(), "{directory}");
+    }
+}
+
+#[test]
+fn a_cycle_is_found() {
+    let files = [("a", "use crate::{b, c};"), ("b", "fn f() { crate::a::g() }"), ("c", "// crate::a")];
+    let graph = files.map(|(module, text)| (module.to_owned(), imported_modules(text))).into();
+    assert_eq!(cyclic_modules(graph), ["a", "b"]);
+}
