@@ -27,7 +27,9 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
 /// Returns the path and text of every Markdown page.
 pub(crate) fn documents() -> Vec<(PathBuf, String)> {
     let mut paths: Vec<PathBuf> =
-        ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "examples/shop/README.md"].map(PathBuf::from).into();
+        ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md", "examples/shop/README.md"]
+            .map(PathBuf::from)
+            .into();
     let docs = fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
     paths.extend(docs.filter(|path| path.extension().is_some_and(|ending| ending == "md")));
     paths.sort();
@@ -330,6 +332,16 @@ fn links_resolve() {
         }
     }
     assert!(count > 3, "only {count} links");
+}
+
+#[test]
+fn index_lists_every_page() {
+    let index = read("docs/README.md");
+    for entry in fs::read_dir(root().join("docs")).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let is_page = name.ends_with(".md") && name != "README.md";
+        assert!(!is_page || index.contains(&format!("]({name})")), "add {name} to docs/README.md");
+    }
 }
 
 #[test]

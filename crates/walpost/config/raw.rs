@@ -252,7 +252,7 @@ section! {
         /// The column that holds an event's type, for contracts, registry subjects and CloudEvents. Defaults to `type`,
         /// or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
-        /// Publishes the rows that the table already holds, once, before streaming starts. See `docs/adopting.md`.
+        /// Publishes the rows that the table already holds, once, before streaming starts. See `docs/backfill.md`.
         ///
         /// - `order_by` (required): the column, or a list of columns, whose order is that of the events. They must be
         ///   integers, timestamps, UUIDs or text, without NULLs.

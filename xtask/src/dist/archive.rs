@@ -16,6 +16,7 @@ pub(super) const SBOM: &str = "sbom.cdx.json";
 /// The documentation, and the files and directories that it links to.
 pub(super) const DOCUMENTS: &[&str] = &[
     "README.md",
+    "SECURITY.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
     "LICENSE-APACHE",

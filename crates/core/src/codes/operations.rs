@@ -47,7 +47,7 @@ section! {
 
 section! {
     BACKFILL_PRUNING_AND_COMPARISON_SECTION: "Backfill, pruning and comparison",
-    "See [From another relay](adopting.md) and [Pruning and reconciliation](retention.md).";
+    "See [Backfill](backfill.md), [From another relay](adopting.md) and [Pruning and reconciliation](retention.md).";
 
     BACKFILLING = "backfilling": "A backfill is running, or has not finished. Wait for it.",
         Advice::reason(Severity::Note, "Backfilling", "no-relay-is-ready",

@@ -18,7 +18,7 @@ section! {
         "Some rows may have missed the stream, so pruning keeps them. Run `walpost reconcile`.";
     PUBLICATION_MISSING = "publication_missing": "The publication does not exist.";
     PUBLICATION_ALL_TABLES = "publication_all_tables":
-        "The publication is `FOR ALL TABLES`, which [has a cost](adopting.md#publications-for-all-tables).";
+        "The publication is `FOR ALL TABLES`, which [has a cost](outboxes.md#publications-for-all-tables).";
     PUBLICATION_WITHOUT_INSERTS = "publication_without_inserts": "The publication does not publish inserts.";
     PUBLICATION_EXTRA_OPERATIONS = "publication_extra_operations":
         "The publication also publishes updates, deletes or truncates.";

@@ -17,7 +17,8 @@ const MARKED_STATES: &str = "'replay', 'drop'";
 /// Stores a batch of entries. `$2` is the `marked_by` of an automatic replay, and the other parameters are arrays.
 ///
 /// IDs follow the order of the arrays, because INSERT … SELECT evaluates defaults after ORDER BY. An existing entry
-/// keeps its ID, state and cause: after a crash the row is delivered again, and its key is then parked by its own entry.
+/// keeps its ID, state and cause: after a crash the row is delivered again, and its key is then parked by its own
+/// entry.
 ///
 /// A parked entry is marked for replay at once if its queue is empty or the queue's last entry is marked for replay,
 /// unless an earlier entry of this batch is a new failure with the same key.
@@ -164,8 +165,8 @@ pub(super) fn marked(is_overtaking: bool) -> String {
 
 /// Stores the outcomes of replays and drops. The state `waiting` stands for a failed replay.
 ///
-/// A parked entry whose replay fails becomes a failed entry. Repeating the call after a lost response changes nothing. A
-/// failed replay clears only the mark that the relay acted on, so a newer request from an operator stays pending.
+/// A parked entry whose replay fails becomes a failed entry. Repeating the call after a lost response changes nothing.
+/// A failed replay clears only the mark that the relay acted on, so a newer request from an operator stays pending.
 pub(super) const CONCLUDE: &str = "
 UPDATE walpost.dead_letter AS entry
 SET last_at = now(),

@@ -23,7 +23,7 @@ const LOCK_NOT_AVAILABLE: &str = "55P03";
 const DEADLOCK_DETECTED: &str = "40P01";
 
 /// Whether a statement failed because another transaction held a lock.
-pub(in crate::backends) fn is_lock_conflict(error: &Error) -> bool {
+pub(in crate::operations) fn is_lock_conflict(error: &Error) -> bool {
     matches!(error.sqlstate(), Some(LOCK_NOT_AVAILABLE | DEADLOCK_DETECTED))
 }
 

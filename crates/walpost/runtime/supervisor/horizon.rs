@@ -1,4 +1,5 @@
-//! Advances the relay's [horizon](crate::operations::horizon) while it streams, and extends the ranges for pruning to it.
+//! Advances the relay's [horizon](crate::operations::horizon) while it streams, and extends the ranges for pruning to
+//! it.
 //!
 //! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
 //! that position.
