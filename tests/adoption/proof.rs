@@ -169,6 +169,31 @@ fn running_relay_prunes_the_new_rows_of_an_attached_partition_and_reports_the_ol
 }
 
 #[test]
+fn partition_attached_while_streaming_is_published_and_loses_no_row_to_pruning() {
+    let rig = partitioned("proof_attached_live");
+    let is_omitted = rig.value("SHOW server_version_num").starts_with("14");
+    let relay = rig.start_streaming();
+    rig.sql("CREATE TABLE new (LIKE events INCLUDING ALL)");
+    add(&rig, "new", "before");
+    rig.sql(
+        "ALTER TABLE events ATTACH PARTITION new FOR VALUES IN ('before', 'during', 'later');
+         INSERT INTO events (aggregateid) VALUES ('during')",
+    );
+    // The event makes the relay advance its horizon sooner.
+    add(&rig, "events", "other");
+    if is_omitted {
+        relay.wait_for_log("[partition_needs_reconnect] … public.events", LIMIT).unwrap();
+    }
+    relay.wait_for_log("[rows_unproven] … public.new", LIMIT).unwrap();
+    add(&rig, "events", "later");
+    wait_for_value(&relay, "walpost_events_total", &[("outbox", "public.events")], if is_omitted { 2.0 } else { 3.0 });
+    stop(relay);
+    catch_up(&rig);
+    prune_published(&rig);
+    assert_eq!(keys(&rig), "before during");
+}
+
+#[test]
 fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
     let fill = ["repair", "--fill", "--by", "created_at", "--rows-are-kept", "--yes"];
     for (repair, kept) in [(&["repair", "--recreate", "--accept-gap", "--yes"] as &[_], "gap"), (&fill, "")] {

@@ -34,6 +34,7 @@ const ON_OTHER_VERSIONS: &[&str] = &[
     "describing::renames",
     "repair::proof",
     "adoption::beside",
+    "adoption::proof::partition_attached_while_streaming",
     "slot::",
     "polling::",
     "--skip",

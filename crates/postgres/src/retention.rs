@@ -10,6 +10,7 @@
 //!
 //! The time column decides when a row expires. It also keeps old rows where there were too many to list.
 
+pub(crate) mod attachments;
 pub mod coverage;
 pub(crate) mod leaves;
 pub(crate) mod other_relays;

@@ -17,7 +17,8 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::{Gap, Ranges, Subject, Update, has_moved_during, leaves};
+use walpost_postgres::internal::horizon;
+use walpost_postgres::internal::retention::{Attachments, Gap, Ranges, Subject, Update, has_moved_during, leaves};
 use walpost_postgres::retention::coverage::{Period, Periods};
 
 use crate::backends::factory;
@@ -98,8 +99,34 @@ pub(crate) async fn subject(
     Ok(Some(Subject { outbox: id, leaves: leaves(sql, &outbox.table).await?, period, scope, id_column }))
 }
 
-/// Continues each period that is still valid, and begins the others. Does nothing if the role cannot write the table.
+/// Returns the attached partitions that a stream includes if it starts at the slot's position or later.
+pub(crate) async fn attachments_at_slot(sql: &sql::Session, settings: &Settings) -> Result<Attachments, PostgresError> {
+    let mut attachments = Attachments::of_any_stream(sql).await?;
+    if !attachments.is_complete()
+        && let Some(backlog) = horizon::backlog(sql, settings.source().slot()).await?
+    {
+        attachments.add_before(backlog.oldest_xid);
+    }
+    Ok(attachments)
+}
+
+/// Like [`update_for_stream`], for a command that does not stream.
 pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Occasion) -> Result<(), PostgresError> {
+    let attachments = match occasion {
+        Occasion::SetUp { .. } => attachments_at_slot(sql, settings).await?,
+        // A relay may be streaming, and its start is unknown.
+        _ => Attachments::of_any_stream(sql).await?,
+    };
+    update_for_stream(sql, settings, occasion, &attachments).await
+}
+
+/// Continues each period that is still valid, and begins the others. Does nothing if the role cannot write the table.
+pub(crate) async fn update_for_stream(
+    sql: &sql::Session,
+    settings: &Settings,
+    occasion: Occasion,
+    attachments: &Attachments,
+) -> Result<(), PostgresError> {
     let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(()) };
     // With the slot store, a slot that was advanced or recreated goes unnoticed.
     let outboxes = settings.outboxes().iter().filter(|_| settings.checkpoint().is_beside_the_slot());
@@ -128,7 +155,7 @@ pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Oc
             }
         }
     }
-    update_ranges(sql, settings, &publications, periods.load().await?, occasion, &begun).await
+    update_ranges(sql, settings, &publications, periods.load().await?, occasion, &begun, attachments).await
 }
 
 /// Extends or begins the ranges of these periods. `begun` has the outboxes whose period is new.
@@ -139,6 +166,7 @@ async fn update_ranges(
     periods: Vec<Period>,
     occasion: Occasion,
     begun: &[&TableName],
+    attachments: &Attachments,
 ) -> Result<(), PostgresError> {
     let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(()) };
     let deadline = Instant::now() + LISTING_LIMIT;
@@ -147,7 +175,7 @@ async fn update_ranges(
         let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == period.table) else { continue };
         let horizon = occasion.horizon().filter(|_| period.awaits_start.is_none());
         let Some(subject) = subject(sql, settings, publications, outbox, period).await? else { continue };
-        let update = Update { horizon, is_new_period: begun.contains(&&outbox.table), deadline };
+        let update = Update { attachments, horizon, is_new_period: begun.contains(&&outbox.table), deadline };
         for gap in ranges.update(&subject, update).await? {
             log_gap(&outbox.table, &gap);
         }

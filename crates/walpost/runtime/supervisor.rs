@@ -4,6 +4,7 @@
 //! session ends, unless a [backfill] is due. [`decide`](mod@decide) then chooses between another attempt and an exit.
 //! The sink and the last session's [progress] carry over between attempts.
 
+mod attachments;
 mod backfill;
 mod busy;
 mod bypasses;
@@ -78,6 +79,8 @@ pub struct Supervisor {
     /// How the outboxes were published at the last check.
     coverage: Option<Coverage>,
     bypasses: bypasses::BypassWatch,
+    /// The attachments of partitions for which the relay has reconnected.
+    attached: Vec<attachments::Attached>,
     maintenance: maintenance::Maintenance,
     /// The PID of the walsender that last served this relay.
     walsender_pid: Option<u32>,
@@ -123,6 +126,7 @@ impl Supervisor {
             wait_reason: None,
             coverage: None,
             bypasses: bypasses::BypassWatch::default(),
+            attached: Vec::new(),
             maintenance: maintenance::Maintenance::default(),
             walsender_pid: None,
             last_conflict: None,

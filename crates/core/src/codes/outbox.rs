@@ -55,6 +55,9 @@ section! {
     OUTBOX_PARTITION_FOREIGN = "outbox_partition_foreign": "A partition is a foreign table. Detach it.";
     OUTBOX_PARTITION_ATTACHED = "outbox_partition_attached":
         "A partition was attached. Its existing rows are not published.";
+    PARTITION_NEEDS_RECONNECT = "partition_needs_reconnect":
+        "PostgreSQL 14 may omit the rows of an attached partition until the relay has reconnected. If the table was \
+         written to before it was attached, run `walpost reconcile`.";
     OUTBOX_PARTITION_DETACHING = "outbox_partition_detaching": "A partition is being detached.";
     OUTBOX_PARTITION_DETACHED = "outbox_partition_detached":
         "A partition was detached, dropped or renamed. Inserts into a detached table are not published.";

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
+use super::attachments::Attachments;
 use super::coverage::Period;
 use super::event_id;
 use super::leaves::Leaf;
@@ -65,7 +66,9 @@ pub struct Subject {
 
 /// The circumstances of an [update](Ranges::update).
 #[derive(Debug, Clone, Copy)]
-pub struct Update {
+pub struct Update<'a> {
+    /// The attached partitions that the stream includes. No range begins for the others.
+    pub attachments: &'a Attachments,
     /// The relay's horizon, which must have been sampled before the subject was read.
     pub horizon: Option<i64>,
     /// Whether the period has just begun.
@@ -109,7 +112,7 @@ impl<'a> Ranges<'a> {
     ///
     /// # Errors
     /// The session has ended.
-    pub async fn update(&self, subject: &Subject, update: Update) -> Result<Vec<Gap>, Error> {
+    pub async fn update(&self, subject: &Subject, update: Update<'_>) -> Result<Vec<Gap>, Error> {
         let stored = self.load(subject).await?;
         let mut statements = Vec::new();
         let mut unlisted = Vec::new();
@@ -118,6 +121,9 @@ impl<'a> Ranges<'a> {
             let open: Vec<String> = open.filter_map(|range| range.id).map(|id| id.to_string()).collect();
             if !open.is_empty() {
                 statements.extend(update.horizon.map(|horizon| extend(&open, leaf, horizon)));
+                continue;
+            }
+            if leaf.attached_xid.is_some_and(|xid| !update.attachments.contains(xid)) {
                 continue;
             }
             match Range::derive(leaf, &subject.period, &stored).filter(|_| !update.is_new_period) {

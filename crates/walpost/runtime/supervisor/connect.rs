@@ -20,11 +20,12 @@ use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
 use walpost_postgres::internal::horizon::{self, Sample};
+use walpost_postgres::internal::retention::Attachments;
 use walpost_postgres::wal::stream::Stream;
 
 use super::decide::AttemptEnd;
 use super::progress::LastSession;
-use super::{Supervisor, publications, synchronous};
+use super::{Supervisor, attachments, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::{checkpoint, dlq, factory};
@@ -51,6 +52,8 @@ pub(super) struct Connection {
     pub(super) server: ServerState,
     /// The first candidate for the horizon.
     pub(super) sample: Sample,
+    /// The attached partitions that the stream includes.
+    pub(super) attachments: Attachments,
     /// The backfill that must finish before streaming starts.
     pub(super) backfill: Option<Box<Pending>>,
 }
@@ -107,6 +110,10 @@ impl Supervisor {
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
         let sample = horizon::sample(&observed.sql).await.map_err(AttemptEnd::Postgres)?;
         self.check_outboxes(&observed).await?;
+        let system = observed.server.system;
+        let attachments =
+            attachments::at_start(&observed.sql, &self.settings, system, observed.position, &self.attached);
+        let attachments = attachments.await.map_err(AttemptEnd::Postgres)?;
         let stream = self.take_slot(&observed).await?;
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
@@ -120,7 +127,9 @@ impl Supervisor {
                 destination::adopt(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)?;
                 // Before the claim, which would hide that there was no checkpoint.
                 let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
-                coverage::update(&sql, &self.settings, start).await.map_err(AttemptEnd::Postgres)?;
+                coverage::update_for_stream(&sql, &self.settings, start, &attachments)
+                    .await
+                    .map_err(AttemptEnd::Postgres)?;
                 let checkpoint = self.take_checkpoint(&mut observed).await?;
                 self.standby_dlq = None;
                 // After the claim, the DLQ includes the entries of other instances and of unanswered transactions.
@@ -145,7 +154,7 @@ impl Supervisor {
         let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
         let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
         let backfill = pending.into_iter().next().map(Box::new);
-        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, backfill })
+        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, attachments, backfill })
     }
 
     /// Creates the missing objects once, if `source.create` is set.

@@ -77,6 +77,8 @@ pub(super) enum AttemptEnd {
     SetupRefused(CommandError),
     /// A backfill has finished.
     Backfilled,
+    /// The relay closed its stream, because only a new one includes an attached partition.
+    PartitionAttached,
     /// A backfill cannot go on without an operator.
     BackfillFailed(CommandError),
     /// A session ended.
@@ -87,7 +89,7 @@ impl AttemptEnd {
     /// Returns the `cause` label for `walpost_reconnects_total`.
     pub(super) fn metric_label(&self) -> &'static str {
         match self {
-            Self::StoppedBefore(_) | Self::Backfilled | Self::BackfillFailed(_) => "stopped",
+            Self::StoppedBefore(_) | Self::Backfilled | Self::PartitionAttached | Self::BackfillFailed(_) => "stopped",
             Self::Postgres(_) => "postgres",
             Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
             Self::Fenced(_) => "fenced",
@@ -259,7 +261,7 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
-        AttemptEnd::Backfilled => Decision::Reconnect,
+        AttemptEnd::Backfilled | AttemptEnd::PartitionAttached => Decision::Reconnect,
         AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
         AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))

@@ -14,6 +14,7 @@ use walpost_core::wal::session::Session;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{Sample, sample};
+use walpost_postgres::internal::retention::Attachments;
 
 use crate::config::Settings;
 use crate::operations::coverage::{self, Occasion};
@@ -36,13 +37,20 @@ pub(super) struct HorizonKeeper<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
     system: SystemIdentifier,
+    attachments: &'a Attachments,
     /// The samples that are not stored yet, oldest first.
     pending: Vec<Sample>,
 }
 
 impl<'a> HorizonKeeper<'a> {
-    pub(super) fn new(sql: &'a sql::Session, settings: &'a Settings, system: SystemIdentifier, first: Sample) -> Self {
-        Self { sql, settings, system, pending: vec![first] }
+    pub(super) fn new(
+        sql: &'a sql::Session,
+        settings: &'a Settings,
+        system: SystemIdentifier,
+        attachments: &'a Attachments,
+        first: Sample,
+    ) -> Self {
+        Self { sql, settings, system, attachments, pending: vec![first] }
     }
 
     pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
@@ -87,7 +95,7 @@ impl<'a> HorizonKeeper<'a> {
     }
 
     async fn store(&self, sample: Sample, open_dead_letters: u64) {
-        let Self { sql, settings, system, .. } = *self;
+        let Self { sql, settings, system, attachments, .. } = *self;
         if !settings.checkpoint().is_beside_the_slot() {
             return;
         }
@@ -95,7 +103,7 @@ impl<'a> HorizonKeeper<'a> {
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
         let stored: Result<(), Error> = async {
             horizon::store(sql, settings, system, sample.xid, releases).await?;
-            coverage::update(sql, settings, Occasion::Settled { horizon: sample.xid }).await
+            coverage::update_for_stream(sql, settings, Occasion::Settled { horizon: sample.xid }, attachments).await
         }
         .await;
         if let Err(error) = stored {

@@ -20,6 +20,7 @@ use walpost_postgres::admin::preflight::{Change, Coverage};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::error::{Error, Phase};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::Attachments;
 
 use super::bypasses::BypassWatch;
 use crate::backends::factory;
@@ -39,6 +40,7 @@ pub(super) async fn watch_for_gap(
     settings: &Settings,
     coverage: &mut Option<Coverage>,
     bypasses: &mut BypassWatch,
+    attachments: &Attachments,
     status: &SharedStatus,
 ) -> Finding {
     let subject = factory::subject(settings);
@@ -62,7 +64,7 @@ pub(super) async fn watch_for_gap(
                 report_changes(coverage, &published, settings, status);
                 // Until this succeeds, pruning refuses to run.
                 if before != *coverage
-                    && let Err(error) = coverage::update(sql, settings, Occasion::Change).await
+                    && let Err(error) = coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await
                 {
                     tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
                 }

@@ -13,13 +13,14 @@ use walpost_core::wal::session::{Cause, End, Session};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::Attachments;
 use walpost_postgres::wal::stream::Stream;
 
 use super::connect::Connection;
 use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
-use super::{Supervisor, busy, publications, synchronous};
+use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
@@ -33,7 +34,8 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, .. } = connection;
+        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, attachments, .. } =
+            connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let mut session = Session::new(
@@ -45,8 +47,9 @@ impl Supervisor {
         session.set_rate_limit(self.settings.limits().rate());
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
-        let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, sample);
-        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon).await;
+        let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);
+        let attached_before = self.attached.len();
+        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon, &attachments).await;
         if driven.end.cause == Cause::Stopped && gap.is_none() {
             horizon.finish(&session).await;
         }
@@ -58,7 +61,11 @@ impl Supervisor {
         }
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
+        let has_passed_attachment = self.attached.len() > attached_before;
         match main_cause(driven, is_fenced, lost_sink, gap) {
+            AttemptEnd::Session { cause: Cause::Stopped, .. } if has_passed_attachment && !self.stop.is_asked() => {
+                AttemptEnd::PartitionAttached
+            }
             AttemptEnd::Session { cause: Cause::SourceLost, source_error: Some(error), .. }
                 if error.class() == Class::Undecodable =>
             {
@@ -122,6 +129,7 @@ impl Supervisor {
         workers: Workers,
         sql: &sql::Session,
         horizon: &mut HorizonKeeper<'_>,
+        attachments: &Attachments,
     ) -> (Driven<PostgresError>, Option<Finding>, Option<Conflict>) {
         let mut stop = self.stop.clone();
         let mut watcher = sql.watcher();
@@ -149,12 +157,14 @@ impl Supervisor {
         };
         let mut gap = None;
         let coverage = &mut self.coverage;
+        let bypasses = &mut self.bypasses;
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}
-                finding = publications::watch_for_gap(sql, &self.settings, coverage, &mut self.bypasses, &status) => {
+                finding = publications::watch_for_gap(sql, &self.settings, coverage, bypasses, attachments, &status) => {
                     gap = Some(finding);
                 }
+                attached = attachments::watch(sql, &self.settings, attachments, &status) => self.attached.push(attached),
                 never = self.maintenance.run(sql, &self.settings, &status) => match never {},
                 never = horizon.run(&status) => match never {},
             }

@@ -161,7 +161,10 @@ impl Round<'_> {
         })?;
         let attach = format!("ALTER TABLE app.outbox ATTACH PARTITION {partition} {}", day_bounds(age_days));
         if self.administer(&attach)? {
-            self.application.write_once(&transaction)?;
+            // PostgreSQL 14 omits the partition from a running stream, so these rows may be reported instead.
+            let is_omitted = self.database.session()?.value("SHOW server_version_num")?.starts_with("14");
+            let origin = if is_omitted { Origin::Attached } else { transaction.origin };
+            self.application.write_once(&Transaction { origin, ..transaction })?;
         } else {
             self.history.unattached_keys.insert(transaction.key);
         }

@@ -61,7 +61,7 @@ impl Table {
 pub(super) enum Origin {
     #[default]
     Insert,
-    /// It was in a table that was attached as a partition.
+    /// It was in a table that was attached as a partition, or on PostgreSQL 14, was written to it just after that.
     Attached,
     /// It was written before the table had an outbox's name.
     Staged,
