@@ -43,5 +43,5 @@ pub mod retention {
 pub mod reads {
     pub use crate::snapshot::gap::{GapTable, Sequence, Surplus};
     pub use crate::snapshot::held::HeldRows;
-    pub use crate::snapshot::{estimated_rows, wall_time};
+    pub use crate::snapshot::preparation::{estimated_rows, wall_time};
 }

@@ -25,6 +25,7 @@
 pub(crate) mod gap;
 pub(crate) mod held;
 mod ordered;
+pub(crate) mod preparation;
 mod reader;
 mod rows;
 mod scan;
@@ -46,10 +47,9 @@ use walpost_core::time::Timestamp;
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{SlotName, quote_identifier, quote_table};
 use crate::client::replication;
-use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
 
@@ -230,26 +230,3 @@ fn micros(time: &str) -> String {
     format!("CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}::timestamptz){SINCE_2000} END")
 }
 
-/// Returns what the clocks in a time zone show at this time, as if that were UTC. Sessions read a `timestamp` without a
-/// zone in the same way.
-///
-/// # Errors
-/// The session has ended, or the server does not know the zone.
-pub async fn wall_time(session: &Session, time: Timestamp, zone: Option<&str>) -> Result<Timestamp, Error> {
-    let Some(zone) = zone else { return Ok(time) };
-    let query =
-        format!("SELECT timestamptz '{}' AT TIME ZONE {} AT TIME ZONE 'UTC'", time.to_rfc3339(), quote_literal(zone));
-    Ok(field::<ServerTime>(&session.query_one(&query, &[]).await?, 0)?.0)
-}
-
-/// Returns the planner's estimate of the number of selected rows.
-///
-/// # Errors
-/// The table cannot be read.
-pub async fn estimated_rows(session: &Session, table: &Table, selection: &Selection) -> Result<Option<u64>, Error> {
-    let explain = format!("EXPLAIN SELECT {}", table.source_where(selection.condition.clone()));
-    let plan = session.query(&explain, &[]).await?;
-    let Some(top) = plan.first() else { return Ok(None) };
-    let estimate = field::<&str>(top, 0)?.rsplit_once(" rows=").and_then(|(_, rest)| rest.split_once(' '));
-    Ok(estimate.and_then(|(rows, _)| rows.parse().ok()))
-}

@@ -8,7 +8,8 @@ use super::ranges::{Ranges, Subject};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
-use crate::snapshot::{Table, Time, wall_time};
+use crate::snapshot::preparation::wall_time;
+use crate::snapshot::{Table, Time};
 use crate::xid;
 
 /// The condition that the row `o` is published as soon as the relay has settled its transaction.

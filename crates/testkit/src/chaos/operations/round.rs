@@ -281,6 +281,10 @@ impl<'a> Round<'a> {
         const UNPARKED: &str = "
             SELECT count(*) FROM app.outbox
             WHERE status IN ('pending', 'processing') AND next_attempt_at IS DISTINCT FROM 'infinity'";
+        if self.history.has_failed_over && self.plan.has(Action::Init) {
+            // The failover may have lost some of its statements.
+            self.call(FIRST, self.init_line())?;
+        }
         let session = self.database.session()?;
         let mut remaining = String::new();
         let mut changed_at = self.clock.now();
