@@ -49,7 +49,6 @@ use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier, quote_table};
 use crate::client::replication;
-use crate::client::sql::Session;
 #[doc(hidden)]
 pub use crate::compat::in_snapshot::*;
 
@@ -229,4 +228,3 @@ fn encoded(message: &Message<'_>) -> Bytes {
 fn micros(time: &str) -> String {
     format!("CASE WHEN isfinite({time}) THEN (extract(epoch FROM {time}::timestamptz){SINCE_2000} END")
 }
-
