@@ -107,7 +107,7 @@ enum Command {
     /// Remove old outbox rows that are proven to be published
     ///
     /// Without --yes, only counts the rows. Keeps every row that is unconfirmed, has an open DLQ entry, or may have
-    /// missed the stream. Works while the relay runs, and in WAL mode needs a free slot.
+    /// missed the stream. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
     /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),
@@ -117,7 +117,8 @@ enum Command {
     /// Compare the outbox tables with the topics; exits with 5 if they differ
     ///
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
-    /// differences. Works while the relay runs, and in WAL mode needs a free slot. See docs/retention.md.
+    /// differences. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
+    /// See docs/retention.md.
     #[cfg(feature = "kafka")]
     #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
     Reconcile(compare::Reconcile),
@@ -156,7 +157,8 @@ struct ConfigFile {
     ///
     /// Without this option, WALPOST_CONFIG names the file if it is set.
     #[arg(short = 'c', long = "config", value_name = "FILE", env = "WALPOST_CONFIG", default_value = "walpost.toml")]
-    // The variable may hold the configuration itself by mistake, with its passwords.
+    // Keep the value of WALPOST_CONFIG out of --help, because a user may have set it to the configuration's text,
+    // which contains passwords.
     #[arg(hide_env = true)]
     path: PathBuf,
 }
@@ -168,7 +170,7 @@ struct Run {
     /// Exit once all transactions before this LSN are published and checkpointed
     #[arg(long, value_name = "LSN")]
     until: Option<Lsn>,
-    /// Allow events that went to Kafka to go to the stdout or null sink; Kafka never receives them
+    /// Allow a switch from Kafka to the stdout or null sink; events published there never reach Kafka
     #[arg(long)]
     confirm_sink_change: bool,
 }
@@ -445,9 +447,10 @@ where
     with_settings(&config, |settings| command(settings, options))
 }
 
-/// Returns what messages call the configuration.
+/// Returns the configuration's name for messages: its path, or a fixed label if environment variables replace the file.
 fn label(path: &Path) -> std::path::Display<'_> {
-    if config::is_replaced_by_variables(path, &Process) { Path::new(config::VARIABLES) } else { path }.display()
+    let name = if config::is_replaced_by_variables(path, &Process) { Path::new(config::VARIABLES) } else { path };
+    name.display()
 }
 
 /// Loads the configuration and runs a long-lived command, which reports everything through the log.

@@ -13,15 +13,17 @@ use crate::util::json_object::members;
 pub const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
 
-/// The header names that the router uses for a trace column. Their addresses distinguish those headers from others
-/// with the same name, which walpost must not change.
+/// The header names that the router uses for a trace column. `Arc::ptr_eq` with these statics distinguishes those
+/// headers from others with the same name, which walpost must not change.
 static PARENT_NAME: LazyLock<Arc<str>> = LazyLock::new(|| TRACEPARENT.into());
 static STATE_NAME: LazyLock<Arc<str>> = LazyLock::new(|| TRACESTATE.into());
 
-/// A longer column value is malformed. It leaves room for baggage, whose own limit is 8192 bytes.
+/// The maximum size of a trace column's value; a longer value is malformed. The limit leaves room for W3C baggage,
+/// which has up to 8192 bytes.
 const MAX_COLUMN_BYTES: usize = 16 << 10;
 
-/// The most bytes of a `tracestate`: 32 members with a key and a value of 256 characters would not fit into a column.
+/// The maximum size of a `tracestate`; a longer one is omitted. The standard allows 32 members, each with a key and a
+/// value of 256 characters, but that would exceed [`MAX_COLUMN_BYTES`].
 const MAX_STATE_BYTES: usize = 4096;
 
 /// The length of a `traceparent` of version 0.
@@ -42,7 +44,7 @@ pub struct TraceParent {
 }
 
 impl TraceParent {
-    /// The flag of a trace that its writer records.
+    /// The W3C `sampled` flag: the service that wrote the row may have recorded this trace.
     pub const SAMPLED: u8 = 1;
 
     /// Parses a header value. A later version is read as version 0, as section 3.2.4 of the standard requires.

@@ -71,7 +71,7 @@ pub enum RecoveryOption {
 pub struct Fill {
     /// How long before the checkpoint's commit time the fill starts.
     pub margin: Duration,
-    /// The latest time at which the fill may start.
+    /// `--since`: the fill includes the rows from this time on. It starts earlier if the gap does.
     pub since: Option<Timestamp>,
     /// The column that holds each row's insert time.
     pub by: Option<String>,
@@ -100,11 +100,12 @@ pub async fn repair(settings: Settings, request: Repair) -> Outcome {
 async fn run(configured: &Settings, request: Repair) -> Outcome {
     let settings = patterns::expand(configured.clone()).await.map_err(|error| postgres_error(&error))?;
     let mut diagnosis = Diagnosis::read(configured, &settings).await?;
-    match &diagnosis.stale_warning {
-        Some(stale_warning) if request.way.is_some() => {
-            return Err(CommandError::with_message(Exit::Unreachable, stale_warning));
+    if let Some(warning) = &diagnosis.stale_warning {
+        // A report may use a checkpoint that could be stale, but a recovery option must not.
+        if request.way.is_some() {
+            return Err(CommandError::with_message(Exit::Unreachable, warning));
         }
-        stale_warning => stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}")),
+        complain!("{warning}");
     }
     match request.way {
         None => show::report(&settings, &diagnosis, &request).await,
@@ -241,8 +242,10 @@ impl Diagnosis {
         }
     }
 
-    /// Takes the lock that excludes other repairs of this slot. A repair that `may_skip_rows` also ends the periods on
-    /// which pruning relies.
+    /// Takes the lock that excludes other repairs of this slot, and updates the coverage periods: the periods in which
+    /// the relay followed an outbox without a break.
+    ///
+    /// With `may_skip_rows`, ends all those periods, so that pruning does not take skipped rows for published ones.
     async fn lock(&self, settings: &Settings, may_skip_rows: bool) -> Result<(), CommandError> {
         let slot = settings.source().slot();
         let locked =

@@ -48,8 +48,8 @@ pub fn start(state: &StartState) {
     }
 }
 
-/// Logs a server error in the WAL between the slot and the checkpoint. A publication that was created within that range
-/// causes one.
+/// Warns that the server failed while it decoded the WAL between the slot's position and the checkpoint. This happens,
+/// for example, if the publication was created within that range.
 pub fn not_retraced(slot: &str, position: Lsn) {
     tracing::warn!(
         code = "checkpoint_not_reached",
@@ -166,7 +166,7 @@ pub fn more_undelivered(records: u64) {
     tracing::warn!(code = "records_retried", records, "more records failed delivery; retrying in order");
 }
 
-/// Logs a record that the sink rejected, as its first attempt.
+/// Logs a record that the sink rejected. The log line always reports it as attempt 1.
 pub fn refused(record: &Record, refusal: &Refusal) {
     if let Refusal::Failed(failure) = refusal {
         event_log::refused((&record.topic, record.identity), failure, &(EventLabel::of_record(record), 1));

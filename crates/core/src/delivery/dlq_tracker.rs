@@ -1,5 +1,12 @@
 //! The session's view of the DLQ: parked keys, commands for the store, and active replays.
 //!
+//! # Terms
+//!
+//! - A *root* is a dead letter whose own row failed, as opposed to a parked one.
+//! - A *conclusion* is the outcome of a marked dead letter: sent, dropped, or *returned* because its replay failed. The
+//!   first two are *final*, because the dead letter is no longer open.
+//! - An *inventory* is the store's count of open dead letters, in total and by key.
+//!
 //! # Order of writes
 //!
 //! The store executes commands in order. If it fails, all unanswered commands are resubmitted after a backoff, starting
@@ -233,7 +240,8 @@ impl DlqTracker {
             return Some(self.take_inventory());
         }
         let may_write = allow_writes && !self.is_next_write_blocked(ledger);
-        if let Some(write) = if may_write { self.writes.submit_next() } else { None } {
+        let next_write = if may_write { self.writes.submit_next() } else { None };
+        if let Some(write) = next_write {
             return Some(DlqCommand::Write(write.ticket, write.cause.clone()));
         }
         (self.inventory == InventoryState::Needed).then(|| self.take_inventory())
@@ -259,9 +267,8 @@ impl DlqTracker {
             Cause::Parked => self.counts.parked += 1,
             Cause::Row(_) | Cause::Route(_) => self.counts.failed += 1,
         }
-        if let Some(entries) =
-            write.footprint.key.as_ref().filter(|_| !is_new).and_then(|key| self.open.key_entries_mut(key))
-        {
+        let key_of_duplicate = if is_new { None } else { write.footprint.key.as_ref() };
+        if let Some(entries) = key_of_duplicate.and_then(|key| self.open.key_entries_mut(key)) {
             entries.cancel_unparking();
         }
         match (is_new, self.is_transactional) {
@@ -298,7 +305,9 @@ impl DlqTracker {
                 if !footprint.is_root {
                     self.became_roots.insert(id);
                 }
-                return self.counts.returned += 1;
+                self.counts.returned += 1;
+                // The dead letter stays open, so it stays counted.
+                return;
             }
             Conclusion::Sent => self.counts.replayed += 1,
             Conclusion::Dropped => self.counts.dropped += 1,
@@ -410,12 +419,13 @@ impl DlqTracker {
     /// gap and would accept the next one.
     pub(super) fn on_marked(&mut self, marked: Marked, failed: Option<&String>) {
         let Marked { id, request, letter: ref dead_letter, .. } = marked;
-        let is_known = |this: &Self| this.finished.contains(&id) || this.uncommitted_conclusions.contains_key(&id);
-        if self.uncommitted_conclusions.get(&id) == Some(&false) {
-            // This is the mark that was just acted on. The replay failed, and the failure is not committed yet.
+        let has_uncommitted_failure = self.uncommitted_conclusions.get(&id).is_some_and(|is_final| !is_final);
+        if has_uncommitted_failure {
+            // The store still returns the old mark, because the replay's failure is not committed yet.
             self.pause_key(dead_letter.parking_key.clone());
         }
-        if self.replays.contains_key(&id) || is_known(self) {
+        let is_concluded = self.finished.contains(&id) || self.uncommitted_conclusions.contains_key(&id);
+        if self.replays.contains_key(&id) || is_concluded {
             return;
         }
         if self.is_key_paused(dead_letter) {

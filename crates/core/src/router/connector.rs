@@ -47,10 +47,12 @@ impl Connector {
         let context = context.map_err(|error| errors.push(error)).ok();
         match (key, value, header, context) {
             (Some(key), Some(value), Some(header), Some(context)) if errors.is_empty() => {
-                let plain = Options::default();
-                let replaces_null = options.key_converter != plain.key_converter
-                    || options.value_converter != plain.value_converter
-                    || options.header_converter != plain.header_converter;
+                // A converter that differs from the default was named in the configuration, which turns on Debezium's
+                // NULL handling. See `with_explicit_converter`.
+                let defaults = Options::default();
+                let replaces_null = options.key_converter != defaults.key_converter
+                    || options.value_converter != defaults.value_converter
+                    || options.header_converter != defaults.header_converter;
                 Ok(Self { options, key, value, header, context, replaces_null })
             }
             _ => Err(errors),

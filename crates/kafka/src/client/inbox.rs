@@ -10,6 +10,8 @@ use tokio::sync::Notify;
 use crate::client::classify::Undelivered;
 
 /// Identifies a record in flight: the producer's queue that it came from, and its position in that queue's batch.
+///
+/// This is unrelated to PostgreSQL's replication slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slot {
     pub(crate) queue: usize,
@@ -23,8 +25,9 @@ impl Slot {
 
 /// The data that travels with a record through librdkafka and returns with its delivery report.
 ///
-/// librdkafka overwrites a message's partition with the partitioner's choice, so the message does not show whether the
-/// row requested one. librdkafka does not know where the timestamp came from either.
+/// The error message for a failed record needs two facts that the delivery report lacks. `asks_for_partition` is
+/// whether the row requested a partition; librdkafka overwrites that field with the partitioner's choice.
+/// `is_dated_by_row` is whether the timestamp comes from a column of the row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag {
     pub(crate) slot: Slot,

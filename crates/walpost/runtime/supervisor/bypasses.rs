@@ -19,7 +19,8 @@ impl BypassWatch {
     /// Logs what has changed since the previous check. Returns the first problem that must stop the relay.
     pub(super) fn check(&mut self, paths: Vec<InsertPath>, publications: &[Publication]) -> Option<Finding> {
         let bypasses = preflight::bypasses(&paths, publications);
-        // The checks that follow the first connection report the inheritance children that exist at the start.
+        // The first check skips inheritance children, because the checks that run after the first connection already
+        // report them.
         let is_new = |bypass: &&Bypass| match self.paths {
             None => !bypass.is_inheritance(),
             Some(_) => !self.bypasses.contains(bypass),
@@ -37,8 +38,8 @@ impl BypassWatch {
 /// Partition maintenance is routine, and the catalog does not show whether it left rows out, so this is not a warning.
 fn log_partition_changes(before: &InsertPath, now: &InsertPath) {
     let table = &now.outbox;
-    let (before, now): (BTreeSet<&TableName>, BTreeSet<&TableName>) =
-        (before.partitions().collect(), now.partitions().collect());
+    let before: BTreeSet<&TableName> = before.partitions().collect();
+    let now: BTreeSet<&TableName> = now.partitions().collect();
     for partition in now.difference(&before) {
         tracing::info!(
             code = "outbox_partition_attached",

@@ -77,7 +77,7 @@ pub(super) enum AttemptEnd {
     SetupRefused(CommandError),
     /// A backfill has finished.
     Backfilled,
-    /// The relay closed its stream, because only a new one includes an attached partition.
+    /// A partition was attached to an outbox. The relay closed its stream, because only a new stream includes it.
     PartitionAttached,
     /// A backfill cannot go on without an operator.
     BackfillFailed(CommandError),
@@ -255,8 +255,8 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
             ),
         ),
         AttemptEnd::DlqUnavailable(error) => Decision::Retry(error.with_remedy()),
-        // The slot shows whether another instance has taken over. While one holds it, stand by. If it is free, our own
-        // transaction timed out.
+        // Either another instance has taken over, or this relay's Kafka transaction timed out. Standing by covers both:
+        // the relay waits while another instance holds the slot, and reconnects if the slot is free.
         AttemptEnd::Fenced(failure) => Decision::StandBy(failure.reason),
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),

@@ -1,7 +1,7 @@
-//! Finds what the Protobuf library would accept silently, and locates the errors that it reports.
+//! Checks a JSON payload against its Protobuf message type, and finds the field that `prost_reflect` rejected.
 //!
-//! The library omits a missing proto2 `required` field, and converts an integer through a float unless it is plain and
-//! within 64 bits.
+//! `prost_reflect` accepts two errors silently. It omits a missing proto2 `required` field. It also parses an integer
+//! as a float, which can round it, if the integer has a fraction or an exponent or does not fit in 64 bits.
 
 use prost_reflect::{Cardinality, FieldDescriptor, Kind as FieldKind, MessageDescriptor};
 use serde_json::value::RawValue;
@@ -29,10 +29,10 @@ pub(super) fn message(descriptor: &MessageDescriptor, value: &RawValue, is_rejec
         }
         let is_rejected = is_rejected && convert(descriptor, &format!("{{{quoted_name}:{value}}}")).is_none();
         let oneof = field.containing_oneof();
-        let rival =
-            present.iter().find(|other| **other == field || (oneof.is_some() && other.containing_oneof() == oneof));
-        let result = match rival {
-            Some(rival) => Err(Mismatch::new(format!("cannot be set together with the field {}", rival.name()))),
+        let is_in_same_oneof = |other: &FieldDescriptor| oneof.is_some() && other.containing_oneof() == oneof;
+        let conflicting = present.iter().find(|other| **other == field || is_in_same_oneof(other));
+        let result = match conflicting {
+            Some(other) => Err(Mismatch::new(format!("cannot be set together with the field {}", other.name()))),
             None => self::field(&field, value, is_rejected),
         };
         result.map_err(|mismatch| mismatch.inside(format!(".{name}")))?;
@@ -49,7 +49,7 @@ fn field(field: &FieldDescriptor, value: &RawValue, is_rejected: bool) -> Result
     if let Some(entry) = kind.as_message().filter(|_| field.is_map()) {
         kind = entry.map_entry_value_field().kind();
         for member in json::members(value).ok_or_else(|| Mismatch::expected("an object", value))? {
-            // A map's keys are data.
+            // The error path shows `*` instead of the key, because keys are payload and must not reach the log.
             single(&kind, member.value, is_rejected).map_err(|mismatch| mismatch.inside(".*".to_owned()))?;
         }
     } else if field.is_list() {
@@ -81,8 +81,9 @@ fn single(kind: &FieldKind, value: &RawValue, is_rejected: bool) -> Result<(), M
         FieldKind::Uint64 | FieldKind::Fixed64 => text.parse::<u64>().is_ok(),
         _ => true,
     };
-    match is_exact || !text.parse::<f64>().is_ok_and(|number| number.abs() >= EXACT_FLOATS) {
-        true => Ok(()),
-        false => Err(Mismatch::new("must be a 64-bit integer without a fraction or an exponent")),
+    let may_be_rounded = !is_exact && text.parse::<f64>().is_ok_and(|number| number.abs() >= EXACT_FLOATS);
+    if may_be_rounded {
+        return Err(Mismatch::new("must be a 64-bit integer without a fraction or an exponent"));
     }
+    Ok(())
 }

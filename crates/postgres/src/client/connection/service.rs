@@ -8,9 +8,10 @@ use super::parameters::{Parameter, Values, known_keyword};
 /// Returns the parameters of a service, from the user's file or else from the one in `PGSYSCONFDIR`.
 pub(super) fn read(name: &str, lookup: &impl Fn(&str) -> Option<String>) -> Result<Values, SettingsError> {
     let failed = |reason| SettingsError::Service { name: name.to_owned(), reason };
-    let inside = |variable, file| lookup(variable).map(|directory| Path::new(&directory).join(file));
-    let own = lookup("PGSERVICEFILE").map(PathBuf::from).or_else(|| inside("HOME", ".pg_service.conf"));
-    for path in own.into_iter().chain(inside("PGSYSCONFDIR", "pg_service.conf")).filter(|path| path.is_file()) {
+    let file_in = |variable, file| lookup(variable).map(|directory| Path::new(&directory).join(file));
+    let user_file = lookup("PGSERVICEFILE").map(PathBuf::from).or_else(|| file_in("HOME", ".pg_service.conf"));
+    let system_file = file_in("PGSYSCONFDIR", "pg_service.conf");
+    for path in [user_file, system_file].into_iter().flatten().filter(|path| path.is_file()) {
         let bytes = crate::client::text_file::read(&path)
             .map_err(|error| failed(format!("cannot read {}: {error}", path.display())))?;
         let text = String::from_utf8_lossy(&bytes);

@@ -8,13 +8,13 @@ use super::java::Pairs;
 /// A stored offset of Debezium's PostgreSQL connector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Offset {
-    /// `lsn_commit`
+    /// `lsn_commit`: the end of the last complete transaction.
     commit: Option<Lsn>,
-    /// `lsn_proc`
+    /// `lsn_proc`: the LSN of the last message that the connector processed.
     processed: Option<Lsn>,
-    /// `messageType`
+    /// `messageType`: the type of that message, such as `INSERT` or `COMMIT`.
     message: Option<String>,
-    /// `lsn_events_processed`
+    /// `lsn_events_processed`: the number of changes read at that LSN.
     events: Option<u64>,
     /// `snapshot`: whether the offset belongs to a snapshot record.
     is_of_snapshot: bool,

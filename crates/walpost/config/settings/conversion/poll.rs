@@ -13,7 +13,7 @@ use crate::config::value::Properties;
 
 const MAX_COUNT: u64 = 10_000;
 
-/// Applies unless `batch_rows` is set. Larger batches gain little more.
+/// The factor by which a batch may grow, unless `batch_rows` is set. A larger factor gains little.
 const BATCH_GROWTH: usize = 4;
 
 impl Conversion<'_> {
@@ -46,7 +46,8 @@ impl Conversion<'_> {
         self.map_names(&section.statuses, values);
         options.due_column = self.due_column(file, &options);
         options.deletes = section.after_publish.value == AfterPublish::Delete;
-        let (settings, (limits, retry, dead_letter)) = (&mut options.settings, shared?);
+        let (limits, retry, dead_letter) = shared?;
+        let settings = &mut options.settings;
         settings.is_ordered = section.ordering.value == Ordering::Key;
         (settings.lease, settings.idle_interval) = (lease?, idle_interval?);
         match batch_rows {
@@ -95,8 +96,9 @@ impl Conversion<'_> {
             **name = given;
         }
         for (index, (key, name)) in names.iter().enumerate() {
-            let same =
-                names[..index].iter().find(|other| other.1 == *name && (other.0, *key) != ("pending", "processing"));
+            // A status column may have one value for both `pending` and `processing`.
+            let may_be_equal = |other_key: &str| other_key == "pending" && *key == "processing";
+            let same = names[..index].iter().find(|other| other.1 == *name && !may_be_equal(other.0));
             if let Some((other, _)) = same {
                 self.error(section, format!("[config_conflict] {other} and {key} are both {name:?}; change one"));
             }
