@@ -42,6 +42,19 @@ fn refuses_slot_of_wrong_type_plugin_or_database() {
 }
 
 #[test]
+fn init_names_the_database_that_has_the_slot() {
+    let rig = Rig::with_tables_on(shared_postgres(), shared_kafka(), "slot_taken", &["public.outbox"]);
+    let elsewhere = rig.database.endpoint().fresh_database("elsewhere").unwrap();
+    let slot = rig.database.name();
+    elsewhere.psql(&format!("SELECT pg_create_logical_replication_slot('{slot}', 'pgoutput')")).unwrap();
+    rig.call(&["init"]).assert_said(4, &["[slot_wrong_database]", elsewhere.name(), "source.slot"]);
+    let check = rig.call(&["check"]);
+    assert!(check.output.contains("[publication_missing]"), "{}", check.output);
+    assert!(!check.output.contains("walpost repair"), "{}", check.output);
+    elsewhere.psql(&format!("SELECT pg_drop_replication_slot('{slot}')")).unwrap();
+}
+
+#[test]
 fn waits_for_slot_that_is_being_created() {
     // Use a dedicated server, because creating any slot waits for all open transactions.
     let postgres = Postgres::start().unwrap();

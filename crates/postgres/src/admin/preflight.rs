@@ -306,7 +306,8 @@ fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Find
         match inspection.publications.iter().find(|publication| publication.name == *name) {
             Some(publication) => self::publication(publication, subject, found),
             None => {
-                let read_by = inspection.slot.as_ref().map(|_| subject);
+                let slot_database = inspection.slot.as_ref().and_then(|slot| slot.database.as_ref());
+                let read_by = (slot_database == Some(&inspection.server.database)).then_some(subject);
                 found.push(no_publication(name, &inspection.publication_names, read_by));
             }
         }

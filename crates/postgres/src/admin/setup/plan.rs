@@ -40,6 +40,18 @@ pub fn plan_for_database(
 
 fn build(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>, database: Option<&str>) -> Plan {
     let mut plan = Plan::default();
+    let slot_database = facts.slot.as_ref().and_then(|slot| slot.database.as_deref());
+    if let Some((owner, database)) = slot_database.zip(database)
+        && owner != database
+    {
+        // Any other advice would assume that the slot is this relay's.
+        plan.obstacles.push(format!(
+            "[slot_wrong_database] the slot \"{}\" belongs to the database \"{owner}\", not to \"{database}\"; slot \
+             names are unique on a server, so set source.slot to another name, or correct the database in source.url",
+            settings.slot
+        ));
+        return plan;
+    }
     outboxes(settings, facts, &mut plan);
     for finding in preflight::heirs(&facts.tables) {
         plan.difference(finding.without_severity(), None);
