@@ -2,7 +2,7 @@
 //! own exit code and hint.
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::servers::{Postgres, shared_kafka};
+use walpost_testkit::servers::{Postgres, shared_kafka, shared_postgres};
 
 use super::assert_refused;
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
