@@ -2,6 +2,7 @@
 //!
 //! Runs a shell command that prints a secret, such as a password or a token.
 
+use std::cmp::Reverse;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -11,8 +12,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{sleep, timeout};
 
-/// The most bytes that are read from each of a command's outputs.
-const MAX_OUTPUT_BYTES: u64 = 64 << 10;
+/// The limit on a command's standard output, and how much of the end of its standard error is kept.
+const MAX_OUTPUT_BYTES: usize = 64 << 10;
 const MAX_QUOTED_CHARACTERS: usize = 200;
 
 /// How often a running command is checked for its exit.
@@ -41,15 +42,15 @@ struct Finished {
 }
 
 impl Finished {
-    /// Masks the secret, because a command may repeat it in its error message.
+    /// Masks each line of the output, because a command may repeat a secret in its error message.
     fn last_error_line(&self) -> String {
         let errors = String::from_utf8_lossy(&self.errors);
         let line = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
         let output = String::from_utf8_lossy(&self.output);
-        let masked = match output.trim() {
-            "" => line.to_owned(),
-            secret => line.replace(secret, "***"),
-        };
+        let mut secrets: Vec<&str> = output.lines().map(str::trim).filter(|secret| !secret.is_empty()).collect();
+        // A short line may be part of a longer one.
+        secrets.sort_by_key(|secret| Reverse(secret.len()));
+        let masked = secrets.into_iter().fold(line.to_owned(), |line, secret| line.replace(secret, "***"));
         masked.chars().take(MAX_QUOTED_CHARACTERS).collect()
     }
 }
@@ -61,16 +62,18 @@ async fn run(command: &str) -> io::Result<Finished> {
     let mut group = ProcessGroup(shell.spawn()?);
     let stdout = group.0.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let stderr = group.0.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    let mut stdout = Receiver::from_owned_fd(stdout.into())?.take(MAX_OUTPUT_BYTES);
-    let mut stderr = Receiver::from_owned_fd(stderr.into())?.take(MAX_OUTPUT_BYTES);
+    let mut stdout = Receiver::from_owned_fd(stdout.into())?.take(MAX_OUTPUT_BYTES as u64);
+    let mut stderr = Receiver::from_owned_fd(stderr.into())?.take(0);
     let mut output = Vec::new();
     let mut errors = Vec::new();
     // Wait for the command to exit, not for end of file, because a daemon that it started may keep the pipes open.
     loop {
         let status = group.0.try_wait()?;
+        stderr.set_limit(MAX_OUTPUT_BYTES as u64);
         let read = async { tokio::try_join!(stdout.read_to_end(&mut output), stderr.read_to_end(&mut errors)) };
         let limit = if status.is_some() { FINAL_READ } else { CHECK_INTERVAL };
         let is_at_end = timeout(limit, read).await.ok().transpose()?.is_some();
+        errors.drain(..errors.len().saturating_sub(MAX_OUTPUT_BYTES));
         if stdout.limit() == 0 {
             return Err(io::Error::other("it printed 64 KiB or more"));
         }
@@ -102,6 +105,23 @@ impl Drop for ProcessGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn secret_of(command: &str) -> Result<Vec<u8>, String> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(read_secret(command))
+    }
+
+    #[test]
+    fn error_masks_every_line_of_the_output() {
+        let error = secret_of("echo pea; echo pearl; echo bad pearl >&2; exit 1").unwrap_err();
+        assert!(error.ends_with("\"bad ***\""), "{error}");
+    }
+
+    #[test]
+    fn long_error_output_neither_blocks_the_command_nor_hides_its_last_line() {
+        assert_eq!(secret_of("seq 50000 >&2; echo pearl").unwrap(), b"pearl\n");
+        let error = secret_of("seq 50000 >&2; echo the reason >&2; exit 1").unwrap_err();
+        assert!(error.ends_with("\"the reason\""), "{error}");
+    }
 
     #[test]
     fn dropping_the_group_kills_the_whole_pipeline() {
