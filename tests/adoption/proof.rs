@@ -194,6 +194,20 @@ fn partition_attached_while_streaming_is_published_and_loses_no_row_to_pruning()
 }
 
 #[test]
+fn partition_attached_while_streaming_is_reported_even_if_the_relay_stops_at_once() {
+    let rig = partitioned("proof_attached_short");
+    let is_omitted = rig.value("SHOW server_version_num").starts_with("14");
+    let relay = rig.start_streaming();
+    rig.sql(
+        "CREATE TABLE new (LIKE events INCLUDING ALL); INSERT INTO new (aggregateid) VALUES ('before');
+         ALTER TABLE events ATTACH PARTITION new FOR VALUES IN ('before')",
+    );
+    let ended = relay.stop(LIMIT).unwrap();
+    ended.assert_success();
+    assert_eq!(ended.log.says("[partition_needs_reconnect]"), is_omitted, "{}", ended.log);
+}
+
+#[test]
 fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
     let fill = ["repair", "--fill", "--by", "created_at", "--rows-are-kept", "--yes"];
     for (repair, kept) in [(&["repair", "--recreate", "--accept-gap", "--yes"] as &[_], "gap"), (&fill, "")] {

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::position::SystemIdentifier;
 use walpost_core::protocol::lsn::Lsn;
@@ -19,6 +19,9 @@ use crate::telemetry::status::SharedStatus;
 
 /// How often to look for attached partitions, and then whether the relay has passed them.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the check at the end of a session may take.
+const LAST_CHECK_LIMIT: Duration = Duration::from_secs(1);
 
 /// Transactions that attached partitions, and a WAL position after their commits.
 #[derive(Debug)]
@@ -74,6 +77,14 @@ pub(super) async fn watch(
     attached
 }
 
+/// Checks once more after a session has ended, because the next one cannot see what this one has passed.
+pub(super) async fn check_at_end(sql: &sql::Session, settings: &Settings, included: &Attachments) {
+    if !included.is_complete() {
+        // A stop must not fail or hang because of this check.
+        let _ = timeout(LAST_CHECK_LIMIT, report_omitted(sql, settings, included)).await;
+    }
+}
+
 /// Logs each partition of an outbox that the stream may omit.
 async fn report_omitted(
     sql: &sql::Session,
@@ -91,9 +102,9 @@ async fn report_omitted(
             code = "partition_needs_reconnect",
             table = %ancestor,
             partition,
-            "a partition was attached, and the relay will reconnect once it has passed that point. If the table was \
-             written to before it was attached, PostgreSQL 14 omits its new rows until then. To find them, run: \
-             walpost reconcile --since TIME"
+            "a partition was attached. If the table was written to before that, PostgreSQL 14 omits its rows until the \
+             relay has caught up and reconnected, which it does by itself. To publish the omitted rows, run: walpost \
+             reconcile --since TIME --publish-missing"
         );
     }
     let xids = omitted.iter().map(|attachment| attachment.xid).collect();

@@ -50,6 +50,10 @@ impl Supervisor {
         let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);
         let attached_before = self.attached.len();
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon, &attachments).await;
+        let has_passed_attachment = self.attached.len() > attached_before;
+        if !has_passed_attachment {
+            attachments::check_at_end(&sql, &settings, &attachments).await;
+        }
         if driven.end.cause == Cause::Stopped && gap.is_none() {
             horizon.finish(&session).await;
         }
@@ -61,7 +65,6 @@ impl Supervisor {
         }
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        let has_passed_attachment = self.attached.len() > attached_before;
         match main_cause(driven, is_fenced, lost_sink, gap) {
             AttemptEnd::Session { cause: Cause::Stopped, .. } if has_passed_attachment && !self.stop.is_asked() => {
                 AttemptEnd::PartitionAttached
