@@ -51,8 +51,9 @@ fn outage_opens_the_breaker_and_shows_the_backlog() {
     wait_for_value(&relay, BREAKER, &[("state", "open")], 1.0);
     wait_for_status(&rig, &relay, "the breaker", |report| report["endpoint"]["circuit_breaker"] == "open");
     assert!(rig.status_of(&relay, &[]).output.contains("circuit breaker open"));
-    let pending = value(&relay, "walpost_pending_events", &[]);
-    assert!((1000.0..4000.0).contains(&pending), "{pending}");
+    // The estimate includes the unread WAL only after the relay's next measurement.
+    let pending = || value(&relay, "walpost_pending_events", &[]);
+    eventually("an estimate near 2,000 events", || (1000.0..4000.0).contains(&pending()));
     assert!(value(&relay, "walpost_oldest_pending_age_seconds", &[]) > 2.0);
     kafka.sigcont().unwrap();
     rig.assert_delivered(Repeats::Allowed);

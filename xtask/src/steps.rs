@@ -1,5 +1,6 @@
 //! Runs a sequence of timed checks. It continues after a failure and lists all failed checks at the end.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
@@ -43,7 +44,22 @@ impl Steps {
 
 /// Returns a command for the cargo that launched xtask, to run in the workspace root.
 pub(crate) fn cargo() -> Command {
-    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    in_workspace(Command::new(cargo_program()))
+}
+
+/// Like [`cargo`], at a lower CPU priority than the broker that xtask has started. Otherwise the tests' many processes
+/// can stretch one of its garbage collections to a minute.
+fn cargo_below_broker() -> Command {
+    let mut nice = Command::new("nice");
+    nice.args(["-n", "7"]).arg(cargo_program());
+    in_workspace(nice)
+}
+
+fn cargo_program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
+}
+
+fn in_workspace(mut cargo: Command) -> Command {
     cargo.current_dir(workspace());
     // `cargo run` sets these variables for xtask. Build scripts watch them, so passing them on would make our builds
     // and a plain `cargo build` invalidate each other.
@@ -72,7 +88,7 @@ pub(crate) fn run_cargo(arguments: &[&str], environment: &[(&str, &str)]) -> Res
 /// Runs `cargo test` with these arguments and filters, and reports slow tests. Fails if any test does.
 pub(crate) fn run_tests(arguments: &[&str], filters: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let (mut slowest, mut panics) = (Slowest::default(), Panics::default());
-    let mut command = cargo();
+    let mut command = cargo_below_broker();
     command.args(arguments).args(slowest::CARGO).arg("--").args(slowest::HARNESS).args(filters);
     let status = interrupt::run_with_output(command.envs(environment.iter().copied()), |line| {
         panics.read(line);

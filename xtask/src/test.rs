@@ -41,6 +41,10 @@ const ON_OTHER_VERSIONS: &[&str] = &[
     "events_arrive_by_every_codec",
 ];
 
+/// A run creates thousands of partitions. A fixed heap with room for them avoids the full collections that grow one.
+const SHARED_BROKER_JVM: &[&str] =
+    &["-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-XX:+UseTransparentHugePages", "-XX:TieredStopAtLevel=1"];
+
 /// The tests that depend on the optional features. TLS is among them, because the AWS SDK brings another TLS provider.
 const WITH_FEATURES: &[&str] =
     &["kafka_features::", "sslmode", "oauth::", "settings::security::", "debezium::import::"];
@@ -165,7 +169,9 @@ fn compile(steps: &mut Steps) -> Result<()> {
 fn start_kafka(steps: &mut Steps) -> Result<Kafka> {
     let mut kafka = None;
     steps.step("Kafka", || {
-        kafka = Some(Kafka::start()?);
+        // A pause must not make the only broker leave its cluster.
+        let builder = Kafka::builder().jvm(SHARED_BROKER_JVM).property("broker.session.timeout.ms", "600000");
+        kafka = Some(builder.start()?);
         Ok(())
     })?;
     kafka.context("Kafka was not started")
