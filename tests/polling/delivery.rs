@@ -1,5 +1,7 @@
 //! What one instance publishes, and in which order.
 
+use std::time::Instant;
+
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Polling, metric, number_of};
@@ -118,12 +120,15 @@ fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
             rig.value(&format!("SELECT {sum} FROM pg_stat_user_tables WHERE relname = 'outbox'")).parse().unwrap()
         };
         let before = statistic("seq_tup_read + idx_tup_fetch");
+        let started_at = Instant::now();
         let relay = rig.start_polling();
         eventually("the drain", || metric(&relay, "walpost_delivered_records_total", &[]) == Some(8000.0));
         relay.stop(LIMIT).unwrap().assert_success();
+        // The relay counts the pending rows again every two seconds, and half of them are left on average.
+        let recounted = i64::try_from(started_at.elapsed().as_secs() / 2).unwrap() * BACKLOG / 2;
         eventually("the statistics", || statistic("n_tup_upd") > BACKLOG);
         let read = statistic("seq_tup_read + idx_tup_fetch") - before;
-        assert!((2 * BACKLOG..4 * BACKLOG).contains(&read), "{label}: {read} rows were read");
+        assert!((2 * BACKLOG..4 * BACKLOG + recounted).contains(&read), "{label}: {read} rows were read");
     }
 }
 
