@@ -18,7 +18,9 @@ use super::{CaseResult, Outcome, dead_letters};
 use crate::rig::{LIMIT, WALPOST};
 
 /// The time limit for one step of a case.
-pub(super) const STEP_TIMEOUT: Duration = LIMIT;
+///
+/// Several relays with a hundred outboxes each start at once, which takes minutes on a busy machine.
+pub(super) const STEP_TIMEOUT: Duration = LIMIT.saturating_mul(5);
 
 /// The maximum number of differences to show for a case.
 const MAX_DIFFERENCES: usize = 8;
