@@ -15,7 +15,7 @@ use walpost_testkit::consumer::Consumer;
 use walpost_testkit::proxy::Proxy;
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost};
 use walpost_testkit::servers::{
-    Database, Kafka, KafkaEndpoint, PostgresEndpoint, shared_kafka, shared_postgres, wait_until,
+    Database, Kafka, KafkaEndpoint, OwnedTopics, PostgresEndpoint, shared_kafka, shared_postgres, wait_until,
 };
 use walpost_testkit::workload::{Outbox, Workload};
 
@@ -50,7 +50,8 @@ pub(crate) fn lock_cpus() -> MutexGuard<'static, ()> {
 
 /// Runs `work` while another session holds a lock. `lock` is the statement that takes it, such as `LOCK TABLE x`.
 pub(crate) fn while_locked<T>(database: &Database, lock: &str, work: impl FnOnce() -> T) -> T {
-    const HOLDERS: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    const HOLDERS: &str = "FROM pg_stat_activity \
+        WHERE datname = current_database() AND application_name = 'psql' AND wait_event = 'PgSleep'";
     struct Release<'a>(&'a Database);
     impl Drop for Release<'_> {
         fn drop(&mut self) {
@@ -132,6 +133,7 @@ pub(crate) struct Rig {
     pub(crate) walpost: Walpost,
     config: Config,
     kafka: KafkaEndpoint,
+    _topics: OwnedTopics,
 }
 
 impl Rig {
@@ -184,7 +186,10 @@ impl Rig {
             .set("retry", "max_ms", "1000")
             .set("log", "level", r#""debug""#);
         let walpost = Walpost::new(&*WALPOST, &config).unwrap();
-        Self { database, outboxes: Vec::new(), walpost, config, kafka: kafka.clone() }
+        let prefix = format!("{}.", database.name());
+        let suffix = format!("-{}", database.name());
+        let topics = OwnedTopics::new(kafka, move |topic| topic.starts_with(&prefix) || topic.ends_with(&suffix));
+        Self { database, outboxes: Vec::new(), walpost, config, kafka: kafka.clone(), _topics: topics }
     }
 
     /// Returns the full name of one of this test's topics.

@@ -169,8 +169,9 @@ fn with_a_slow_deletion(label: &str) -> Rig {
 /// Starts a prune, and waits until it is deleting the row and its watcher is looping on the server.
 fn begin_slow_prune(rig: &Rig) -> Relay {
     let prune = rig.walpost.begin(&["prune", "--older-than", "published", "--yes"]).unwrap();
-    let sleeping =
-        "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    // The copy of the slot also sleeps, before the deletion begins.
+    let sleeping = "SELECT count(*) FROM pg_stat_activity \
+                    WHERE datname = current_database() AND wait_event = 'PgSleep' AND query ~ '^(DELETE|DO) '";
     eventually("the deletion and its watcher", || rig.value(sleeping) == "2");
     prune
 }

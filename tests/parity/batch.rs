@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use walpost_core::diagnostics::failure::chain;
 use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost};
-use walpost_testkit::servers::{Database, shared_kafka, shared_postgres};
+use walpost_testkit::servers::{Database, OwnedTopics, shared_kafka, shared_postgres};
 
 use super::case::{Case, PARTITIONS, worker_prefix};
 use super::compare::Window;
@@ -45,6 +45,7 @@ pub(super) struct BatchRunner {
     worker: usize,
     topics: BTreeSet<String>,
     consumer: Consumer,
+    _topics: OwnedTopics,
 }
 
 /// A running batch.
@@ -57,8 +58,10 @@ struct Batch<'a> {
 
 impl BatchRunner {
     pub(super) fn open(worker: usize) -> Outcome<Self> {
-        let consumer = Consumer::of_prefix(shared_kafka().bootstrap(), &worker_prefix(worker))?;
-        Ok(Self { worker, topics: BTreeSet::new(), consumer })
+        let prefix = worker_prefix(worker);
+        let consumer = Consumer::of_prefix(shared_kafka().bootstrap(), &prefix)?;
+        let owned = OwnedTopics::new(shared_kafka(), move |topic| topic.starts_with(&prefix));
+        Ok(Self { worker, topics: BTreeSet::new(), consumer, _topics: owned })
     }
 
     /// Runs cases that have the same publication options and already have their batch prefixes.

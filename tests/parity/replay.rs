@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost};
-use walpost_testkit::servers::{Database, Row, shared_kafka, shared_postgres, wait_until};
+use walpost_testkit::servers::{Database, OwnedTopics, Row, shared_kafka, shared_postgres, wait_until};
 
 use super::case::{Case, Expected, Options};
 use super::compare::{Comparison, Window};
@@ -18,9 +18,7 @@ use super::{CaseResult, Outcome, dead_letters};
 use crate::rig::{LIMIT, WALPOST};
 
 /// The time limit for one step of a case.
-///
-/// Several relays with a hundred outboxes each start at once, which takes minutes on a busy machine.
-pub(super) const STEP_TIMEOUT: Duration = LIMIT.saturating_mul(5);
+pub(super) const STEP_TIMEOUT: Duration = LIMIT;
 
 /// The maximum number of differences to show for a case.
 const MAX_DIFFERENCES: usize = 8;
@@ -64,6 +62,8 @@ impl SoloRunner {
             topics.iter().map(String::as_str).filter(|topic| !topic.starts_with(&case.prefix)).collect();
         let turn = || FOREIGN_TOPICS.lock().unwrap_or_else(PoisonError::into_inner);
         let _turn = (!foreign.is_empty()).then(turn);
+        let prefix = case.prefix.clone();
+        let _topics = OwnedTopics::new(shared_kafka(), move |topic| topic.starts_with(&prefix));
         let outcome = CaseRun::prepare(&self.database, case, &foreign).and_then(|mut case_run| case_run.run());
         // The number of slots is limited, and each retains WAL.
         self.drop_slot(&case.prefix)?;

@@ -45,7 +45,8 @@ fn payloads(ended: &Ended) -> Vec<String> {
 
 /// Runs `work` while a transaction that has run `first` is open. The transaction then runs `second`, and commits.
 fn during_transaction<T>(rig: &Rig, first: &str, second: &str, work: impl FnOnce() -> T) -> T {
-    const SLEEPER: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    const SLEEPER: &str = "FROM pg_stat_activity \
+        WHERE datname = current_database() AND application_name = 'psql' AND wait_event = 'PgSleep'";
     struct Wake<'a>(&'a Rig);
     impl Drop for Wake<'_> {
         fn drop(&mut self) {

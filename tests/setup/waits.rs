@@ -17,7 +17,8 @@ fn with_new_outbox(label: &str) -> Rig {
 
 /// Runs `work` between the two inserts of one transaction, which then commits. `work` gets the writer's pid.
 fn between_two_inserts<T>(rig: &Rig, table: &str, work: impl FnOnce(&str) -> T) -> T {
-    const WRITER: &str = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'";
+    const WRITER: &str = "FROM pg_stat_activity \
+        WHERE datname = current_database() AND application_name = 'psql' AND wait_event = 'PgSleep'";
     struct OpenGate<'a>(&'a Rig);
     impl Drop for OpenGate<'_> {
         fn drop(&mut self) {

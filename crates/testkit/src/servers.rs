@@ -19,6 +19,7 @@ mod buildah;
 mod certificates;
 mod daemon;
 mod debezium;
+mod discard;
 mod disk;
 mod error;
 mod install;
@@ -46,6 +47,7 @@ pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};
 pub use debezium::{Debezium, DebeziumBuilder};
+pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;
 pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool, namastack_class_path};

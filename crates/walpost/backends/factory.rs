@@ -4,6 +4,7 @@ use std::path::Path;
 
 use walpost_core::position::{Checkpoint, Epoch, SettledRows};
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::{Expected, ServerState};
 use walpost_postgres::admin::inspect::{OutboxSubject, Subject};
@@ -91,14 +92,19 @@ pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
 /// Returns the objects that the preflight checks.
 #[must_use]
 pub fn subject(settings: &Settings) -> Subject {
-    let outbox = |outbox: &walpost_core::router::outbox::Outbox| OutboxSubject {
+    subject_of(settings, settings.outboxes().iter())
+}
+
+/// Like [`subject`], for some of the outboxes.
+pub(crate) fn subject_of<'a>(settings: &Settings, outboxes: impl IntoIterator<Item = &'a Outbox>) -> Subject {
+    let outbox = |outbox: &Outbox| OutboxSubject {
         table: outbox.table.clone(),
         columns: outbox.router.required_columns().into_iter().map(str::to_owned).collect(),
     };
     Subject {
         slot: settings.source().slot().clone(),
         publications: settings.source().publications().to_vec(),
-        outboxes: settings.outboxes().iter().map(outbox).collect(),
+        outboxes: outboxes.into_iter().map(outbox).collect(),
         with_checkpoint_table: *settings.checkpoint().store() == settings::Store::Postgres,
         with_dead_letter_table: settings.dead_letter().is_used_table(),
         with_references: settings.dead_letter().keeps_references(),

@@ -60,7 +60,7 @@ pub(crate) async fn publications_on(
 
 /// Describes everything that must stay the same during an outbox's period.
 fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) -> String {
-    let entries = Coverage::of(publications, &factory::subject(settings)).fingerprint(&outbox.table);
+    let entries = Coverage::of(publications, &factory::subject_of(settings, [outbox])).fingerprint(&outbox.table);
     // Dead letters name their rows by the ID column.
     let id = &outbox.router.options().table_field_event_id;
     format!("{} {} {id} {entries}", settings.source().slot(), settings.sink().word())
@@ -91,7 +91,7 @@ pub(crate) async fn subject(
     outbox: &Outbox,
     period: Period,
 ) -> Result<Option<Subject>, PostgresError> {
-    let relations = Coverage::of(publications, &factory::subject(settings)).relations();
+    let relations = Coverage::of(publications, &factory::subject_of(settings, [outbox])).relations();
     let Some((id, _)) = relations.into_iter().find(|(_, table)| *table == outbox.table) else { return Ok(None) };
     let id_column = outbox.router.options().table_field_event_id.clone();
     let filter = tables::row_filter(outbox, publications).unwrap_or_default();

@@ -24,22 +24,30 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A read can fail a moment before the watcher learns that the server has ended it.
-const REPORT_DELAY: Duration = Duration::from_millis(100);
+/// How long to wait for the result of a running check. A read fails before the check reports that it has ended it.
+const REPORT_LIMIT: Duration = Duration::from_secs(2);
 
 /// One watcher covers all reads of this process.
 static WATCHING: Mutex<()> = Mutex::const_new(());
+
+/// What the watcher knows.
+#[derive(Debug, Clone, Copy, Default)]
+struct Watch {
+    /// Whether the server is checking the reads now.
+    is_checking: bool,
+    /// The last process that a read blocked.
+    blocked: Option<i32>,
+}
 
 /// Runs a command. Prints what it waits for, and stops it if one of its reads blocks another process.
 pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outcome>) -> Outcome {
     let connection = settings.source().connection();
     let print_warning = |message: &str| output::error_line(&format!("warning: {message}"));
-    let mut blocked = start_watcher(connection, drop, print_warning);
+    let watch = start_watcher(connection, drop, print_warning);
     let work = lock_wait::reporting(connection, |wait| output::error_line(&wait.to_string()), work);
     let outcome = Box::pin(work).await;
     if outcome.is_err()
-        && let Ok(Ok(pid)) = timeout(REPORT_DELAY, blocked.wait_for(Option::is_some)).await
-        && let Some(pid) = *pid
+        && let Some(pid) = finish_check(watch).await.blocked
     {
         let failure = yielded(pid).hint("run this command again when that process has finished");
         return Err(CommandError::because(Exit::Unreachable, failure));
@@ -63,35 +71,43 @@ fn yielded(pid: i32) -> Diagnostic {
     Diagnostic::new(codes::READ_YIELDED, "stopped reading the outbox").cause(cause)
 }
 
-/// Watches the reads until shortly after the result is dropped. The result has the last process that a read blocked.
-fn start_watcher(connection: &ConnectionSettings, report: fn(i32), warn: fn(&str)) -> watch::Receiver<Option<i32>> {
+/// Watches the reads until the result is dropped and the running check has finished.
+fn start_watcher(connection: &ConnectionSettings, report: fn(i32), warn: fn(&str)) -> watch::Receiver<Watch> {
     let connection = connection.clone();
-    let (sender, blocked) = watch::channel(None);
+    let (sender, receiver) = watch::channel(Watch::default());
     tokio::spawn(async move {
-        let report = |pid| {
-            report(pid);
-            sender.send_replace(Some(pid));
-        };
         let abandoned = async {
             sender.closed().await;
-            sleep(REPORT_DELAY).await;
+            finish_check(sender.subscribe()).await;
         };
         tokio::select! {
             () = abandoned => {}
-            never = watch_reads(&connection, report, warn) => match never {},
+            never = watch_reads(&connection, &sender, report, warn) => match never {},
         }
     });
-    blocked
+    receiver
 }
 
-async fn watch_reads(connection: &ConnectionSettings, report: impl Fn(i32), warn: fn(&str)) -> Infallible {
+/// Waits for the running check, if there is one.
+async fn finish_check(mut watch: watch::Receiver<Watch>) -> Watch {
+    // After a timeout, the earlier state is the best that is known.
+    let _ = timeout(REPORT_LIMIT, watch.wait_for(|watch| !watch.is_checking)).await;
+    *watch.borrow()
+}
+
+async fn watch_reads(
+    connection: &ConnectionSettings,
+    state: &watch::Sender<Watch>,
+    report: fn(i32),
+    warn: fn(&str),
+) -> Infallible {
     let _turn = WATCHING.lock().await;
     let mut failures = 0_u64;
     loop {
         sleep(CHECK_INTERVAL).await;
         let error = match sql::Session::connect(connection, sql::BULK_TIMEOUT).await {
             Ok(session) => {
-                let Err(error) = watch_from(&session, &report).await;
+                let Err(error) = watch_from(&session, state, report).await;
                 if matches!(error.class(), Class::Transient | Class::ShuttingDown) {
                     failures = 0;
                     continue;
@@ -109,11 +125,20 @@ async fn watch_reads(connection: &ConnectionSettings, report: impl Fn(i32), warn
     }
 }
 
-async fn watch_from(session: &sql::Session, report: impl Fn(i32)) -> Result<Infallible, PostgresError> {
+async fn watch_from(
+    session: &sql::Session,
+    state: &watch::Sender<Watch>,
+    report: fn(i32),
+) -> Result<Infallible, PostgresError> {
     loop {
-        if let Some(pid) = long_reads::end_when_blocking(session).await? {
+        state.send_modify(|watch| watch.is_checking = true);
+        let checked = long_reads::end_when_blocking(session).await;
+        if let Ok(Some(pid)) = checked {
             report(pid);
+            state.send_modify(|watch| watch.blocked = Some(pid));
         }
+        state.send_modify(|watch| watch.is_checking = false);
+        checked?;
         sleep(CHECK_INTERVAL).await;
     }
 }

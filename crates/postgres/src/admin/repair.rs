@@ -73,7 +73,7 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 CROSS JOIN LATERAL (
     SELECT sum(n_tup_ins) AS inserts, sum(n_tup_upd) AS updates, sum(n_tup_del) AS deletes FROM pg_stat_user_tables
     WHERE relid = c.oid OR relid IN (SELECT relid FROM pg_partition_tree(c.oid))) AS s
-WHERE n.nspname::text = $1 AND c.relname::text = $2 AND c.relkind IN ('r', 'p')";
+WHERE n.nspname = $1::text AND c.relname = $2::text AND c.relkind IN ('r', 'p')";
 
 // The oldest tracked transaction may have rolled back or written nothing, so the next 10,000 are searched too.
 const OLDEST_COMMIT_TIME: &str = "
@@ -163,7 +163,7 @@ pub async fn backdated_rows(
 /// The session has ended.
 pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Error> {
     let query =
-        "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname::text = $1 AND has_schema_privilege(oid, 'USAGE'))";
+        "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text AND has_schema_privilege(oid, 'USAGE'))";
     field(&session.query_one(query, &[&schema]).await?, 0)
 }
 

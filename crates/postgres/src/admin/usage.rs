@@ -93,7 +93,7 @@ pub async fn drop_slot_if_retaining(session: &Session, slot: &SlotName, bytes: u
 /// # Errors
 /// The session has ended, or the server did not answer in time.
 pub async fn usage(session: &Session, slot: &SlotName) -> Result<Usage, Error> {
-    let row = session.query_one(USAGE, &[&slot.as_str()]).await?;
+    let row = session.query_one_prepared(USAGE, &[&slot.as_str()]).await?;
     let lsn = |column| field::<Option<PgLsn>>(&row, column).map(|lsn| lsn.map(|lsn| Lsn::new(lsn.into())));
     let limit_mb: i64 = field(&row, "limit_mb")?;
     let slot = if field(&row, "exists")? {

@@ -14,10 +14,11 @@
 mod pooled;
 mod transport;
 
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio_postgres::types::PgLsn;
 use walpost_core::protocol::lsn::Lsn;
@@ -26,7 +27,7 @@ use futures_core::Stream as _;
 use tokio::sync::watch;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, ToSql};
-use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream};
+use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
 
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
@@ -51,6 +52,8 @@ pub struct Session {
     statement_timeout: Duration,
     /// For a stateless session, the statement that applies its settings to one transaction.
     local_settings: Option<String>,
+    /// The prepared statements of [`Session::query_prepared`].
+    prepared: Mutex<HashMap<&'static str, Statement>>,
 }
 
 /// Reports when a session has ended. It can outlive the session.
@@ -120,7 +123,7 @@ impl Session {
             notify.send_replace(Some(Arc::new(error)));
         });
         let local_settings = settings.is_stateless.then(|| pooled::local_settings(statement_timeout));
-        let session = Self { client, endpoint, end, statement_timeout, local_settings };
+        let session = Self { client, endpoint, end, statement_timeout, local_settings, prepared: Mutex::default() };
         if !settings.is_stateless {
             session.undo_defaults().await?;
         }
@@ -160,6 +163,42 @@ impl Session {
             return self.query_unnamed(statement, parameters).await;
         }
         self.with_timeout(self.client.query(statement, parameters)).await
+    }
+
+    /// Like [`query`](Self::query), but keeps the statement prepared. Use it for a catalog query that runs for each
+    /// outbox or periodically, because planning it takes much longer than running it. Its result columns must not
+    /// depend on a table that a migration can change.
+    pub(crate) async fn query_prepared(
+        &self,
+        statement: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>, Error> {
+        if self.local_settings.is_some() {
+            return self.query_unnamed(statement, parameters).await;
+        }
+        let cached = self.prepared().get(statement).cloned();
+        let prepared = match cached {
+            Some(prepared) => prepared,
+            None => {
+                let prepared = self.with_timeout(self.client.prepare(statement)).await?;
+                self.prepared().insert(statement, prepared.clone());
+                prepared
+            }
+        };
+        self.with_timeout(self.client.query(&prepared, parameters)).await
+    }
+
+    /// Like [`query_prepared`](Self::query_prepared), for a statement that returns exactly one row.
+    pub(crate) async fn query_one_prepared(
+        &self,
+        statement: &'static str,
+        parameters: &[&(dyn ToSql + Sync)],
+    ) -> Result<Row, Error> {
+        pooled::only(self.query_prepared(statement, parameters).await?)
+    }
+
+    fn prepared(&self) -> MutexGuard<'_, HashMap<&'static str, Statement>> {
+        self.prepared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A

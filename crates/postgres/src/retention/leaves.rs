@@ -2,6 +2,8 @@
 //!
 //! These queries take no lock on the outbox.
 
+use std::sync::LazyLock;
+
 use walpost_core::table::TableName;
 
 use super::coverage::Period;
@@ -92,12 +94,9 @@ impl Leaf {
 /// # Errors
 /// The session has ended.
 pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, Error> {
-    let mut query = LEAVES.to_owned();
-    for value in ["writer", "created.xmin", "rewriter"] {
-        query = query.replace(&format!("WIDENED({value})"), &xid::widened(value));
-    }
+    static QUERY: LazyLock<String> = LazyLock::new(|| widen(LEAVES, &["writer", "created.xmin", "rewriter"]));
     let mut leaves = Vec::new();
-    for row in session.query(&query, &[&outbox.schema, &outbox.table]).await? {
+    for row in session.query_prepared(&QUERY, &[&outbox.schema, &outbox.table]).await? {
         leaves.push(Leaf {
             id: field(&row, "oid")?,
             file: field(&row, "file")?,
@@ -119,8 +118,17 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
 /// # Errors
 /// The session has ended.
 pub async fn has_moved_during(session: &Session, period: &Period) -> Result<bool, Error> {
-    let query = SCHEMA_MOVE.replace("WIDENED(d.xmin)", &xid::widened("d.xmin"));
-    let rows = session.query(&query, &[&period.table.schema, &period.table.table]).await?;
+    static QUERY: LazyLock<String> = LazyLock::new(|| widen(SCHEMA_MOVE, &["d.xmin"]));
+    let rows = session.query_prepared(&QUERY, &[&period.table.schema, &period.table.table]).await?;
     let Some(row) = rows.first() else { return Ok(false) };
     Ok(field::<i64>(row, 0)? >= period.since_xid)
+}
+
+/// Replaces `WIDENED(value)` with the 64-bit form of each of these transaction IDs.
+fn widen(template: &str, values: &[&str]) -> String {
+    let mut query = template.to_owned();
+    for value in values {
+        query = query.replace(&format!("WIDENED({value})"), &xid::widened(value));
+    }
+    query
 }

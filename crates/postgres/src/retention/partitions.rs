@@ -16,7 +16,7 @@ pub const COLUMN: &str = "created_at";
 
 const IS_MAINTAINED: &str = "
 SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-               WHERE n.nspname::text = $1 AND c.relname::text = $2
+               WHERE n.nspname = $1::text AND c.relname = $2::text
                  AND obj_description(c.oid, 'pg_class') LIKE 'walpost maintains the daily partitions%')";
 
 const EXPIRED: &str = r"
@@ -42,7 +42,7 @@ pub struct Partition {
 /// # Errors
 /// The session has ended.
 pub async fn is_maintained(session: &Session, table: &TableName) -> Result<bool, Error> {
-    field(&session.query_one(IS_MAINTAINED, &[&table.schema, &table.table]).await?, 0)
+    field(&session.query_one_prepared(IS_MAINTAINED, &[&table.schema, &table.table]).await?, 0)
 }
 
 /// Creates the missing partitions for today and the next seven days.

@@ -67,10 +67,10 @@ ORDER BY t.oid";
 /// # Errors
 /// The session has ended, or the statement timed out while another session held a lock on the table.
 pub async fn describe(session: &Session, relation: u32) -> Result<Description, Error> {
-    let rows = session.query(COLUMNS, &[&relation]).await?;
+    let rows = session.query_prepared(COLUMNS, &[&relation]).await?;
     let columns = rows.iter().map(column).collect::<Result<Vec<_>, _>>()?;
     let reached: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
-    let rows = session.query(TYPES, &[&reached]).await?;
+    let rows = session.query_prepared(TYPES, &[&reached]).await?;
     let types = rows.iter().map(type_from).collect::<Result<_, _>>()?;
     Ok(Description { columns, types })
 }

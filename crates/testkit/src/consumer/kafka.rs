@@ -75,7 +75,8 @@ impl Consumer {
             .set("reconnect.backoff.max.ms", "500")
             // Larger than the largest batch that any test topic accepts.
             .set("fetch.message.max.bytes", "4000000")
-            .set("fetch.wait.max.ms", "50");
+            // A fetch returns as soon as there is a record. This only delays the first fetch of a new partition.
+            .set("fetch.wait.max.ms", "250");
         let client = Client::new(&config).map_err(error("create a consumer"))?;
         let metadata_client = Client::new(&config).map_err(error("create a consumer"))?;
         let (assigned, records) = (BTreeSet::new(), Vec::new());

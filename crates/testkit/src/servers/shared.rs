@@ -15,6 +15,9 @@ pub const KAFKA_VARIABLE: &str = "WALPOST_TEST_KAFKA";
 /// Running servers that no thread is using.
 static IDLE: Mutex<Vec<&'static PostgresEndpoint>> = Mutex::new(Vec::new());
 
+/// The shared broker, and its process if this process started it.
+static BROKER: OnceLock<(KafkaEndpoint, Option<Kafka>)> = OnceLock::new();
+
 /// A thread's exclusive use of a server from the pool.
 struct Lease(&'static PostgresEndpoint);
 
@@ -62,8 +65,7 @@ pub fn shared_postgres() -> &'static PostgresEndpoint {
 ///
 /// If the broker cannot be started. Every test that calls this then fails with the cause.
 pub fn shared_kafka() -> &'static KafkaEndpoint {
-    static SERVER: OnceLock<(KafkaEndpoint, Option<Kafka>)> = OnceLock::new();
-    let (endpoint, _) = SERVER.get_or_init(|| {
+    let (endpoint, _) = BROKER.get_or_init(|| {
         if let Ok(bootstrap) = std::env::var(KAFKA_VARIABLE) {
             return (KafkaEndpoint::at(&bootstrap), None);
         }
@@ -71,6 +73,11 @@ pub fn shared_kafka() -> &'static KafkaEndpoint {
         (server.endpoint().clone(), Some(server))
     });
     endpoint
+}
+
+/// Returns whether this is the shared broker, without starting it.
+pub(super) fn is_shared_kafka(kafka: &KafkaEndpoint) -> bool {
+    BROKER.get().is_some_and(|(shared, _)| shared.bootstrap() == kafka.bootstrap())
 }
 
 /// Fails the test with a readable message, because it cannot run without its server.

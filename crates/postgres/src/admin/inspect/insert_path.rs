@@ -117,8 +117,8 @@ WHERE a.depth > 0 ORDER BY a.place, a.depth";
 pub async fn insert_paths(session: &Session, outboxes: &[OutboxSubject]) -> Result<Vec<InsertPath>, Error> {
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
-    let targets = session.query(TARGETS, &[&schemas, &tables]).await?;
-    let ancestors = session.query(ANCESTORS, &[&schemas, &tables]).await?;
+    let targets = session.query_prepared(TARGETS, &[&schemas, &tables]).await?;
+    let ancestors = session.query_prepared(ANCESTORS, &[&schemas, &tables]).await?;
     let path = |(place, outbox): (i64, &OutboxSubject)| {
         let is_its_row = |row: &&Row| field::<i64>(row, "place").is_ok_and(|found| found == place);
         Ok(InsertPath {

@@ -90,7 +90,7 @@ ORDER BY 1, 2";
 /// # Errors
 /// The session has ended.
 pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWait>, Error> {
-    for row in session.query(WAITS, &[&age.as_secs_f64()]).await? {
+    for row in session.query_prepared(WAITS, &[&age.as_secs_f64()]).await? {
         let (schema, table): (Option<String>, Option<String>) = (field(&row, "schema")?, field(&row, "name")?);
         let blockers: Vec<i32> = field(&row, "blockers")?;
         // Without blockers, the lock was granted while the query ran.
@@ -99,7 +99,8 @@ pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWa
             return Ok(Some(LockWait { relation, blockers }));
         }
     }
-    let waits_for_standby: bool = field(&session.query_one(WAITS_FOR_STANDBY, &[&age.as_secs_f64()]).await?, 0)?;
+    let waits_for_standby: bool =
+        field(&session.query_one_prepared(WAITS_FOR_STANDBY, &[&age.as_secs_f64()]).await?, 0)?;
     Ok(waits_for_standby.then_some(LockWait { relation: None, blockers: Vec::new() }))
 }
 
@@ -110,6 +111,6 @@ pub async fn lock_wait(session: &Session, age: Duration) -> Result<Option<LockWa
 pub async fn writers(session: &Session, tables: &[TableName]) -> Result<Vec<Writer>, Error> {
     let schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
     let names: Vec<&str> = tables.iter().map(|table| table.table.as_str()).collect();
-    let rows = session.query(WRITERS, &[&schemas, &names]).await?;
+    let rows = session.query_prepared(WRITERS, &[&schemas, &names]).await?;
     rows.iter().map(|row| Ok(Writer { pid: field(row, "pid")?, transaction: field(row, "transaction")? })).collect()
 }

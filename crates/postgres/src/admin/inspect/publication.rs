@@ -1,5 +1,7 @@
 //! Reads publications and the tables that they publish.
 
+use std::sync::LazyLock;
+
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
@@ -130,6 +132,8 @@ const MEMBERS_OF: &str = "
    OR o.refclassid = 'pg_namespace'::regclass AND o.refobjid = (SELECT relnamespace FROM pg_class WHERE oid = a.oid)
  WHERE m.refclassid = 'pg_publication'::regclass AND m.refobjid = $publication) members_of";
 
+static PUBLISHED_WITH_MEMBERS: LazyLock<String> = LazyLock::new(|| with_members(PUBLISHED, "$2"));
+
 // A catalog row that is not older than the slot's catalog_xmin did not exist for all of the slot's WAL. `age` is
 // negative for a transaction that is older than half of the transaction id space.
 const LATE_MEMBERS: &str = "
@@ -165,7 +169,7 @@ pub async fn publications_of(session: &Session, names: &[String], tables: &[&str
 
 async fn read(session: &Session, names: &[String], tables: Option<&[&str]>) -> Result<Vec<Publication>, Error> {
     let mut publications = Vec::new();
-    for row in session.query(PUBLICATIONS, &[&names]).await? {
+    for row in session.query_prepared(PUBLICATIONS, &[&names]).await? {
         let is_for_all_tables: bool = field(&row, "puballtables")?;
         publications.push(publication(session, &row, tables.filter(|_| is_for_all_tables)).await?);
     }
@@ -198,8 +202,8 @@ async fn publication(session: &Session, row: &Row, only: Option<&[&str]>) -> Res
         settings: field(row, "settings")?,
         ..Entry::default()
     };
-    let members = session.query(MEMBERS, &[&oid]).await?;
-    let published = session.query(&with_members(PUBLISHED, "$2"), &[&name, &oid, &only]).await?;
+    let members = session.query_prepared(MEMBERS, &[&oid]).await?;
+    let published = session.query_prepared(&PUBLISHED_WITH_MEMBERS, &[&name, &oid, &only]).await?;
     Ok(Publication {
         name,
         all_tables: field(row, "puballtables")?,

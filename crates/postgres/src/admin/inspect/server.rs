@@ -138,7 +138,7 @@ async fn identity(session: &Session) -> Result<Option<(SystemIdentifier, Timelin
 /// Reads the server's settings and the pid of the backend that answered. The system identifier and the timeline are 0
 /// if SQL cannot read them.
 pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Error> {
-    let row = session.query_one(SERVER, &[]).await?;
+    let row = session.query_one_prepared(SERVER, &[]).await?;
     let (system, timeline) = identity(session).await?.unwrap_or((SystemIdentifier(0), UNKNOWN_TIMELINE));
     let server = Server {
         version: field(&row, "version")?,

@@ -85,7 +85,7 @@ SELECT c.oid, c.relkind::text AS kind, c.relpersistence <> 'p' AS is_unlogged,
        CASE WHEN c.relispartition THEN r.relname::text END AS root_name
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 LEFT JOIN pg_class r ON r.oid = pg_partition_root(c.oid) LEFT JOIN pg_namespace rn ON rn.oid = r.relnamespace
-WHERE n.nspname::text = $1 AND c.relname::text = $2 AND c.relkind IN ('r', 'p', 'v', 'm', 'f')";
+WHERE n.nspname = $1::text AND c.relname = $2::text AND c.relkind IN ('r', 'p', 'v', 'm', 'f')";
 
 const INHERITANCE_CHILDREN: &str = "
 WITH RECURSIVE heir(oid) AS (
@@ -104,7 +104,7 @@ FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER 
 const MISSING: &str = "
 SELECT wanted.schema, wanted.name FROM unnest($1::text[], $2::text[]) AS wanted(schema, name)
 WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-                  WHERE n.nspname::text = wanted.schema AND c.relname::text = wanted.name)";
+                  WHERE n.nspname = wanted.schema AND c.relname = wanted.name)";
 
 const TABLE_NAMES: &str = "
 SELECT n.nspname::text || '.' || c.relname::text AS name
@@ -115,7 +115,7 @@ const OWN_TABLE: &str = "
 SELECT has_schema_privilege(n.oid, 'USAGE') AS is_reachable,
        (SELECT bool_and(has_table_privilege(c.oid, privilege)) FROM unnest($2::text[]) AS privilege) AS is_writable
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname = 'walpost' AND c.relname::text = $1";
+WHERE n.nspname = 'walpost' AND c.relname = $1::text";
 
 /// The privileges that a relay needs on the checkpoint table.
 const CHECKPOINT_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE"];
@@ -129,7 +129,7 @@ const DEAD_LETTER_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"
 /// The session has ended.
 pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result<InspectedTable, Error> {
     let TableName { schema, table } = &subject.table;
-    let rows = session.query(TABLE, &[schema, table]).await?;
+    let rows = session.query_prepared(TABLE, &[schema, table]).await?;
     let found = match rows.first() {
         Some(row) => Some(table_from(session, row).await?),
         None => None,
@@ -148,7 +148,7 @@ pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result
 pub async fn missing_tables(session: &Session, outboxes: &[OutboxSubject]) -> Result<Vec<TableName>, Error> {
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
-    let rows = session.query(MISSING, &[&schemas, &tables]).await?;
+    let rows = session.query_prepared(MISSING, &[&schemas, &tables]).await?;
     rows.iter().map(|row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })).collect()
 }
 
@@ -198,9 +198,9 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
     let oid: u32 = field(row, "oid")?;
     let kind: String = field(row, "kind")?;
     let root: (Option<String>, Option<String>) = (field(row, "root_schema")?, field(row, "root_name")?);
-    let children = session.query(INHERITANCE_CHILDREN, &[&oid]).await?;
+    let children = session.query_prepared(INHERITANCE_CHILDREN, &[&oid]).await?;
     let child = |row: &Row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? });
-    let columns = session.query(COLUMNS, &[&oid]).await?;
+    let columns = session.query_prepared(COLUMNS, &[&oid]).await?;
     let column = |row: &Row| {
         Ok(TableColumn {
             name: field(row, "name")?,
@@ -237,7 +237,7 @@ pub(super) async fn dead_letter_table(session: &Session) -> Result<Option<OwnTab
 }
 
 async fn own_table(session: &Session, name: &str, privileges: &[&str]) -> Result<Option<OwnTable>, Error> {
-    let rows = session.query(OWN_TABLE, &[&name, &privileges]).await?;
+    let rows = session.query_prepared(OWN_TABLE, &[&name, &privileges]).await?;
     let table =
         |row: &Row| Ok(OwnTable { is_reachable: field(row, "is_reachable")?, is_writable: field(row, "is_writable")? });
     rows.first().map(table).transpose()

@@ -27,7 +27,7 @@ FROM (SELECT sum(hashtextextended(xmin::text || nspname::text, oid::bigint))::te
 LEFT JOIN pg_class c ON c.oid = $1";
 
 pub(super) async fn look_up(session: &Session, request: &NameRequest) -> Result<NameLookup, Error> {
-    let row = session.query_one(NAMES, &[&request.relation, &request.schemas_version]).await?;
+    let row = session.query_one_prepared(NAMES, &[&request.relation, &request.schemas_version]).await?;
     let snapshot = lsn(&row, "position")?.map(|position| snapshot(&row, position)).transpose()?;
     Ok(NameLookup { location: location(&row)?, schemas: schemas(&row)?, snapshot })
 }

@@ -32,6 +32,8 @@ const PROPERTIES: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
+    // Tests write records with old timestamps, which retention would delete at its next check.
+    ("log.retention.check.interval.ms", "86400000"),
     ("num.network.threads", "2"),
     ("num.io.threads", "4"),
     ("log.cleaner.dedupe.buffer.size", "16777216"),

@@ -19,7 +19,7 @@ use crate::servers::{Error, Result, wait_until};
 
 const LIMIT: Duration = Duration::from_secs(120);
 /// The initial interval between metadata polls.
-const POLL: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(20);
 /// An upper bound on the overhead of a batch that holds one record without key or headers.
 const BATCH_OVERHEAD: usize = 100;
 
@@ -137,6 +137,14 @@ impl KafkaEndpoint {
                 .into_iter()
                 .try_for_each(|result| result.map(drop).map_err(|(_, code)| KafkaError::AdminOp(code)))?;
             wait_for(admin, |metadata| metadata.topics().iter().all(|topic| topic.name() != name))
+        })
+    }
+
+    /// Asks the broker to delete topics, and does not wait until they have left its metadata.
+    pub(in crate::servers) fn request_deletion(&self, names: &[String]) -> Result<()> {
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        self.run_admin("cannot delete topics", async |admin, options| {
+            admin.delete_topics(&names, options).await.map(drop)
         })
     }
 
