@@ -75,11 +75,14 @@ fn every_documented_code_is_in_the_source() {
     let table = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/core/src/codes");
     let outside_the_table = sources(PRODUCT).into_iter().filter(|(path, _)| !path.starts_with(&table));
     let source: String = outside_the_table.map(|(_, text)| text).collect();
-    let is_used = |code: &&str| {
-        let forms = [format!("[{code}] "), format!("\"{code}\""), format!("codes::{}", code.to_uppercase())];
-        forms.iter().any(|form| source.contains(form))
-    };
-    let unused: Vec<&str> = documented().into_iter().filter(|code| !is_used(code)).collect();
+    let mut used = BTreeSet::new();
+    used.extend(words_between(&source, "[", "] ").map(str::to_owned));
+    used.extend(source.split('"').map(str::to_owned));
+    for rest in source.split("codes::").skip(1) {
+        let constant = rest.split(|c: char| !c.is_ascii_uppercase() && c != '_').next().unwrap();
+        used.insert(constant.to_lowercase());
+    }
+    let unused: Vec<&str> = documented().into_iter().filter(|code| !used.contains(*code)).collect();
     assert!(unused.is_empty(), "{unused:?}");
 }
 

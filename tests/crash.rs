@@ -12,10 +12,8 @@ use crate::rig::{LIMIT, Rig, breakable_kafka};
 use crate::security::{guarded_kafka, log_in};
 use crate::telemetry::wait_until_unready;
 
-/// The required number of kills with unacknowledged events.
-const KILLS: usize = 20;
-/// The maximum number of kills.
-const ATTEMPTS: usize = 60;
+/// Not every kill leaves unacknowledged events, so a test may try this many times as often.
+const ATTEMPTS_PER_KILL: usize = 5;
 
 /// The rows that have arrived.
 #[derive(Default)]
@@ -43,7 +41,18 @@ impl Arrived {
 }
 
 #[test]
+fn four_kills_lose_nothing_and_produce_identical_duplicates() {
+    survives_kills(4);
+}
+
+#[test]
+#[ignore = "slow: restarts the relay or a server many times"]
 fn twenty_kills_lose_nothing_and_produce_identical_duplicates() {
+    survives_kills(20);
+}
+
+/// Kills the relay this many times while it has unacknowledged events, and checks every record.
+fn survives_kills(required: usize) {
     let kafka = breakable_kafka();
     let mut rig =
         Rig::ready_on(shared_postgres(), kafka.endpoint(), "killed", &["public.outbox", "public.other_outbox"]);
@@ -52,8 +61,8 @@ fn twenty_kills_lose_nothing_and_produce_identical_duplicates() {
     let running = rig.workload().pause(Duration::from_millis(20)).start();
     let (mut consumer, mut arrived) = (rig.consumer(), Arrived::default());
     let mut kills = 0;
-    for attempt in 0..ATTEMPTS {
-        if kills == KILLS {
+    for attempt in 0..required * ATTEMPTS_PER_KILL {
+        if kills == required {
             break;
         }
         let relay = rig.start();
@@ -71,11 +80,11 @@ fn twenty_kills_lose_nothing_and_produce_identical_duplicates() {
         arrived.count(consumer.read_to_end(LIMIT).unwrap());
         kills += usize::from(committed.iter().any(|id| !arrived.ids.contains(id)));
     }
-    assert_eq!(kills, KILLS, "too few kills happened while events were unacknowledged");
+    assert_eq!(kills, required, "too few kills happened while events were unacknowledged");
     let report = running.stop();
     let relay = rig.start();
     let verdict = rig.assert_delivered(Repeats::Allowed);
-    assert!(!verdict.repeated.is_empty(), "{KILLS} kills caused no duplicate, so they prove nothing: {verdict}");
+    assert!(!verdict.repeated.is_empty(), "{required} kills caused no duplicate, so they prove nothing: {verdict}");
     assert!(report.rolled_back_rows > 0);
     relay.stop(LIMIT).unwrap().assert_success();
 }

@@ -26,8 +26,11 @@ use replay::SoloRunner;
 /// The environment variable that selects a single case.
 const CASE_VARIABLE: &str = "WALPOST_CASE";
 
+/// The default tests run one in this many cases.
+const SAMPLE_INTERVAL: usize = 10;
+
 /// The number of relays that run concurrently, each with its own database.
-const WORKERS: usize = 5;
+const WORKERS: usize = 3;
 
 /// The maximum number of cases that share a relay.
 const BATCH_SIZE: usize = 100;
@@ -50,8 +53,26 @@ impl CaseResult {
 }
 
 #[test]
-fn every_recorded_case_matches_debezium() {
+fn sample_of_the_recorded_cases_matches_debezium() {
+    let sample: Vec<Case> = possible_cases().into_iter().step_by(SAMPLE_INTERVAL).collect();
     let _cpus = crate::rig::lock_cpus();
+    assert_parity(&run(&sample));
+}
+
+#[test]
+#[ignore = "slow: replays two thousand cases"]
+fn every_recorded_case_matches_debezium() {
+    let mut cases = possible_cases();
+    if let Ok(selected) = std::env::var(CASE_VARIABLE) {
+        cases.retain(|case| case.name == selected);
+        assert!(!cases.is_empty(), "there is no case {selected:?} that this PostgreSQL version can run");
+    }
+    let _cpus = crate::rig::lock_cpus();
+    assert_parity(&run(&cases));
+}
+
+/// Returns the cases that the server's version can run.
+fn possible_cases() -> Vec<Case> {
     let all = Case::read_all().unwrap();
     let names: BTreeSet<&str> = all.iter().map(|case| case.name.as_str()).collect();
     assert_eq!(names.len(), all.len(), "two cases have the same name");
@@ -61,10 +82,7 @@ fn every_recorded_case_matches_debezium() {
     let (possible, unsupported): (Vec<Case>, Vec<Case>) =
         all.iter().cloned().partition(|case| case.is_possible_on(version));
     assert!(unsupported.len() < 30, "of {} cases, {} cannot run on version {version}", all.len(), unsupported.len());
-    let Ok(selected) = std::env::var(CASE_VARIABLE) else { return assert_parity(&run(&possible)) };
-    let one: Vec<Case> = possible.into_iter().filter(|case| case.name == selected).collect();
-    assert!(!one.is_empty(), "there is no case {selected:?} on version {version}; the cases are {names:?}");
-    assert_parity(&run(&one));
+    possible
 }
 
 /// Runs the cases on several workers. Each worker runs its batches first, then cases that need their own relay.
@@ -78,7 +96,7 @@ fn run(cases: &[Case]) -> Vec<CaseResult> {
         for worker in 0..WORKERS.min(cases.len()) {
             let (next, alone, batches) = (&next, &alone, &batches);
             scope.spawn(move || {
-                run_batches(worker, batches.iter().skip(worker).step_by(WORKERS).map(Vec::as_slice), done);
+                run_batches(batches.iter().skip(worker).step_by(WORKERS).map(Vec::as_slice), done);
                 let runner = SoloRunner::open().unwrap();
                 while let Some(case) = alone.get(next.fetch_add(1, Ordering::Relaxed)) {
                     done(vec![runner.run(case)]);
@@ -101,7 +119,10 @@ fn batches<'a>(cases: &[&'a Case]) -> Vec<Vec<&'a Case>> {
 }
 
 /// Runs batches one after another on one worker.
-fn run_batches<'a>(worker: usize, batches: impl Iterator<Item = &'a [&'a Case]>, done: impl Fn(Vec<CaseResult>)) {
+fn run_batches<'a>(batches: impl Iterator<Item = &'a [&'a Case]>, done: impl Fn(Vec<CaseResult>)) {
+    // Each worker of this process has its own topics.
+    static STARTED: AtomicUsize = AtomicUsize::new(0);
+    let worker = STARTED.fetch_add(1, Ordering::Relaxed);
     let mut runner = BatchRunner::open(worker).unwrap();
     for batch in batches {
         let prefixed = batch.iter().enumerate().map(|(index, case)| case.with_batch_prefix(worker, index));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -33,7 +34,7 @@ fn batch_prefix(worker: usize, index: usize, partitions: i32) -> String {
 
 /// Returns the common start of all prefixes of a worker.
 pub(super) fn worker_prefix(worker: usize) -> String {
-    format!("parity{}s{worker}", std::process::id())
+    format!("parity{}s{worker:02}", std::process::id())
 }
 
 /// SQL that needs PostgreSQL 15: a `numeric` whose scale is negative or exceeds its precision, row filters, column
@@ -159,8 +160,10 @@ impl Expected {
 impl Case {
     /// Reads all cases in file order, and gives each a unique prefix.
     pub(super) fn read_all() -> Outcome<Vec<Self>> {
+        static READS: AtomicUsize = AtomicUsize::new(0);
         let lines = lines()?;
-        let prefix = |index: usize| format!("parity{}c{index:05}", std::process::id());
+        let read = READS.fetch_add(1, Ordering::Relaxed);
+        let prefix = |index: usize| format!("parity{}r{read}c{index:05}", std::process::id());
         let cases = lines.iter().enumerate().map(|(index, line)| Self::parse(line, prefix(index)));
         let mut cases = cases.collect::<Outcome<Vec<_>>>()?;
         reassign_shared_records(&mut cases);

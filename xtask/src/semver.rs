@@ -1,12 +1,18 @@
 //! Checks with cargo-semver-checks that code which compiles against the last release still compiles.
+//!
+//! The tool would build every dependency again for each package and each side. Here both sides are documented in the
+//! workspace's target directory instead, and the tool only compares rustdoc's JSON files.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::services_folder;
 
 use crate::interrupt;
-use crate::steps::{run_cargo, workspace};
+use crate::steps::{cargo, run_cargo, target_directory, workspace};
 
 /// It must support the rustdoc JSON format of the pinned toolchain.
 const VERSION: &str = "0.51.0";
@@ -14,30 +20,104 @@ const VERSION: &str = "0.51.0";
 /// The commit of the last release.
 const BASELINE: &str = "cb965a6";
 
-/// The packages whose public items are released. They are named, because `--workspace` skips unpublished ones.
-const PACKAGES: &[&str] =
-    &["walpost", "walpost-core", "walpost-events", "walpost-inbox", "walpost-kafka", "walpost-postgres"];
+/// The crates whose public items are released.
+const CRATES: &[&str] =
+    &["walpost", "walpost_core", "walpost_events", "walpost_inbox", "walpost_kafka", "walpost_postgres"];
 
-/// Runs cargo-semver-checks, and builds it into the services directory first if necessary. conda-forge does not have
-/// it.
+/// Runs rustdoc with JSON output, which is unstable. Setting the variable for cargo would rebuild the dependencies.
+const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
+const RUSTDOC_FLAGS: &str =
+    "-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow";
+
+/// Compares the public items of each crate with those of the last release.
 pub(crate) fn run() -> Result<()> {
+    let program = program()?;
+    let directory = target_directory()?.join("semver");
+    let released = directory.join(BASELINE);
+    if !CRATES.iter().all(|name| json_in(&released, name).exists()) {
+        let checkout = directory.join("checkout");
+        check_out_baseline(&checkout)?;
+        document(&checkout, &released)?;
+    }
+    let current = directory.join("current");
+    document(&workspace(), &current)?;
+    let mut failed = Vec::new();
+    for name in CRATES {
+        let mut command = Command::new(&program);
+        // Without a release type, the tool would allow breaking changes after a change of the version number.
+        command.args(["semver-checks", "--release-type", "minor"]);
+        command.arg("--baseline-rustdoc").arg(json_in(&released, name));
+        command.arg("--current-rustdoc").arg(json_in(&current, name));
+        if !interrupt::run(&mut command)?.success() {
+            failed.push(*name);
+        }
+    }
+    ensure!(failed.is_empty(), "a breaking change since {BASELINE}, or no result, for: {}", failed.join(", "));
+    Ok(())
+}
+
+fn json_in(directory: &Path, name: &str) -> PathBuf {
+    directory.join(format!("{name}.json"))
+}
+
+/// Extracts the last release, and adapts its manifest so that it can share the workspace's target directory.
+fn check_out_baseline(checkout: &Path) -> Result<()> {
+    if checkout.exists() {
+        fs::remove_dir_all(checkout)?;
+    }
+    fs::create_dir_all(checkout)?;
+    let archive = checkout.join("source.tar");
+    let mut git = Command::new("git");
+    git.current_dir(workspace()).args(["archive", BASELINE, "--output"]).arg(&archive);
+    ensure!(interrupt::run(&mut git)?.success(), "cannot export {BASELINE}; this check needs the git history");
+    let mut tar = Command::new("tar");
+    tar.current_dir(checkout).arg("-xf").arg(&archive);
+    ensure!(interrupt::run(&mut tar)?.success(), "cannot extract {}", archive.display());
+    let path = checkout.join("Cargo.toml");
+    let current = fs::read_to_string(workspace().join("Cargo.toml"))?;
+    fs::write(&path, shared_manifest(&fs::read_to_string(&path)?, &current)?)?;
+    Ok(())
+}
+
+/// Returns the released manifest with the current profiles, so that cargo reuses the dependencies, and with version
+/// 0.0.0, so that cargo does not confuse the two sides.
+fn shared_manifest(released: &str, current: &str) -> Result<String> {
+    const PROFILES: &str = "\n[profile.";
+    const VERSION_KEY: &str = "[workspace.package]\nversion = ";
+    let (settings, _) = released.split_once(PROFILES).context("the released manifest has no profiles")?;
+    let (_, profiles) = current.split_once(PROFILES).context("the manifest has no profiles")?;
+    let (before, rest) = settings.split_once(VERSION_KEY).context("the released manifest has no version")?;
+    let (_, after) = rest.split_once('\n').context("the released manifest ends after its version")?;
+    Ok(format!("{before}{VERSION_KEY}\"0.0.0\"\n{after}{PROFILES}{profiles}"))
+}
+
+/// Writes the JSON documentation of the workspace in `source` to the directory `output`.
+fn document(source: &Path, output: &Path) -> Result<()> {
+    let target = target_directory()?;
+    fs::create_dir_all(output)?;
+    let rustdoc = output.join("rustdoc");
+    fs::write(&rustdoc, RUSTDOC)?;
+    fs::set_permissions(&rustdoc, fs::Permissions::from_mode(0o755))?;
+    let mut command = cargo();
+    command.args(["doc", "--quiet", "--workspace", "--no-deps", "--lib", "--target-dir"]).arg(&target);
+    command.arg("--manifest-path").arg(source.join("Cargo.toml"));
+    command.env("RUSTDOC", &rustdoc).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
+    ensure!(interrupt::run(&mut command)?.success(), "cannot document {}", source.display());
+    for name in CRATES {
+        let json = json_in(&target.join("doc"), name);
+        fs::rename(&json, json_in(output, name)).with_context(|| format!("cannot move {}", json.display()))?;
+    }
+    Ok(())
+}
+
+/// Returns the tool, and builds it into the services directory first if necessary. conda-forge does not have it.
+fn program() -> Result<PathBuf> {
     let root = services_folder().join(format!("cargo-semver-checks-{VERSION}"));
     let program = root.join("bin/cargo-semver-checks");
     if !program.exists() {
         install(&root.display().to_string())?;
     }
-    let mut command = Command::new(&program);
-    // The version number stays the same, so the tool cannot infer that only additions are allowed.
-    command.args(["semver-checks", "--baseline-rev", BASELINE, "--release-type", "minor", "--default-features"]);
-    for package in PACKAGES {
-        command.args(["--package", package]);
-    }
-    let status = interrupt::run(command.current_dir(workspace()))?;
-    ensure!(
-        status.success(),
-        "cargo-semver-checks found a breaking change since {BASELINE}, or could not run: {status}"
-    );
-    Ok(())
+    Ok(program)
 }
 
 /// Builds without optimization, which the tool's own `dev` profile turns on for its 400 dependencies.

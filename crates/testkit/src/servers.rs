@@ -19,6 +19,7 @@ mod buildah;
 mod certificates;
 mod daemon;
 mod debezium;
+#[cfg(feature = "clients")]
 mod discard;
 mod disk;
 mod error;
@@ -47,6 +48,7 @@ pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};
 pub use debezium::{Debezium, DebeziumBuilder};
+#[cfg(feature = "clients")]
 pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;

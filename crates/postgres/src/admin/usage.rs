@@ -21,12 +21,12 @@ const USAGE: &str = "
 SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS flushed,
        s.slot_name IS NOT NULL AS exists, CASE WHEN s.active THEN coalesce(s.active_pid, 0) END AS active_pid,
        s.restart_lsn AS restart, s.confirmed_flush_lsn AS confirmed, s.wal_status, s.safe_wal_size,
-       age(s.catalog_xmin)::int8 AS catalog_age, (l.setting::int8) AS limit_mb,
+       age(s.catalog_xmin)::int8 AS catalog_age, pg_size_bytes(setting.keep_size) AS limit_bytes,
        (SELECT extract(epoch FROM clock_timestamp() - min(began))::float8 FROM (
            SELECT xact_start AS began FROM pg_stat_activity WHERE backend_xid IS NOT NULL
            UNION ALL SELECT prepared FROM pg_prepared_xacts) AS writers) AS oldest_writer_s
-FROM pg_settings l LEFT JOIN pg_replication_slots s ON s.slot_name = $1
-WHERE l.name = 'max_slot_wal_keep_size'";
+FROM current_setting('max_slot_wal_keep_size') AS setting(keep_size)
+LEFT JOIN pg_replication_slots s ON s.slot_name = $1";
 
 /// The server's WAL position and the WAL that a slot retains.
 #[derive(Debug, Clone, PartialEq)]
@@ -95,7 +95,7 @@ pub async fn drop_slot_if_retaining(session: &Session, slot: &SlotName, bytes: u
 pub async fn usage(session: &Session, slot: &SlotName) -> Result<Usage, Error> {
     let row = session.query_one_prepared(USAGE, &[&slot.as_str()]).await?;
     let lsn = |column| field::<Option<PgLsn>>(&row, column).map(|lsn| lsn.map(|lsn| Lsn::new(lsn.into())));
-    let limit_mb: i64 = field(&row, "limit_mb")?;
+    let limit_bytes: i64 = field(&row, "limit_bytes")?;
     let slot = if field(&row, "exists")? {
         Some(SlotUsage {
             active_pid: field::<Option<i32>>(&row, "active_pid")?.map(i32::cast_unsigned),
@@ -110,7 +110,7 @@ pub async fn usage(session: &Session, slot: &SlotName) -> Result<Usage, Error> {
     };
     Ok(Usage {
         flushed: lsn("flushed")?.unwrap_or(Lsn::INVALID),
-        limit: u64::try_from(limit_mb).ok().map(|megabytes| megabytes << 20),
+        limit: u64::try_from(limit_bytes).ok(),
         oldest_writer_s: field(&row, "oldest_writer_s")?,
         slot,
     })

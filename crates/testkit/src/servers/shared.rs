@@ -76,6 +76,7 @@ pub fn shared_kafka() -> &'static KafkaEndpoint {
 }
 
 /// Returns whether this is the shared broker, without starting it.
+#[cfg(feature = "clients")]
 pub(super) fn is_shared_kafka(kafka: &KafkaEndpoint) -> bool {
     BROKER.get().is_some_and(|(shared, _)| shared.bootstrap() == kafka.bootstrap())
 }

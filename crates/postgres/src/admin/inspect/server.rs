@@ -65,6 +65,7 @@ pub struct Role {
     pub may_create: bool,
 }
 
+// `pg_settings` takes milliseconds to read. The shift converts bytes to megabytes, and keeps -1, which means no limit.
 const SERVER: &str = "
 SELECT current_setting('server_version_num')::int AS version,
        current_setting('wal_level') AS wal_level,
@@ -77,8 +78,8 @@ SELECT current_setting('server_version_num')::int AS version,
              FROM pg_replication_slots ORDER BY active, slot_name) AS slots,
        current_setting('max_wal_senders')::int8 AS max_senders,
        (SELECT count(*) FROM pg_stat_replication) AS senders,
-       (SELECT setting::int8 FROM pg_settings WHERE name = 'max_slot_wal_keep_size') AS max_slot_wal_keep_mb,
-       (SELECT setting::int8 FROM pg_settings WHERE name = 'wal_sender_timeout') AS wal_sender_timeout_ms,
+       pg_size_bytes(current_setting('max_slot_wal_keep_size', true)) >> 20 AS max_slot_wal_keep_mb,
+       (extract(epoch FROM current_setting('wal_sender_timeout')::interval) * 1000)::int8 AS wal_sender_timeout_ms,
        current_setting('synchronous_commit') AS synchronous_commit,
        current_setting('synchronous_standby_names') AS synchronous_standbys,
        current_setting('fsync')::bool AS fsync,
