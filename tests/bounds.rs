@@ -18,8 +18,8 @@ const BACKLOG_ROWS: i64 = 40_000;
 const ROW_BYTES: i64 = 250;
 /// The number of keys that one insert spreads its rows over.
 const KEYS: i64 = 10;
-/// The limit for the whole process: 16 MiB in flight, plus the program, its libraries and allocator overhead.
-const MEMORY_LIMIT: u64 = 64 << 20;
+/// 16 MiB in flight, the producer's copy of it in requests, and the relay's other data.
+const MEMORY_LIMIT: u64 = 36 << 20;
 
 fn insert_large_rows(rig: &Rig, key: &str, rows: i64) {
     rig.sql(&format!(
@@ -38,7 +38,7 @@ fn large_transaction_uses_bounded_memory() {
     let mut consumer = rig.consumer();
     let rows = usize::try_from(ROWS).unwrap();
     consumer.read_until("all rows of the transaction", 3 * LIMIT, |records| records.len() >= rows).unwrap();
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     let verdict = check(&rig.truth(), consumer.read_to_end(LIMIT).unwrap());
     verdict.assert_clean(Repeats::Forbidden);
@@ -125,7 +125,7 @@ fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay) {
         sequences.count
     };
     wait_until("all rows of the transaction", limit, || take(&mut consumer) >= rows).unwrap();
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
     let extra = consumer.read_to_end(LIMIT).unwrap().to_vec();
     assert_eq!((sequences.count, extra), (rows, Vec::new()), "each row must arrive once, with no extra records");
@@ -185,11 +185,11 @@ fn backlog_stays_on_the_server_during_a_broker_outage() {
         insert_large_rows(&rig, &key.to_string(), BACKLOG_ROWS);
     }
     wait_until_blocked(&rig);
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     assert!(peak < MEMORY_LIMIT, "{peak} bytes");
     kafka.sigcont().unwrap();
     rig.assert_delivered(Repeats::Forbidden);
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     assert!(peak < MEMORY_LIMIT, "{peak} bytes afterwards");
 }
 

@@ -4,7 +4,7 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use super::slots::{fill_and_resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
+use super::slots::{fill, fill_and_resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::{value, wait_for_value, wait_until_ready};
@@ -48,6 +48,7 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
             scope.spawn(move || {
                 let Watched { rig, relay } = Watched::start(with_time_column(label));
                 rig.insert("key", 0, 10);
+                wait_for_horizon(&rig);
                 rig.sql(&change.replace('$', rig.database.name()));
                 let code = if remedy == gone { gone } else { "[outbox_not_published]" };
                 let patterns = ["outbox public.outbox", code, remedy];
@@ -57,10 +58,25 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
                 rig.sql(&undo.replace('$', rig.database.name()));
                 rig.insert("lost", 0, 10);
                 rig.init();
-                fill_and_resume(&rig);
+                if change.contains("INSERT INTO") {
+                    assert_fill_repeats_copied_rows(&rig);
+                } else {
+                    fill_and_resume(&rig);
+                }
             });
         }
     });
+}
+
+/// A copy has a new transaction ID, so a fill cannot prove that the ten copied rows were published.
+fn assert_fill_repeats_copied_rows(rig: &Rig) {
+    fill(rig).assert_said(0, &["20 rows published"]);
+    let relay = rig.start();
+    rig.insert("after", 0, 10);
+    let verdict = rig.verdict(&rig.truth());
+    assert!(verdict.lost.is_empty() && verdict.out_of_order.is_empty(), "{verdict}");
+    assert_eq!((verdict.committed, verdict.received), (30, 40), "{verdict}");
+    relay.stop(LIMIT).unwrap().assert_success();
 }
 
 /// Returns whether the server supports row filters and `TABLES IN SCHEMA`.

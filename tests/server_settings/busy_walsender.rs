@@ -10,7 +10,9 @@ use crate::telemetry::metrics;
 
 #[test]
 fn relay_keeps_a_silent_walsender_that_waits_for_a_lock() {
-    let mut rig = Rig::ready("busy", &["public.outbox"]);
+    // After autovacuum has processed a catalog, a new session opens all catalogs, and would wait for the lock too.
+    let postgres = Postgres::builder().setting("autovacuum", "off").start().unwrap();
+    let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "busy", &["public.outbox"]);
     super::use_plain_role(&mut rig);
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
     rig.sql("ALTER TABLE outbox ADD COLUMN extra regconfig");

@@ -27,7 +27,7 @@ const SOAK: &str = "five_million_rows";
 const WITH_SLOW: &[&str] = &["--include-ignored", "--skip", SOAK];
 
 /// The tests that `--full` runs on each other PostgreSQL version: delivery, catalog queries, slot states and polling.
-/// Compression does not depend on the version.
+/// Compression does not depend on the version, and `compat::` needs a `pg_dump` that these versions lack.
 const ON_OTHER_VERSIONS: &[&str] = &[
     "delivery::",
     "describing::catalog_",
@@ -39,6 +39,8 @@ const ON_OTHER_VERSIONS: &[&str] = &[
     "polling::",
     "--skip",
     "events_arrive_by_every_codec",
+    "--skip",
+    "compat::",
 ];
 
 /// A run creates thousands of partitions. A fixed heap with room for them avoids the full collections that grow one.

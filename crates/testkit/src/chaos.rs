@@ -365,11 +365,21 @@ impl Run {
     }
 }
 
+/// The exit code of a relay that stopped with pending rows.
+const STOP_INCOMPLETE: i32 = 9;
+
+/// Whether the broker rejected a record after SIGTERM. A stopping relay then leaves the pending rows to the next start.
+fn was_rejected_while_stopping(log: &str) -> bool {
+    let after_signal = log.rsplit_once(r#"code="stopping""#).map_or("", |(_, rest)| rest);
+    after_signal.contains(r#"code="record_retried""#)
+}
+
 /// Describes the violation if the relay exited on its own, or with a non-zero code.
 fn violation(exit: &RelayExit) -> Option<String> {
     let (RelayExit { cause, code, .. }, log) = (exit, tail(&exit.log));
     match (cause, code) {
         (Some(_), None | Some(0)) => None,
+        (Some(_), Some(STOP_INCOMPLETE)) if was_rejected_while_stopping(&exit.log) => None,
         (Some(cause), Some(code)) => Some(format!("{cause}: the relay exited with code {code}; its log:\n{log}")),
         (None, code) => Some(format!("the relay exited unexpectedly with {code:?}; its log:\n{log}")),
     }
