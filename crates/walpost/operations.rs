@@ -15,3 +15,4 @@ pub(crate) mod setup;
 pub(crate) mod slot_copy;
 pub(crate) mod support;
 pub(crate) mod tables;
+pub(crate) mod trial;

@@ -16,12 +16,14 @@
 //! the same order as the new owner, so it can only add duplicates.
 
 mod batch;
+mod failures;
 mod leases;
 mod poller;
 mod publisher;
 #[cfg(test)]
 mod simulation;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use poller::{Poller, Status};
@@ -66,6 +68,9 @@ pub struct Settings {
     pub retry_initial: Duration,
     /// The longest delay of a backoff.
     pub retry_ceiling: Duration,
+    /// Unstable. The most rows of one topic that become dead. Further rows that fail are retried.
+    #[doc(hidden)]
+    pub flood_limit: u64,
 }
 
 impl Default for Settings {
@@ -83,6 +88,7 @@ impl Default for Settings {
             on_closed_route: OnClosedRoute::Hold,
             retry_initial: Duration::from_millis(100),
             retry_ceiling: Duration::from_secs(30),
+            flood_limit: u64::MAX,
         }
     }
 }
@@ -165,13 +171,16 @@ pub struct Row {
     /// Unstable. Distinguishes the row, as it was read, from any other that has or will have its ID.
     #[doc(hidden)]
     pub version: Option<i64>,
+    /// Unstable. The value that selects its topic, if it could not be routed.
+    #[doc(hidden)]
+    pub route: Option<Arc<str>>,
 }
 
 impl Row {
     /// Creates a row.
     #[must_use]
     pub fn new(id: i64, key: Option<i64>, attempts: u32, record: Option<Result<Record, RowError>>) -> Self {
-        Self { id, key, attempts, record, is_scheduled: false, label: None, version: None }
+        Self { id, key, attempts, record, is_scheduled: false, label: None, version: None, route: None }
     }
 
     /// Returns the values that identify its event.

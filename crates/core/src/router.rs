@@ -20,9 +20,11 @@ mod connector;
 mod converted;
 pub mod event;
 mod extensions;
+mod extraction;
 mod headers;
 #[doc(hidden)]
 pub mod internal;
+mod json_field;
 mod options;
 pub mod outbox;
 mod placement;
@@ -39,7 +41,7 @@ use self::body::EnvelopeParts;
 use self::column::Column;
 pub use self::connector::Connector;
 pub use self::extensions::{Extensions, Input};
-use self::internal::TimeZone;
+use self::internal::{Source, TimeZone};
 pub use self::options::{
     EmptyArrayBehavior, FieldNameAdjustment, FormerName, InvalidOperation, Missing, NullBehavior, Options,
 };
@@ -156,6 +158,8 @@ impl Router {
         columns.push(&options.table_field_event_key);
         columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
         columns.extend(self.transform_columns(true));
+        let mut columns: Vec<&str> = columns.into_iter().filter_map(|name| self.source(name).column()).collect();
+        columns.extend(self.extensions.json_fields.iter().map(|field| field.column.as_str()));
         let mut seen = std::collections::BTreeSet::new();
         columns.retain(|column| seen.insert(*column));
         columns
@@ -165,7 +169,8 @@ impl Router {
     pub fn optional_columns(&self) -> impl Iterator<Item = &str> {
         let placed = self.options.table_fields_additional_placement.iter().map(|placement| placement.column.as_str());
         let version = self.options.table_field_event_schema_version.as_deref();
-        placed.chain(version).chain(self.extensions.due_column.as_deref()).chain(self.transform_columns(false))
+        let names = placed.chain(version).chain(self.extensions.due_column.as_deref());
+        names.chain(self.transform_columns(false)).filter_map(|name| self.source(name).column())
     }
 
     /// Returns the topic if the options send every row to the same one.
@@ -201,10 +206,14 @@ impl Router {
     /// Columns are matched by name only, so a row that cannot be converted still has a key.
     #[must_use]
     pub fn dead_letter_fields(&self, table: TableName, relation: &Relation<'_>) -> RowLayout {
-        let index_of = |name: &str| relation.columns.iter().position(|column| column.name == name);
-        let (id, mut stored) = (index_of(&self.options.table_field_event_id), relation.clone());
+        let position = |name: &str| relation.columns.iter().position(|column| column.name == name);
+        let index_of = |name: &str| position(self.source(name).column()?);
+        let id_name = &self.options.table_field_event_id;
+        let id = index_of(id_name);
+        let mut stored = relation.clone();
         if self.extensions.requires_reference {
-            reference::ensure_key(&mut stored, id);
+            // A document that contains the ID may contain personal data too.
+            reference::ensure_key(&mut stored, id.filter(|_| matches!(self.source(id_name), Source::Column(_))));
         }
         let mut encoded = BytesMut::new();
         Message::Relation(stored).encode(&mut encoded);
@@ -232,6 +241,15 @@ impl Router {
     #[doc(hidden)]
     #[inline]
     pub fn try_route(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
+        match &binding.extractions {
+            None => self.route_complete(binding, event),
+            Some(extractions) => self.route_extended(&Arc::clone(extractions), binding, event),
+        }
+    }
+
+    /// Routes a row that has a value for each column of the binding, including the appended ones.
+    #[inline]
+    fn route_complete(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
         match &self.transform {
             None => Ok(Self::record(binding, event)?),
             Some(transform) => self.route_transformed(&*transform.0, binding, event),

@@ -79,6 +79,39 @@ impl Redactor {
         Ok(masked.map_or_else(|| payload.to_vec(), String::into_bytes))
     }
 
+    /// Unstable. Returns a rule's path that overlaps the value at `steps` in the payload.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn overlapping_path(&self, steps: &[String], is_container: bool) -> Option<&Path> {
+        self.paths.iter().map(|(path, _)| path).find(|path| path.overlaps(steps, is_container))
+    }
+
+    /// Unstable. Returns the name of a header that a rule applies to, if there is one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_header(&self) -> Option<&str> {
+        self.headers.first().map(|(name, _)| name.as_str())
+    }
+
+    /// Unstable. Describes each rule that matches nothing in these payloads and header names.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unmatched_rules(&self, payloads: &[Vec<u8>], headers: &[&str]) -> Vec<String> {
+        let documents: Vec<&RawValue> = payloads.iter().filter_map(|payload| json::raw(payload).ok()).collect();
+        let mut unmatched = Vec::new();
+        for (path, _) in &self.paths {
+            if !documents.iter().any(|document| path.finds(document, 0)) {
+                unmatched.push(format!("the path {path}"));
+            }
+        }
+        for (name, _) in &self.headers {
+            if !headers.iter().any(|header| header.eq_ignore_ascii_case(name)) {
+                unmatched.push(format!("the header {name:?}"));
+            }
+        }
+        unmatched
+    }
+
     /// Starts the redaction of one record.
     pub(crate) fn start(&self) -> Redaction<'_> {
         Redaction { redactor: self, cipher: None }

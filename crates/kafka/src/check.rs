@@ -3,8 +3,11 @@
 //! The check creates and writes nothing. It cannot verify write access, because brokers report a missing Write ACL only
 //! to a client that writes.
 
+mod lookup;
+
 use std::time::{Duration, Instant};
 
+pub use lookup::TopicLookup;
 use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
@@ -57,6 +60,12 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     findings.extend(more);
     findings.extend(check_configs(settings, &existing, deadline).await);
     findings
+}
+
+/// Returns the size of the largest record that the producer accepts.
+#[must_use]
+pub fn max_record_bytes(settings: &Settings) -> Option<usize> {
+    settings.message_max_bytes().parse().ok()
 }
 
 /// Checks that the brokers are reachable and the topics exist. Returns the findings and the existing topics.

@@ -15,6 +15,16 @@ pub mod horizon {
     pub use crate::horizon::*;
 }
 
+/// The JSON fields of an outbox in SQL.
+pub mod json_fields {
+    pub use crate::json_fields::{column_path, has_functions, needs_functions};
+}
+
+/// The newest rows of a table.
+pub mod sample {
+    pub use crate::sample::*;
+}
+
 /// The marks by which reads that block a migration are ended.
 pub mod long_reads {
     pub use crate::client::long_reads::*;

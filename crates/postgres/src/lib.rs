@@ -24,8 +24,10 @@ mod erased;
 mod horizon;
 #[doc(hidden)]
 pub mod internal;
+mod json_fields;
 pub mod poll;
 pub mod retention;
+mod sample;
 pub mod snapshot;
 pub mod wal;
 mod xid;

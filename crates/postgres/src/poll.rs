@@ -14,18 +14,24 @@
 //! Dead, retrying and parked rows *block* the later rows of their key. A read finds that out in its own snapshot, so no
 //! instance has to remember it.
 //!
+//! If the table has its own boolean or time for published rows, that column alone says whether a row is sent.
+//!
 //! The sessions must be [stateless](crate::ConnectionSettings::stateless).
 
 mod admin;
 mod hazards;
+mod held;
+mod id_order;
 #[doc(hidden)]
 pub mod internal;
 mod join;
 mod lease;
+mod progress;
 mod prune;
 mod read;
 pub mod setup;
 mod sql;
+mod sweep;
 mod time;
 mod write;
 
@@ -34,10 +40,11 @@ pub use lease::Instance;
 pub use prune::Pruning;
 pub use read::Reader;
 use sql::Sql;
+pub use sweep::Sweep;
 use time::TimeColumn;
+use walpost_core::connect::postgres_text::Kind;
 use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
-pub use write::Sweep;
 
 use crate::admin::inspect::Table;
 
@@ -90,6 +97,39 @@ pub struct Options {
     /// Unstable. The column that keeps a scheduled row's due time once `next_attempt_at` is overwritten.
     #[doc(hidden)]
     pub due_column: Option<String>,
+    /// Unstable. The table's own boolean or time that is set once a row is published. See [`for_table`](Self::for_table).
+    #[doc(hidden)]
+    pub sent_flag: Option<String>,
+    /// Unstable. The column by which a setup numbers existing rows, if it adds the ID.
+    #[doc(hidden)]
+    pub order_column: Option<String>,
+}
+
+impl Options {
+    /// Unstable. Adapts the options to a status column that is a boolean or a time. That column then only says whether a
+    /// row is published, and the other states go into a column of walpost's own.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_table(&self, shape: &Table) -> Self {
+        let mut options = self.clone();
+        let kind = shape.kind_of(&self.columns.status);
+        if !matches!(kind, Some(Kind::Boolean | Kind::Timestamp | Kind::Timestamptz)) {
+            return options;
+        }
+        if kind != Some(Kind::Boolean) && shape.kind_of(&self.columns.sent_at).is_none() {
+            options.columns.sent_at.clone_from(&self.columns.status);
+        }
+        options.sent_flag = Some(std::mem::replace(&mut options.columns.status, "walpost_status".to_owned()));
+        options.statuses = Self::default().statuses;
+        options
+    }
+
+    /// Unstable. Returns whether the text of a row's [`sent_flag`](Self::sent_flag) means that it is published.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_flag_set(text: Option<&str>) -> bool {
+        text.is_some_and(|text| text != "f")
+    }
 }
 
 /// The names of the reference table.
@@ -106,7 +146,15 @@ impl Default for Options {
         };
         let [pending, processing, sent, dead] = ["pending", "processing", "sent", "dead"].map(str::to_owned);
         let statuses = Statuses { pending, processing, sent, dead };
-        Self { settings: Settings::default(), columns, statuses, deletes: false, due_column: None }
+        Self {
+            settings: Settings::default(),
+            columns,
+            statuses,
+            deletes: false,
+            due_column: None,
+            sent_flag: None,
+            order_column: None,
+        }
     }
 }
 
@@ -124,10 +172,18 @@ pub struct PolledTable {
 impl PolledTable {
     /// Combines an inspected table with its configuration. `time` names the column that holds a row's insert time.
     #[must_use]
-    pub fn new(outbox: Outbox, options: Options, shape: Table, time: Option<&str>) -> Self {
+    pub fn new(outbox: Outbox, mut options: Options, shape: Table, time: Option<&str>) -> Self {
+        options = options.for_table(&shape);
         let sql = Sql::new(&outbox, &options, Some(&shape));
         let time = time.map(|name| TimeColumn::new(name, &outbox, Some(&shape)));
         Self { outbox, options, shape, time, sql }
+    }
+
+    /// Unstable. Returns the table as the catalog described it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shape(&self) -> &Table {
+        &self.shape
     }
 
     /// Returns the outbox.

@@ -24,8 +24,8 @@ pub(crate) mod side_effects;
 pub use prune::{Criteria, Pruner, Removed, Tally};
 
 use crate::client::error::Error;
-use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
+use crate::json_fields;
 pub use crate::xid::oldest_running_xid;
 
 /// Returns whether the role may delete the rows of the table with this OID.
@@ -39,5 +39,5 @@ pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
 /// Returns the SQL expression for the event ID of the row `o`, as a dead letter stores it.
 pub(crate) fn event_id(column: &str) -> String {
     // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
-    format!("left(format('%s', o.{}), 100)", quote_identifier(column))
+    format!("left(format('%s', {}), 100)", json_fields::expression("o.", column))
 }

@@ -1,6 +1,7 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::chain;
@@ -26,6 +27,7 @@ use crate::config::settings::{self, Settings, Sink};
 use crate::exit::Exit;
 use crate::operations::polled::Polled;
 use crate::operations::tables::time_column;
+use crate::operations::trial::Trial;
 use crate::operations::{backfill, destination, orphaned_dlq, patterns, prune, schema_check, support};
 use crate::registry::FetchError;
 use crate::telemetry::{events, lock_wait};
@@ -39,8 +41,11 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 pub async fn check(settings: Settings) -> Outcome {
     let source = source_findings(&settings, true);
     let source = lock_wait::reporting(settings.source().connection(), |wait| complain!("{wait}"), source).await;
+    let is_reachable = source.is_ok();
     let mut findings = source.unwrap_or_else(|error| vec![connection_finding(&error)]);
-    findings.extend(sink_findings(&settings).await);
+    let trial = if is_reachable { try_rows(&settings).await } else { Trial::default() };
+    findings.extend(trial.findings);
+    findings.extend(sink_findings(&settings, trial.topics).await);
     findings.extend(registry_findings(&settings).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
@@ -58,6 +63,18 @@ pub async fn check(settings: Settings) -> Outcome {
     Ok(Exit::Success)
 }
 
+/// Routes the newest rows of each table, including those that match a pattern.
+pub(super) async fn try_rows(settings: &Settings) -> Trial {
+    let attempt = async {
+        let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+        Trial::run(&sql, &patterns::expand(settings.clone()).await?).await
+    };
+    attempt.await.unwrap_or_else(|error| {
+        let message = format!("[rows_not_tried] no rows were tried: {}", chain(&error));
+        Trial { findings: vec![Finding::warning("source.url", message, "try again")], ..Trial::default() }
+    })
+}
+
 /// Runs the checks while the relay is streaming, and logs the findings.
 pub(super) async fn log_findings(settings: &Settings) {
     match source_findings(settings, false).await {
@@ -66,7 +83,7 @@ pub(super) async fn log_findings(settings: &Settings) {
             tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
         }
     }
-    sink_findings(settings).await.into_iter().for_each(log_finding);
+    sink_findings(settings, BTreeSet::new()).await.into_iter().for_each(log_finding);
 }
 
 /// Logs a finding. PostgreSQL's default of unlimited WAL retention is a valid choice, so a relay only notes it at each
@@ -276,14 +293,15 @@ async fn registry_findings(settings: &Settings) -> Vec<Finding> {
     findings
 }
 
-/// Checks the Kafka sink. Only topics whose names do not depend on a row can be checked in advance.
-async fn sink_findings(settings: &Settings) -> Vec<Finding> {
+/// Checks the Kafka sink, these topics, and the topics whose names do not depend on a row.
+#[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has topics to check"))]
+async fn sink_findings(settings: &Settings, topics: BTreeSet<String>) -> Vec<Finding> {
     match settings.sink() {
         Sink::Stdout | Sink::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         Sink::Kafka(kafka) => {
             let only_topics = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
-            let mut topics: Vec<String> = only_topics.map(str::to_owned).collect();
+            let mut topics: Vec<String> = only_topics.map(str::to_owned).chain(topics).collect();
             topics.sort();
             topics.dedup();
             let mut findings = walpost_kafka::check(kafka, &topics).await;

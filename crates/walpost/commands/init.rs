@@ -2,8 +2,11 @@
 
 mod poll;
 
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::codes;
 use walpost_postgres::admin::setup::Plan;
 
+use super::check::try_rows;
 use super::hint;
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
@@ -79,8 +82,20 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
         Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => say!("the checkpoint is unchanged"),
     }
-    say!("done; to start publishing, run: {}", hint::command("run"));
+    finish(settings).await;
     Ok(Exit::Success)
+}
+
+/// Tries the existing rows, and names the next step.
+async fn finish(settings: &Settings) {
+    for finding in try_rows(settings).await.findings {
+        match finding.severity {
+            Severity::Note if codes::ROWS_NOT_TRIED.is_code_of(&finding.sentence) => {}
+            Severity::Note => say!("note: {}", finding.without_severity()),
+            Severity::Warning | Severity::Error => say!("warning: {}", finding.without_severity()),
+        }
+    }
+    say!("done; to start publishing, run: {}", hint::command("run"));
 }
 
 /// Prints one line for each step before it runs, because creating the slot can wait for a long time.

@@ -260,10 +260,10 @@ impl<'a> Collector<'a> {
         let (connection, bar) = (self.settings.source().connection(), progress::start("reading rows", None));
         let mut preview = Preview::new(self.settings.outboxes().clone());
         for ((readable, outbox), table) in tables.iter().zip(self.settings.outboxes().iter()).zip(0..) {
-            let id = &outbox.router.options().table_field_event_id;
-            let id = readable.table.columns.iter().position(|column| column.name == *id);
+            let id_source = outbox.router.source(&outbox.router.options().table_field_event_id);
+            let id = readable.table.columns.iter().position(|column| id_source.column() == Some(&column.name));
             compare::route(&mut preview, self.sql, &readable.table.relation()).await?;
-            let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, &readable.table));
+            let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, readable));
             // The rows have local times if their column has no time zone.
             let local_since = wall_time(self.sql, self.options.since, readable.zone.as_deref()).await?;
             let offset_ms = local_since.unix_millis() - self.options.since.unix_millis();
@@ -281,7 +281,8 @@ impl<'a> Collector<'a> {
                 let cell = |index: &usize| insert.new.cells.get(*index).copied().unwrap_or(Cell::Null);
                 let polled = polled.as_ref().map(|columns| columns.read(&insert.new.cells));
                 let key = polled.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
-                let label = compare::label(id.as_ref().map(cell).and_then(|id| id.bytes()).unwrap_or_default());
+                let event_id = id.as_ref().map(cell).and_then(|id| id_source.value(id.bytes()?));
+                let label = compare::label(&event_id.unwrap_or_default());
                 let entry = match routed {
                     Ok(record) => {
                         let fingerprint = Fingerprint::expected(&record);

@@ -232,8 +232,8 @@ section! {
         ///   `causation_id` become headers if they exist.
         layout: Option<Layout> = None, "\"walpost\"" | "\"debezium\"";
         /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
-        /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL adds no
-        /// headers, and any other value that is not an object makes a dead letter.
+        /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL, `null`,
+        /// `[]` and empty text add no headers, and any other value that is not an object makes a dead letter.
         headers_column: Option<Text> = None, "\"headers\"" | "\"metadata\"";
         /// A column that holds the writer's trace context: a W3C `traceparent`, a JSON object with `traceparent` and
         /// `tracestate`, or Debezium's properties text. They become headers. NULL and malformed values add none. See
@@ -252,6 +252,16 @@ section! {
         /// The column that holds an event's type, for contracts, registry subjects and CloudEvents. Defaults to `type`,
         /// or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
+        /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
+        has_key: bool = true, "false" | "true";
+        /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
+        /// start with `enqueue`. Set it if the database has several outboxes.
+        enqueue_function: Option<Text> = None, "\"enqueue_invoice\"" | "\"enqueue_order\"";
+        /// Values from inside a `json`, `jsonb`, `text` or `bytea` column, each as `name = "column:$.path"`. The router
+        /// options, `headers_column`, `trace_column` and `type_column` can then use the name like a text column. See
+        /// `docs/outboxes.md`.
+        json_fields: Properties<false> = Properties::default(),
+            "{ aggregateid = \"headers:$.PARTITION_ID\" }" | "{ aggregateid = \"payload:$.order.id\" }";
         /// Publishes the rows that the table already holds, once, before streaming starts. See `docs/backfill.md`.
         ///
         /// - `order_by` (required): the column, or a list of columns, whose order is that of the events. They must be
@@ -428,7 +438,7 @@ section! {
         on_bad_row: OnBadRow = OnBadRow::Park, "\"stop\"" | "\"park\"";
         /// What to do when a topic is missing, is denied by an ACL, or rejects the commit time as a record timestamp.
         ///
-        /// - `hold`: pause all delivery until the topic accepts records.
+        /// - `hold`: pause all delivery until the topic accepts records. In poll mode, only that topic's rows wait.
         /// - `dead_letter`: dead-letter the topic's rows like bad rows. Choose it if one topic must not block the
         ///   others.
         on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
@@ -446,6 +456,9 @@ section! {
         /// The maximum number of failed rows that may be open in the DLQ, meaning neither replayed nor dropped. Parked
         /// rows do not count. At the limit, the relay holds the stream so that a systematic error does not move every
         /// row to the DLQ. Raise it if you expect more isolated failures.
+        ///
+        /// In poll mode, it limits the rows of one topic that an instance marks as dead. Further rows that fail are
+        /// retried instead, until the instance restarts or dead rows are replayed or dropped.
         flood_limit: u64 = 100, "1000" | "100";
         /// The maximum total size of the rows parked behind a dead letter with the same key. At the limit, the relay
         /// holds the stream. Raise it to get more time to fix a dead letter on a busy key.

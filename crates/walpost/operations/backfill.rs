@@ -66,7 +66,7 @@ pub(crate) async fn pending(
         found.push(match Readable::open(sql, outbox, &coverage::publications(sql, settings).await?).await? {
             Ok(mut readable) => {
                 // The other columns may differ between the table and the stream.
-                let id_column = outbox.router.options().table_field_event_id.clone();
+                let id_column = super::tables::id_path(outbox);
                 let id = readable.table.columns.iter().position(|column| column.name == id_column);
                 readable.key = id.filter(|_| !readable.has_identity).map_or(readable.key, |id| vec![id]);
                 let pending = Pending { backfill: backfill.clone(), readable, id_column, stored };

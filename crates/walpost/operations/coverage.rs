@@ -62,7 +62,7 @@ pub(crate) async fn publications_on(
 fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) -> String {
     let entries = Coverage::of(publications, &factory::subject_of(settings, [outbox])).fingerprint(&outbox.table);
     // Dead letters name their rows by the ID column.
-    let id = &outbox.router.options().table_field_event_id;
+    let id = outbox.router.source(&outbox.router.options().table_field_event_id);
     format!("{} {} {id} {entries}", settings.source().slot(), settings.sink().word())
 }
 
@@ -93,9 +93,10 @@ pub(crate) async fn subject(
 ) -> Result<Option<Subject>, PostgresError> {
     let relations = Coverage::of(publications, &factory::subject_of(settings, [outbox])).relations();
     let Some((id, _)) = relations.into_iter().find(|(_, table)| *table == outbox.table) else { return Ok(None) };
-    let id_column = outbox.router.options().table_field_event_id.clone();
+    let id_column = tables::id_path(outbox);
+    let id_source = outbox.router.source(&outbox.router.options().table_field_event_id);
     let filter = tables::row_filter(outbox, publications).unwrap_or_default();
-    let scope = format!("{} {id_column} {filter}", settings.sink().word());
+    let scope = format!("{} {id_source} {filter}", settings.sink().word());
     Ok(Some(Subject { outbox: id, leaves: leaves(sql, &outbox.table).await?, period, scope, id_column }))
 }
 

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::dlq::OnBadRow;
+use walpost_core::dlq::admin::Filter;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
@@ -17,6 +19,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
+use crate::operations::trial::statuses;
 use crate::operations::{schema_check, tables};
 
 /// The timeout for each statement of a relay, and of the commands that read only unsent rows.
@@ -46,6 +49,12 @@ impl<'a> Polled<'a> {
     /// Plans the setup, and adds the router's errors that the plan would not fix.
     pub(crate) async fn plan(self, sql: &sql::Session, with_outbox: bool) -> Result<Plan, PostgresError> {
         let mut plan = Plan::new(sql, self.outbox, self.options, with_outbox).await?;
+        if let Some(shape) = plan.table.as_ref().filter(|shape| shape.kind_of(&self.options.columns.id).is_none()) {
+            let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
+            let mut options = self.options.clone();
+            options.order_column = time.map(str::to_owned);
+            plan = Plan::new(sql, self.outbox, &options, with_outbox).await?;
+        }
         let Some(table) = &plan.table else { return Ok(plan) };
         // The router can be bound only once the plan has added its columns.
         if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
@@ -62,6 +71,9 @@ impl<'a> Polled<'a> {
             findings.extend(local_time::of_table(sql, self.settings, self.outbox, shape).await?);
         }
         let is_usable = refuse_errors(&findings).is_ok();
+        if let Some(shape) = &plan.table {
+            findings.extend(statuses::findings(sql, self, shape).await?);
+        }
         if let Some(shape) = plan.table.filter(|_| is_usable) {
             findings.extend(self.hazards(sql, shape).await?);
         }
@@ -85,6 +97,15 @@ impl<'a> Polled<'a> {
         let time = tables::time_column(self.settings, self.outbox, &shape, None).unwrap_or_default().map(str::to_owned);
         let table = PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref());
         let mut findings = hazards(sql, &table).await?;
+        let (failed, parked) = table.count_blocking(sql, &Filter::default()).await?;
+        if failed > 0 && self.options.settings.is_ordered && self.options.settings.on_bad_row != OnBadRow::DeadLetter {
+            let message = format!(
+                "[poll_keys_blocked] dead or retrying rows block the later events of their keys (failed: {failed}, \
+                 parked: {parked})"
+            );
+            let remedy = "to see them, run: walpost dlq list";
+            findings.push(Finding::warning(format!("outbox {}", self.outbox.table), message, remedy));
+        }
         if records_settings(sql).await?
             && let Some(conflict) = self.shared_settings(&table).conflict(sql, &table).await?
         {
@@ -129,7 +150,7 @@ impl<'a> Polled<'a> {
         grant_to: Option<String>,
     ) -> Result<Vec<walpost_postgres::admin::setup::Step>, PostgresError> {
         let tables = super::support::tables(self.settings, false);
-        Wanted { tables, is_partitioned: false, grant_to }.steps(sql).await
+        Wanted { tables, grant_to, ..Wanted::default() }.steps(sql).await
     }
 
     /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.

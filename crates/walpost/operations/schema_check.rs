@@ -88,7 +88,7 @@ pub(crate) fn is_published(column: &str, outbox: &Outbox, table: &Table, publica
 }
 
 /// Converts a column to the form that the router binds, with a domain resolved to its base type.
-fn to_pgoutput_column<'a>(column: &'a ColumnDescription, description: &Description) -> Column<'a> {
+pub(crate) fn to_pgoutput_column<'a>(column: &'a ColumnDescription, description: &Description) -> Column<'a> {
     let ColumnDescription { name, type_id, type_modifier, .. } = column;
     Column { flags: 0, name, type_id: description.base_of(*type_id), type_modifier: *type_modifier }
 }

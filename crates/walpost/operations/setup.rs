@@ -440,6 +440,7 @@ async fn wanted_support(
     Ok(Wanted {
         tables: support::tables(settings, has_coverage),
         is_partitioned: additions.is_partitioned && creates_partitions,
+        reads_json: support::reads_json(settings),
         grant_to: additions.grant_to.clone(),
     })
 }

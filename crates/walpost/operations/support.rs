@@ -5,8 +5,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::{erased, json_fields};
 
 use crate::config::Settings;
 
@@ -24,6 +24,11 @@ pub(crate) fn tables(settings: &Settings, has_coverage: bool) -> Vec<SupportTabl
     tables
 }
 
+/// Returns whether fills and prunes need `walpost.json_text`.
+pub(crate) fn reads_json(settings: &Settings) -> bool {
+    settings.all_outboxes().iter().any(|outbox| json_fields::needs_functions(&outbox.router))
+}
+
 /// Warns about each table that is missing, or that the role cannot read and write.
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let has_coverage = inspect::may_write(sql, "coverage").await? == Some(true);
@@ -33,13 +38,19 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
             unusable.push(table);
         }
     }
+    let mut findings = Vec::new();
+    if reads_json(settings) && !settings.is_polling() && !json_fields::has_functions(sql).await? {
+        let message = "[json_function_missing] the function is missing, so fills, backfills and prunes may fail";
+        findings.push(Finding::warning("walpost.json_text", message, remedy(sql).await?));
+    }
     if unusable.is_empty() {
-        return Ok(Vec::new());
+        return Ok(findings);
     }
     let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");
     let purposes = unusable.iter().map(|table| table.purpose()).collect::<Vec<_>>().join(", or ");
     let message = format!("[support_table_missing] missing or not writable, so walpost cannot {purposes}");
-    Ok(vec![Finding::warning(subject, message, remedy(sql).await?)])
+    findings.push(Finding::warning(subject, message, remedy(sql).await?));
+    Ok(findings)
 }
 
 /// Returns an error if events may have been erased, and the role cannot see which.

@@ -9,6 +9,7 @@ use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::json_fields::column_path;
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;
@@ -130,6 +131,17 @@ pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table
     let Time::Column(column) = &table.time else { return None };
     let is_local = kind_of(shape, column) == Some(Kind::Timestamp);
     settings.time_zone(&table.name).filter(|_| is_local).map(str::to_owned)
+}
+
+/// Returns the column, or the path into one, that holds an outbox's event ID.
+pub(crate) fn id_path(outbox: &Outbox) -> String {
+    column_path(&outbox.router, &outbox.router.options().table_field_event_id)
+}
+
+/// Returns the column, or the path into one, that holds an outbox's key, if the table has it.
+pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<String> {
+    let name = &outbox.router.options().table_field_event_key;
+    shape.description.column(outbox.router.source(name).column()?).map(|_| column_path(&outbox.router, name))
 }
 
 /// Returns the type of a column, if it exists.

@@ -9,6 +9,7 @@ mod database;
 mod hazards;
 mod membership;
 mod report;
+mod topics;
 
 use std::pin::pin;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use database::{Database, Response};
 use membership::Membership;
 use report::Reporter;
 use tokio::time::{sleep, sleep_until, timeout};
+use walpost_core::diagnostics::failure::Class;
 use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
 use walpost_core::time::Moment;
@@ -136,6 +138,7 @@ impl Driver {
                 () = sink.next_deliveries(&mut deliveries) => {
                     let (now, wall) = (self.clock.now(), wall_clock());
                     for delivery in deliveries.drain(..) {
+                        self.notice_refused_topic(&delivery);
                         self.reporter.delivered(&delivery, self.poller.row(delivery.ticket), wall);
                         if let Some(record) = self.poller.delivered(delivery, now) {
                             self.reporter.published(&record);
@@ -144,6 +147,14 @@ impl Driver {
                 }
                 () = self.next_event() => {}
             }
+        }
+    }
+
+    fn notice_refused_topic(&self, delivery: &Delivery) {
+        if delivery.outcome.as_ref().is_err_and(|failure| failure.class == Class::Route)
+            && let Some(Some(Ok(record))) = self.poller.row(delivery.ticket).map(|row| &row.record)
+        {
+            self.database.topics().forget(&record.topic);
         }
     }
 
@@ -207,14 +218,24 @@ impl Driver {
 
     fn respond(&mut self, response: Response) {
         let now = self.clock.now();
-        self.reporter.responded(&response, now);
+        self.reporter.responded(&response, &self.database.held(), now);
         match response {
             Response::Leased(grant) => self.poller.leased(grant.ok()),
-            Response::Read(read, _) => self.poller.read(read.ok().map(|(rows, _)| rows), now),
+            Response::Read(read, _) => {
+                let rows = read.ok().map(|(rows, _)| rows);
+                self.database.topics().inform(&mut self.poller, rows.as_deref().unwrap_or_default(), now);
+                self.poller.read(rows, now);
+            }
             Response::Written(_, written) => {
                 self.poller.written(written.as_ref().ok().map(|written| &*written.fenced), now);
             }
-            Response::Swept(sweep) => self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now),
+            Response::Swept(sweep) => {
+                if let Some(sweep) = sweep.as_ref().ok().filter(|sweep| sweep.released == 0) {
+                    self.poller.counted(sweep.dead, sweep.retrying);
+                }
+                self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now);
+            }
+            Response::Retried(..) => {}
         }
     }
 
@@ -228,7 +249,7 @@ impl Driver {
                 );
                 Err(CommandError::with_message(Exit::BadRow, message))
             }
-            _ if self.poller.is_stopped() => Ok(Exit::Success),
+            _ if self.poller.is_stopped() && self.database.held().is_empty() => Ok(Exit::Success),
             _ => {
                 let message = "[stop_incomplete] stopped before all rows that were read were marked as sent; they \
                                stay in the table, and will be published again";

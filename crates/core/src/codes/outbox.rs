@@ -8,6 +8,17 @@ section! {
     "Run `walpost check`, and apply its hints. If rows may have been skipped, publish them as described in [Events \
      are missing](runbook.md#events-are-missing).";
 
+    ROWS_TRIED = "rows_tried": "The newest rows would be published to the listed topics.";
+    ROWS_NOT_TRIED = "rows_not_tried": "The table is empty, or the role may not read it, or reading it took too long.";
+    ROWS_WOULD_FAIL = "rows_would_fail": "Some of the newest rows would become dead letters, for the given reason.";
+    ROWS_WOULD_WAIT = "rows_would_wait": "Some of the newest rows need a schema that the registry did not supply.";
+    REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the newest rows. Check its spelling.";
+    PAYLOAD_LARGE_OBJECT = "payload_large_object":
+        "The payload column refers to a large object, which walpost cannot read. Store the payload in the row.";
+    JSON_FIELD_UNMATCHED = "json_field_unmatched": "None of the newest rows has a JSON field. Check its path.";
+    JSON_FIELD_SYNTAX = "json_field_syntax": "A JSON field is not written as `column:$.path`, or selects several values.";
+    JSON_FIELD_REDACTED = "json_field_redacted": "A JSON field would publish a value that a rule redacts.";
+    JSON_FUNCTION_MISSING = "json_function_missing": "`walpost.json_text` does not exist. Run `walpost init`.";
     WAITING_FOR_WRITERS = "waiting_for_writers": "`init` waits for open transactions that write to an outbox.";
     WRITERS_TIMEOUT = "writers_timeout":
         "Transactions that write to an outbox did not end in time. End them and try again.";

@@ -19,12 +19,27 @@ section! {
     POLL_STATUS_INVALID = "poll_status_invalid": "The status column rejects a value. Set it under `[poll.statuses]`.";
     POLL_STATUS_DEFAULT = "poll_status_default":
         "New rows get a status that the relay does not read. Set `pending` under `[poll.statuses]`.";
+    POLL_STATUS_UNLISTED = "poll_status_unlisted":
+        "Rows have a status that the relay ignores. List the table's values under `[poll.statuses]`.";
+    POLL_ID_ORDER = "poll_id_order": "The IDs may not grow in insertion order. Fill them from one plain sequence.";
+    POLL_ROWS_UNORDERED = "poll_rows_unordered":
+        "`init` numbers the existing rows in physical order. Set `outbox.time_column` first.";
+    POLL_REPLICA_IDENTITY = "poll_replica_identity":
+        "A published table cannot be updated without a replica identity. Add a primary key.";
+    POLL_ROW_LOCKED = "poll_row_locked":
+        "Another transaction has locked unsent rows. The relay stores their outcomes once they are free.";
+    POLL_ROWS_STUCK = "poll_rows_stuck": "A due row is not moving. Check the relays' logs and `pg_locks`.";
+    POLL_ROWS_RETRYING = "poll_rows_retrying":
+        "Rows wait for their topic, or it has reached `dead_letter.flood_limit`. Run `walpost dlq list`.";
+    POLL_KEYS_BLOCKED = "poll_keys_blocked": "Failed rows hold up the later events of their keys. Replay or drop them.";
+    POLL_NEWEST_ROWS_DEAD = "poll_newest_rows_dead": "All recent rows are dead. Run `walpost dlq list`.";
     POLL_ID_NOT_UNIQUE = "poll_id_not_unique":
         "No constraint keeps the ID unique across partitions. Fill it from one sequence.";
     POLL_MARK_SKIPPED = "poll_mark_skipped":
         "A trigger or rule skips the relay's update or delete. Correct it; the relay retries.";
     POLL_ROWS_PENDING = "poll_rows_pending":
-        "A new status column makes existing rows pending. Mark the published ones as sent.";
+        "A new status column makes existing rows pending. Mark the published ones as sent, or name the table's own \
+         column as the status.";
     POLL_SEQUENCE_CACHED = "poll_sequence_cached":
         "The ID sequence caches values, which breaks the order. Set `CACHE 1`.";
     POLL_SLOT_UNUSED = "poll_slot_unused": "A slot from WAL mode still retains WAL. Drop it.";
@@ -63,7 +78,7 @@ section! {
     ROW_DEAD = "row_dead": "A row cannot be published, and blocks its key. Replay or drop it.";
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";
     ENQUEUE_EXISTS = "enqueue_exists":
-        "`init` kept the existing `walpost.enqueue`. A database has one, and it inserts into one table.";
+        "The function already inserts into another table. Set `outbox.enqueue_function`.";
     ENQUEUE_UNSUPPORTED = "enqueue_unsupported":
         "The table lacks a column that `walpost.enqueue` needs. Insert into it directly.";
     ENQUEUE_TIME_ZONE = "enqueue_time_zone":

@@ -35,6 +35,9 @@ section! {
         "The record's timestamp is outside the topic's limits. Raise them, or correct the clocks.",
         Advice::cause(Severity::Error, "A topic rejects the timestamps", "delivery-is-held",
             "Raise the topic's `message.timestamp.before.max.ms` for an old backlog. Otherwise correct the clocks.");
+    JSON_FIELD_INVALID = "json_field_invalid":
+        "The column of a JSON field is not valid JSON, or has an object or array where a single value is needed.";
+    JSON_FIELD_MISSING = "json_field_missing": "The JSON field for the payload or the ID has no value.";
     HEADERS_INVALID = "headers_invalid": "The value of `headers_column` is not a JSON object, or has too many members.";
     MESSAGE_INVALID = "message_invalid": "A logical message is not a JSON object, or lacks a required member.";
     MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional":

@@ -195,7 +195,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Builds the dead letter for a row that is being dead-lettered.
     pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        Some(row.to_dead_letter(*identity, cause, made.as_ref().ok().cloned()).stored_as(self.dlq.policy.keep))
+        let dead_letter = row.dead_letter_by(&self.dlq.fields, *identity, cause, made.as_ref().ok().cloned());
+        Some(dead_letter.stored_as(self.dlq.policy.keep))
     }
 
     /// Settles a row whose dead letter is now durable.

@@ -48,6 +48,7 @@ pub(crate) use unparking::KeyStatus;
 
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
+use crate::dlq::RowFields;
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, KeyTexts, Marked, ParkingKey, Policy, Request, WalRow,
 };
@@ -61,6 +62,7 @@ use crate::util::backoff::Backoff;
 #[derive(Debug)]
 pub(crate) struct DlqTracker {
     pub(crate) policy: Policy,
+    pub(crate) fields: RowFields,
     open: OpenEntries,
     /// Rows to write to the store. The unsubmitted ones are in WAL order.
     writes: Queue<QueuedWrite>,
@@ -142,6 +144,7 @@ impl DlqTracker {
     pub(crate) fn new(policy: Policy, inventory: Inventory, backoff: Backoff) -> Self {
         Self {
             policy,
+            fields: RowFields::default(),
             open: OpenEntries::of(inventory, |_, _, first| KeyEntries {
                 first: Some(first),
                 ..KeyEntries::since(Ticket(0))
@@ -178,7 +181,7 @@ impl DlqTracker {
         if self.open.keys.is_empty() || !self.policy.is_parking() {
             return None;
         }
-        self.open.keys.get(&row.head.table)?.get(&row.key_texts()?)
+        self.open.keys.get(&row.head.table)?.get(&row.key_texts(&self.fields)?)
     }
 
     /// Returns an error if dead-lettering this row would exceed a DLQ limit.
@@ -203,7 +206,7 @@ impl DlqTracker {
         let waits_for_earlier = cause.is_root() || self.key_entries(row).is_some_and(|entries| entries.is_late);
         // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
         let copy = |text: bytes::Bytes| bytes::Bytes::copy_from_slice(&text);
-        let texts = row.key_texts().map(|(route, key)| (route.map(copy), copy(key)));
+        let texts = row.key_texts(&self.fields).map(|(route, key)| (route.map(copy), copy(key)));
         let key = texts.map(|(route, key)| ParkingKey { table: row.head.table.clone(), route, key });
         let is_root = cause.is_root();
         let footprint =

@@ -1,6 +1,7 @@
 //! Schedules the reads, writes and lease requests of one instance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::leases::{Leases, valid_until};
@@ -93,6 +94,8 @@ pub struct Poller {
     next_write_at: Moment,
     next_sweep_at: Moment,
     write_backoff: Backoff,
+    /// When the first write was requested that has not succeeded yet.
+    unwritten_since: Option<Moment>,
     /// When to offer a record again that the sink had no room for.
     offer_at: Option<Moment>,
     is_sink_reachable: bool,
@@ -121,6 +124,7 @@ impl Poller {
             next_write_at: now,
             next_sweep_at: now,
             write_backoff: backoff,
+            unwritten_since: None,
             offer_at: None,
             is_sink_reachable: true,
             is_stopping: false,
@@ -162,10 +166,31 @@ impl Poller {
         self.is_sink_reachable = is_reachable;
     }
 
+    /// Unstable. Makes the rows of a topic fail without being sent, for the next two seconds. They may become dead only
+    /// if `is_confirmed`.
+    #[doc(hidden)]
+    pub fn close_topic(&mut self, topic: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
+        self.publisher.close(topic, reason, is_confirmed, now);
+    }
+
+    /// Unstable. Lets the rows of a closed topic be sent again.
+    #[doc(hidden)]
+    pub fn open_topic(&mut self, topic: &str) {
+        self.publisher.open(topic);
+    }
+
+    /// Unstable. Takes the table's numbers of dead and of retrying rows.
+    #[doc(hidden)]
+    pub fn counted(&mut self, dead: u64, retrying: u64) {
+        self.publisher.failures.counted(dead, retrying);
+    }
+
     /// Returns the next request for the database. Call it until it returns `None`.
     pub fn next_request(&mut self, now: Moment) -> Option<Request> {
         self.collect_finished(now);
-        if self.is_sink_reachable {
+        // An instance that cannot store outcomes lets its leases expire, so that another one can take over.
+        let can_write = self.unwritten_since.is_none_or(|since| now.since(since) < self.settings.lease / 2);
+        if self.is_sink_reachable && can_write {
             let is_idle = |bucket| !self.busy.contains_key(&bucket);
             if let Some(released) = self.leases.request(now, is_idle) {
                 return Some(Request::Lease(released));
@@ -216,6 +241,7 @@ impl Poller {
             return;
         };
         self.write_backoff.reset();
+        self.unwritten_since = None;
         for Outcomes { bucket, token, .. } in self.unwritten.drain(..count).collect::<Vec<_>>() {
             if fenced.contains(&bucket) {
                 self.leases.lost(bucket, token);
@@ -337,6 +363,7 @@ impl Poller {
         };
         let outcomes: Vec<Outcomes> = self.unwritten.iter().take_while(has_room).cloned().collect();
         self.writing = Some(Writing::Outcomes(outcomes.len()));
+        self.unwritten_since.get_or_insert(now);
         Some(Request::Write(outcomes))
     }
 

@@ -6,7 +6,8 @@
 //! - Kafka rejects a whole batch for one bad record. The rejected rows are suspects, and are sent in ever smaller parts
 //!   with nothing else in flight. A row is dead only if it fails alone.
 //! - A topic that rejects records is *closed*. Its rows fail without being sent, because Kafka's client needs seconds
-//!   to report a missing topic. One row at a time tests whether the topic has opened.
+//!   to report a missing topic. The driver asks the brokers whether the topic has opened, or else one row at a time
+//!   tests it.
 //! - Any other failure is an outage. It delays the next attempt, and counts against no row.
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::batch::{Batch, State};
+use super::failures::Failures;
 use super::{Failed, Row, Settings};
 use crate::delivery::throttle::Throttle;
 use crate::diagnostics::failure::{Class, Failure};
@@ -60,6 +62,8 @@ struct ClosedTopic {
     until: Option<Moment>,
     /// The record that is testing the topic.
     probe: Option<Ticket>,
+    /// Whether its rows may become dead. A topic that was just created can seem missing.
+    is_confirmed: bool,
 }
 
 /// The position of an entry: the index of its batch, and its index in that batch.
@@ -81,6 +85,7 @@ pub(super) struct Publisher {
     closed: BTreeMap<Arc<str>, ClosedTopic>,
     backoff: Backoff,
     seed: u64,
+    pub(super) failures: Failures,
     pub(super) throttle: Throttle,
     /// The last failure of the sink, until it acknowledges a record.
     pub(super) outage: Option<Failure>,
@@ -100,6 +105,7 @@ impl Publisher {
             closed: BTreeMap::new(),
             backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
             seed,
+            failures: Failures::default(),
             throttle: Throttle::new(settings.rate_limit),
             outage: None,
             fatal: None,
@@ -204,14 +210,9 @@ impl Publisher {
         }
         let is_last = row.attempts.saturating_add(1) >= self.settings.max_attempts
             || self.settings.on_closed_route == OnClosedRoute::DeadLetter;
-        let (Settings { retry_initial, retry_ceiling, .. }, seed) =
-            (&self.settings, self.seed ^ row.id.cast_unsigned());
-        let mut backoff = Backoff::new(*retry_initial, *retry_ceiling, seed);
-        let delay = (0..=row.attempts.min(32)).map(|_| backoff.next_wait()).last().unwrap_or_default();
-        // No row uses up two attempts on one failure of its topic.
-        let retry_after = (!is_certain || !is_last).then_some(delay.max(CLOSED_FOR));
+        let is_final = is_certain && is_last && topic.is_confirmed;
         let reason = topic.reason.clone();
-        self.fail(position, reason, retry_after);
+        self.fail(position, reason, is_final);
         true
     }
 
@@ -222,14 +223,24 @@ impl Publisher {
             self.fatal.get_or_insert(Fatal::Row(batch.entries[index].row.id, reason));
             batch.is_abandoned = true;
         } else {
-            self.fail(position, reason, None);
+            self.fail(position, reason, true);
         }
     }
 
-    fn fail(&mut self, (batch, index): Position, reason: String, retry_after: Option<Duration>) {
+    /// Fails a row. After a final failure it is dead, unless its topic has reached the flood limit.
+    fn fail(&mut self, (batch, index): Position, mut reason: String, is_final: bool) {
         let batch = &mut self.batches[batch];
-        let Row { id, attempts, version, .. } = batch.entries[index].row;
-        let label = batch.entries[index].row.label();
+        let entry = &batch.entries[index];
+        let Row { id, attempts, version, .. } = entry.row;
+        let label = entry.row.label();
+        let topic = entry.record().map(|record| Arc::clone(&record.topic)).or_else(|| entry.row.route.clone());
+        let is_dead = is_final && self.failures.admit_dead(topic.unwrap_or_default(), self.settings.flood_limit);
+        if is_final && !is_dead {
+            reason += "; the row is retried, because its topic has reached dead_letter.flood_limit";
+        }
+        // No row uses up two attempts on one failure of its topic.
+        let delay = self.failures.delay(&self.settings, attempts, self.seed ^ id.cast_unsigned()).max(CLOSED_FOR);
+        let retry_after = (!is_dead).then_some(delay);
         let blocks_key = retry_after.is_some() || self.settings.on_bad_row != OnBadRow::DeadLetter;
         let attempts = attempts.saturating_add(1);
         batch.failed(index, Failed { id, attempts, reason, retry_after, label, version }, blocks_key);
@@ -291,8 +302,16 @@ impl Publisher {
 
     fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {
         let Some(record) = self.batches[batch].entries[index].record() else { return };
+        self.close(Arc::clone(&record.topic), reason, true, now);
+    }
+
+    pub(super) fn close(&mut self, name: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
         self.closed.retain(|_, topic| topic.until.is_none_or(|until| now.since(until) < FORGET_AFTER));
-        self.closed.insert(Arc::clone(&record.topic), ClosedTopic { reason, until: None, probe: None });
+        self.closed.insert(name, ClosedTopic { reason, until: None, probe: None, is_confirmed });
+    }
+
+    pub(super) fn open(&mut self, name: &str) {
+        self.closed.remove(name);
     }
 
     fn sink_failed(&mut self, failure: Failure) {

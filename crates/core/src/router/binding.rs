@@ -9,6 +9,7 @@ use super::checks::ValueChecks;
 use super::column::Column;
 use super::connector::Connector;
 use super::converted::ConvertedColumn;
+use super::extraction::Extraction;
 use super::internal::TimeZone;
 use super::options::{Missing, Options};
 use super::placement::Target;
@@ -16,9 +17,9 @@ use super::topic::{Routes, TopicCache, uses_schema};
 use super::transform::{AttributeColumns, Columns};
 use crate::connect::column::{ColumnType, TextForm};
 use crate::connect::convert::Converter;
-use crate::connect::postgres_text::Kind;
+use crate::connect::postgres_text::{Kind, oid};
 use crate::diagnostics::row_error::RowError;
-use crate::protocol::pgoutput::Relation;
+use crate::protocol::pgoutput::{self, Relation};
 use crate::record::Header;
 use crate::table::TableName;
 use crate::table::description::Description;
@@ -32,6 +33,8 @@ use crate::table::description::Description;
 pub struct Binding {
     pub(super) table: Arc<str>,
     pub(super) width: usize,
+    /// The sources of the columns that are appended to each row, if there are any.
+    pub(super) extractions: Option<Arc<[Extraction]>>,
     pub(super) body: Slot<Body>,
     pub(super) timestamp: Option<Slot<Column>>,
     /// The column with a scheduled row's due time, if the relation has it.
@@ -77,6 +80,34 @@ pub(super) enum Placed {
 
 impl Binding {
     pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
+        if !router.appends_columns() {
+            return Self::of_columns(router, relation, description);
+        }
+        let finder = Finder::new(relation, description, &router.connector);
+        let mut appended = Vec::new();
+        let mut extractions = Vec::new();
+        if router.extensions.is_keyless {
+            appended.push(router.options.table_field_event_key.as_str());
+            extractions.push(Extraction::Null);
+        }
+        for field in &router.extensions.json_fields {
+            appended.push(&field.name);
+            extractions.push(Extraction::Json(finder.typed(&field.column, Role::DOCUMENT), field.clone()));
+        }
+        let Relation { id, namespace, name, replica_identity, .. } = *relation;
+        let columns = relation.columns.iter().map(|column| pgoutput::Column { ..*column }).collect();
+        let mut extended = Relation { id, namespace, name, replica_identity, columns };
+        for hidden in extended.columns.iter_mut().filter(|column| appended.contains(&column.name)) {
+            hidden.name = "";
+        }
+        let text_column = |name| pgoutput::Column { flags: 0, name, type_id: oid::TEXT, type_modifier: -1 };
+        extended.columns.extend(appended.iter().copied().map(text_column));
+        let mut description = description.clone();
+        description.columns.retain(|column| !appended.contains(&column.name.as_str()));
+        Self { extractions: Some(extractions.into()), ..Self::of_columns(router, &extended, &description) }
+    }
+
+    fn of_columns(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
         let Router { options, connector, extensions, routes, transform } = router;
         let finder = Finder::new(relation, description, connector);
         let mut placed = vec![Placed::Header(Arc::from("id"), finder.header(&options.table_field_event_id, Role::ID))];
@@ -97,6 +128,7 @@ impl Binding {
         let version = options.table_field_event_schema_version.as_ref().filter(|_| is_enveloped);
         Self {
             width: relation.columns.len(),
+            extractions: None,
             body: finder.body(options, fields),
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
@@ -123,7 +155,12 @@ impl Binding {
         let is_new =
             |error: &&RowError| self.body.is_ok() && self.placed.first().and_then(Placed::error) != Some(error);
         let attributes = error_of(self.attributes.as_deref()).filter(is_new);
-        first.into_iter().flatten().chain(placed).chain(last.into_iter().flatten()).chain(attributes)
+        let extractions = self.extractions.as_deref().unwrap_or_default().iter();
+        let documents = extractions.filter_map(|extraction| match extraction {
+            Extraction::Json(column, _) => column.as_ref().err(),
+            Extraction::Null => None,
+        });
+        documents.chain(first.into_iter().flatten()).chain(placed).chain(last.into_iter().flatten()).chain(attributes)
     }
 
     /// Returns the names of the columns whose value the row's record does not preserve.
@@ -184,6 +221,11 @@ impl Role {
         role: Self { option: "headers_column", purpose: "the headers" },
         accepts: |kind, _| matches!(kind, Kind::Json | Kind::Jsonb | Kind::Text),
         accepted: "json, jsonb or text",
+    };
+    const DOCUMENT: TypedRole = TypedRole {
+        role: Self { option: "outbox.json_fields", purpose: "a JSON document" },
+        accepts: |kind, _| matches!(kind, Kind::Json | Kind::Jsonb | Kind::Text | Kind::Bytea),
+        accepted: "json, jsonb, text or bytea",
     };
     const ROUTE: TypedRole = TypedRole {
         role: Self { option: "route.by.field", purpose: "the topic" },

@@ -36,4 +36,13 @@ pub struct Extensions {
     /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
     #[doc(hidden)]
     pub due_column: Option<String>,
+    /// Unstable. The values that are read from inside JSON columns. Each hides a column with its name.
+    #[doc(hidden)]
+    pub json_fields: Vec<super::internal::JsonField>,
+    /// Unstable. Whether the records have no key.
+    #[doc(hidden)]
+    pub is_keyless: bool,
+    /// Unstable. The name of the outbox's function in the schema `walpost`, unless it is `enqueue`.
+    #[doc(hidden)]
+    pub enqueue_function: Option<String>,
 }

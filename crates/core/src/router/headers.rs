@@ -15,6 +15,10 @@ use crate::util::json_object::{MAX_MEMBERS, members};
 #[inline(never)]
 pub(super) fn append(column: &Column, event: &Event<'_>, headers: &mut Headers) -> Result<(), RowError> {
     let Some(text) = column.text(event)? else { return Ok(()) };
+    // Serializers write these for a missing or empty map.
+    if matches!(text.trim_ascii(), b"" | b"null" | b"[]") {
+        return Ok(());
+    }
     let members = members(text).ok_or_else(|| {
         column.error(&format!("[headers_invalid] is not a JSON object with at most {MAX_MEMBERS} members"))
     })?;

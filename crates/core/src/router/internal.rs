@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
+pub use super::json_field::{JsonField, Source};
 use crate::time::Timestamp;
 
 /// How far a row's time may be ahead of its commit or read, because the clocks of two hosts differ.

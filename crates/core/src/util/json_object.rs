@@ -41,7 +41,8 @@ impl<'a> Visitor<'a> for Members {
     }
 }
 
-fn value_of(json: &str) -> serde_json::Result<Option<Cow<'_, [u8]>>> {
+/// Returns an unescaped string, `None` for `null`, and the text of any other value.
+pub(crate) fn value_of(json: &str) -> serde_json::Result<Option<Cow<'_, [u8]>>> {
     Ok(match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(text) if text.contains('\\') => Some(Cow::Owned(serde_json::from_str::<String>(json)?.into_bytes())),
         Some(text) => Some(Cow::Borrowed(text.as_bytes())),

@@ -31,6 +31,7 @@ use shape::Shape;
 use crate::connect::postgres_text::oid;
 use crate::diagnostics::route_error::RouteError;
 use crate::diagnostics::row_error::RowError;
+use crate::dlq::RowFields;
 use crate::dlq::{DeadLetter, RowLayout, WalRow};
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
 use crate::record::Record;
@@ -238,6 +239,10 @@ impl Catalog {
         };
         let Routed::Record(record) = outbox.router.try_route(&mut binding, &event)?;
         Ok(record)
+    }
+
+    pub(crate) fn row_fields(&self) -> RowFields {
+        RowFields::new(&self.outboxes)
     }
 
     /// Returns the position among the message outboxes of the one with this prefix.

@@ -85,6 +85,7 @@ use crate::delivery::throttle::{RateLimit, Throttle};
 use crate::delivery::transaction::SinkTransaction;
 pub use crate::delivery::transaction::TransactionLimits;
 use crate::diagnostics::failure::Failure;
+use crate::dlq::RowFields;
 use crate::dlq::{DeadLetterId, Inventory, Marked};
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::protocol::frame::Frame;
@@ -135,7 +136,8 @@ impl Session {
         let ledger = Ledger::new(start.first_ticket, start.position, start.commit_time);
         let backoff =
             |part| Backoff::new(settings.retry_initial, settings.retry_ceiling, start.seed.wrapping_add(part));
-        let dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
+        let mut dlq = DlqTracker::new(settings.poison.clone(), inventory, backoff(2));
+        dlq.fields = RowFields::new(&outboxes);
         let capacity = Window { records: settings.max_records, bytes: settings.max_bytes };
         let mut dispatcher = Dispatcher::new(ledger, dlq, backoff(0), capacity);
         if settings.grouping.is_some() {

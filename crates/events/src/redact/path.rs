@@ -3,7 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::json::MAX_DEPTH;
+use serde_json::value::RawValue;
+
+use crate::json::{self, MAX_DEPTH};
 
 /// A path to values in a payload, such as `$.items[*].email`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,9 +40,74 @@ impl Path {
         })
     }
 
+    /// Unstable. Returns the names and indexes of a path that leads to a single value.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn exact_steps(&self) -> Option<Vec<String>> {
+        let exact = |step: &Step| match &step.selector {
+            _ if step.is_recursive => None,
+            Selector::Name(name) => Some(name.clone()),
+            Selector::Index(index) => Some(index.to_string()),
+            Selector::All => None,
+        };
+        self.steps.iter().map(exact).collect()
+    }
+
+    /// Returns whether the path can select the value at `steps`, one that contains it, or a part of it. A value that is
+    /// no container has no parts for `..` to find.
+    pub(super) fn overlaps(&self, steps: &[String], is_container: bool) -> bool {
+        let mut cursors = vec![0];
+        for name in steps {
+            let mut next = Vec::new();
+            for at in cursors {
+                let step = &self.steps[at];
+                if step.is_recursive {
+                    next.push(at);
+                }
+                if step.selects(name) {
+                    next.push(at + 1);
+                }
+            }
+            if next.contains(&self.steps.len()) {
+                return true;
+            }
+            next.sort_unstable();
+            next.dedup();
+            cursors = next;
+        }
+        cursors.iter().any(|at| is_container || !self.steps[*at].is_recursive)
+    }
+
+    /// Returns whether the steps from `at` on select anything in a value.
+    pub(super) fn finds(&self, value: &RawValue, at: usize) -> bool {
+        let mut parts = Vec::new();
+        for member in json::members(value).unwrap_or_default() {
+            parts.push((member.name.into_owned(), member.value));
+        }
+        for (index, element) in json::elements(value).unwrap_or_default().into_iter().enumerate() {
+            parts.push((index.to_string(), element));
+        }
+        let step = &self.steps[at];
+        parts.into_iter().any(|(name, part)| {
+            let is_found = step.selects(&name) && (at + 1 == self.steps.len() || self.finds(part, at + 1));
+            is_found || (step.is_recursive && self.finds(part, at))
+        })
+    }
+
     /// Returns the text before a step.
     pub(super) fn start(&self, step: usize) -> &str {
         &self.text[..self.text.len() - self.steps[step].remaining]
+    }
+}
+
+impl Step {
+    /// Returns whether the step selects the member with this name, or the element with this index.
+    fn selects(&self, name: &str) -> bool {
+        match &self.selector {
+            Selector::Name(wanted) => wanted == name,
+            Selector::Index(wanted) => name.parse() == Ok(*wanted),
+            Selector::All => true,
+        }
     }
 }
 

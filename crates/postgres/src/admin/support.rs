@@ -5,6 +5,7 @@ use crate::admin::setup::{Plan, Step, StepKind, add_step};
 use crate::client::error::Error;
 use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
+use crate::json_fields;
 
 const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
 
@@ -86,6 +87,8 @@ pub struct Wanted {
     pub tables: Vec<SupportTable>,
     /// Whether setup creates the functions that maintain partitions, if they are missing.
     pub is_partitioned: bool,
+    /// Whether an outbox needs `walpost.json_text`.
+    pub reads_json: bool,
     /// The role that receives the relay's privileges.
     pub grant_to: Option<String>,
 }
@@ -118,6 +121,9 @@ impl Wanted {
                 steps.push(step(sql, format!("creates walpost.{name}, to {}", table.purpose())));
             }
             grants.push(grant(name));
+        }
+        if self.reads_json && may_create && !json_fields::has_functions(session).await? {
+            steps.push(step(migration(json_fields::FUNCTIONS), json_fields::PURPOSE.to_owned()));
         }
         let has_functions = self.is_partitioned || field(&state, "owns_partition_functions")?;
         let can_watch: bool = field(&state, "can_watch_partitions")?;

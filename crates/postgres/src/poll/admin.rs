@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
 
-use super::sql::{Sql, array, change_rows};
+use super::sql::{Sql, array};
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
@@ -64,9 +64,8 @@ impl PolledTable {
     /// # Errors
     /// A statement failed.
     pub async fn summary(&self, session: &Session) -> Result<Summary, Error> {
-        let Sql { table, name, is_ready, is_timed, may_block, is_parked, columns, statuses, .. } = &self.sql;
+        let Sql { table, name, is_ready, is_timed, may_block, is_parked, is_dead, columns, statuses, .. } = &self.sql;
         let Columns { status, attempt_count, .. } = columns;
-        let dead = &statuses.dead;
         let is_due = self.sql.is_due("now()");
         let count = |condition: String| format!("(SELECT count(*) FROM {table} WHERE {condition})");
         let is_new = format!("{is_timed} AND coalesce({attempt_count}, 0) <= 0");
@@ -79,7 +78,7 @@ impl PolledTable {
             count(format!("{is_new} AND NOT ({is_due}) AND NOT {is_claimed}")),
             count(format!("{is_timed} AND {attempt_count} > 0")),
             count(format!("({may_block}) AND {is_parked}")),
-            count(format!("({may_block}) AND {status} = {dead}")),
+            count(format!("({may_block}) AND {is_dead}")),
             self.sql.oldest_ready_age(self.time.as_ref()),
         ];
         let row = session.text_row(&format!("SELECT {}", counts.join(", "))).await?;
@@ -127,12 +126,7 @@ impl PolledTable {
     /// The statement failed.
     pub async fn blocking(&self, session: &Session, filter: &Filter) -> Result<Vec<Blocking>, Error> {
         let Sql { is_parked, is_timed, columns: Columns { id, attempt_count, last_error, .. }, .. } = &self.sql;
-        let options = self.outbox.router.options();
-        let labels = [&options.table_field_event_id, &options.route_by_field, &options.table_field_event_key];
-        let label = |name: &String| match self.shape.description.column(name) {
-            Some(_) => format!("left({}::text, 100)", quote_identifier(name)),
-            None => "NULL".to_owned(),
-        };
+        let labels = self.sql.texts.each_ref().map(|text| format!("left({text}, 100)"));
         let age = self.time.as_ref().map(TimeColumn::instant).map_or("NULL".to_owned(), |time| {
             format!("CASE WHEN isfinite({time}) THEN extract(epoch FROM now() - {time}) END")
         });
@@ -140,7 +134,7 @@ impl PolledTable {
             "SELECT {id}, CASE WHEN {is_timed} THEN 'retrying' ELSE 'waiting' END, {}, \
              CASE WHEN NOT ({is_parked}) IS TRUE THEN {last_error} END, coalesce({attempt_count}, 0), {}, {age} {}",
             self.cause(),
-            labels.map(label).join(", "),
+            labels.join(", "),
             self.selected(filter)
         );
         let entry = |row: &TextRow| {
@@ -201,8 +195,8 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn requeue(&self, session: &Session, ids: &[i64]) -> Result<u64, Error> {
-        let Sql { columns: Columns { id, status, .. }, statuses, .. } = &self.sql;
-        let condition = format!("{id} = ANY ({}) AND {status} = {}", array(ids.iter().copied()), statuses.sent);
+        let Sql { columns: Columns { id, .. }, is_sent, .. } = &self.sql;
+        let condition = format!("{id} = ANY ({}) AND {is_sent}", array(ids.iter().copied()));
         self.make_ready(session, &condition).await
     }
 
@@ -211,18 +205,17 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn drop_blocking(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
-        changed(session, &format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter))).await
+        changed(&self.sql, session, &format!("DELETE FROM {} WHERE {}", self.sql.table, self.is_selected(filter))).await
     }
 
     async fn make_ready(&self, session: &Session, condition: &str) -> Result<u64, Error> {
-        let Sql { table, columns: Columns { status, attempt_count, next_attempt_at, .. }, statuses, .. } = &self.sql;
-        let pending = &statuses.pending;
+        let Sql { table, columns: Columns { attempt_count, next_attempt_at, .. }, set_pending, .. } = &self.sql;
         let keep_due_time = self.sql.keep_due_time();
         let update = format!(
-            "UPDATE {table} SET {status} = {pending}, {attempt_count} = 0, {next_attempt_at} = NULL{keep_due_time} \
+            "UPDATE {table} SET {set_pending}, {attempt_count} = 0, {next_attempt_at} = NULL{keep_due_time} \
              WHERE {condition}"
         );
-        changed(session, &update).await
+        changed(&self.sql, session, &update).await
     }
 
     fn cause(&self) -> String {
@@ -254,8 +247,8 @@ impl PolledTable {
         let is_possible = is_open && outbox.as_ref().is_none_or(|name| *name == self.outbox.table);
         conditions.extend((!is_possible).then(|| "false".to_owned()));
         conditions.extend((!ids.is_empty()).then(|| format!("{id} = ANY ({})", array(ids.iter().copied()))));
-        let key_column = quote_identifier(&self.outbox.router.options().table_field_event_key);
-        conditions.extend(key.as_ref().map(|key| format!("{key_column}::text = {}", quote_literal(key))));
+        let [_, _, key_text] = &self.sql.texts;
+        conditions.extend(key.as_ref().map(|key| format!("{key_text} = {}", quote_literal(key))));
         conditions.extend(reason.as_ref().map(|part| {
             format!("strpos(lower({last_error}), lower({})) > 0 AND ({is_parked}) IS NOT TRUE", quote_literal(part))
         }));
@@ -273,9 +266,9 @@ impl PolledTable {
 }
 
 /// Runs an UPDATE or a DELETE, and returns the number of its rows.
-async fn changed(session: &Session, statement: &str) -> Result<u64, Error> {
+async fn changed(sql: &Sql, session: &Session, statement: &str) -> Result<u64, Error> {
     let count = format!("WITH changed AS ({statement} RETURNING 1) SELECT count(*) FROM changed");
-    change_rows(session, &count).await?.first().map_or(Ok(0), |row| row.number(0))
+    sql.change_rows(session, &count).await?.first().map_or(Ok(0), |row| row.number(0))
 }
 
 fn seconds(row: &TextRow, index: usize) -> Option<Duration> {

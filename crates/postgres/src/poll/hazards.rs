@@ -5,6 +5,7 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::table::TableName;
 
 use super::PolledTable;
+use super::setup::enqueue::function_name;
 use super::sql::{Sql, oid_of, with_partitions};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
@@ -37,6 +38,10 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         findings.push(Finding::warning(&subject, message, "drop the foreign key, or make it ON DELETE SET NULL"));
     }
 
+    if table.options.settings.is_ordered && !table.outbox.router.extensions().is_keyless {
+        findings.extend(super::id_order::finding(session, table).await?);
+    }
+
     for former in abandoned_tables(session, table).await? {
         let message = format!(
             "[poll_rows_left_behind] {former} has the outbox's indexes and unsent rows, but no relay has polled it; it \
@@ -52,7 +57,9 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
     }
 
     if let Some(zone) = outdated_enqueue_zone(session, table).await? {
-        let message = format!("[enqueue_time_zone] walpost.enqueue does not write not_before in the time zone {zone}");
+        let function = function_name(&table.outbox);
+        let message =
+            format!("[enqueue_time_zone] walpost.{function} does not write not_before in the time zone {zone}");
         findings.push(Finding::warning(&subject, message, "run: walpost init --with-enqueue"));
     }
     Ok(findings)
@@ -141,7 +148,8 @@ async fn outdated_enqueue_zone<'a>(session: &Session, table: &'a PolledTable) ->
     let conversion = format!("not_before AT TIME ZONE {}", quote_literal(zone));
     let exists = format!(
         "SELECT EXISTS (SELECT FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
-             WHERE nspname = 'walpost' AND proname = 'enqueue' AND strpos(prosrc, {}) > 0 AND strpos(prosrc, {}) = 0)",
+             WHERE nspname = 'walpost' AND proname = {} AND strpos(prosrc, {}) > 0 AND strpos(prosrc, {}) = 0)",
+        quote_literal(function_name(&table.outbox)),
         quote_literal(&insert),
         quote_literal(&conversion)
     );

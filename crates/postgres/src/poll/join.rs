@@ -46,12 +46,15 @@ impl SharedSettings {
     #[must_use]
     pub fn new(table: &PolledTable, sink_type: &str) -> Self {
         let ordering = if table.options.settings.is_ordered { "key" } else { "none" };
+        let router = &table.outbox.router;
+        let key = router.source(&router.options().table_field_event_key).to_string();
+        let status = table.options.sent_flag.as_ref().unwrap_or(&table.options.columns.status);
         let values = [
             ("sink.type", sink_type),
             ("poll.ordering", ordering),
             ("poll.columns.id", &table.options.columns.id),
-            ("poll.columns.status", &table.options.columns.status),
-            ("table.field.event.key", &table.outbox.router.options().table_field_event_key),
+            ("poll.columns.status", status),
+            ("table.field.event.key", &key),
         ];
         Self { values: values.into_iter().map(|(key, value)| (key, value.to_owned())).collect() }
     }

@@ -32,8 +32,8 @@ impl PolledTable {
     /// the age counts from when a row was sent. So does that of a row that waited for its time.
     #[must_use]
     pub fn pruning<'a>(&'a self, session: &'a Session, cutoff: Option<Timestamp>) -> Pruning<'a> {
-        let Sql { columns, statuses, sent_at, due_column, .. } = &self.sql;
-        let mut conditions = vec![format!("{} = {}", columns.status, statuses.sent)];
+        let Sql { columns, is_sent, sent_at, due_column, .. } = &self.sql;
+        let mut conditions = vec![is_sent.clone()];
         if let Some(cutoff) = cutoff {
             let cutoff = format!("timestamptz '{}'", cutoff.to_rfc3339());
             conditions.push(self.time.as_ref().unwrap_or(sent_at).is_before(&cutoff));
@@ -128,14 +128,14 @@ impl Pruning<'_> {
     /// The rows cannot be deleted. The session must not be used again.
     #[doc(hidden)]
     pub async fn commit_and_count(&self) -> Result<u64, Error> {
-        let Sql { table, columns, .. } = self.sql;
+        let Sql { table, columns, prepare_triggers, .. } = self.sql;
         let id = &columns.id;
         let ids = array(self.ids.iter().copied());
         let versions = array(self.versions.iter().copied());
         // The subqueries hide the size of the arrays from the planner, which then always hashes them.
         let is_unchanged = self.sql.is_among(&format!("SELECT unnest((SELECT {ids})), unnest((SELECT {versions}))"));
         let statements = format!(
-            "SET LOCAL lock_timeout = '1s';
+            "SET LOCAL lock_timeout = '1s'; {prepare_triggers};
              WITH deleted AS (
                  DELETE FROM {table} WHERE {is_unchanged} AND {id} = ANY (ARRAY(
                      SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED))

@@ -1,11 +1,15 @@
 //! Reads or claims the rows that are due, and routes them.
 
+mod statements;
+
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::label::EventLabel;
+use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::RouteError;
 use walpost_core::poll::{Read, Row, Rows};
 use walpost_core::position::{Identity, NO_TIMELINE};
@@ -13,14 +17,14 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::record::Record;
 use walpost_core::router::event::Event;
+use walpost_core::router::internal::Source;
 use walpost_core::router::{Binding, Routed};
 use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
 use walpost_core::time::Timestamp;
 
-use super::sql::{Sql, buckets, change_rows, version};
-use super::{Columns, PolledTable};
+use super::PolledTable;
+use super::held::HeldOutcomes;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, TextRow};
 
 /// The fields of a result row. The row's own columns follow.
@@ -37,8 +41,8 @@ const FIELDS: usize = 8;
 /// The number of fields in the result of [`Reader::shape_query`].
 const SHAPE_FIELDS: usize = 2;
 
-/// The number of due rows that one statement makes ready in a bucket.
-const PROMOTED_ROWS: usize = 5000;
+/// Makes a statement fail if row-level security applies to it, because a policy would hide rows silently.
+const NO_HIDDEN_ROWS: &str = "SET LOCAL row_security = off";
 
 /// How long a read waits for registered schemas, and how often it checks.
 const SCHEMA_WAIT: Duration = Duration::from_secs(1);
@@ -57,6 +61,8 @@ pub struct Reader {
     lossy: Vec<Arc<str>>,
     hold_reason: Option<String>,
     table_oid: Option<u32>,
+    /// The conditions that leave out the rows whose outcomes are held.
+    exclusions: String,
 }
 
 /// The rows of one bucket that have arrived so far.
@@ -97,6 +103,7 @@ impl Reader {
             lossy: Vec::new(),
             hold_reason: None,
             table_oid: None,
+            exclusions: String::new(),
             table,
         }
     }
@@ -108,8 +115,15 @@ impl Reader {
     /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
         self.hold_reason = None;
-        // The table stays locked against ALTER TABLE until the second statement has run.
-        let statements = format!("{}; {}", self.statement(read), self.shape_query());
+        let select = match self.table.options.settings.is_ordered {
+            true => self.statement(read),
+            false => match self.table.sql.change_rows(session, &self.claim(read)).await?.pop() {
+                Some(claim) => self.claimed_rows(read, &claim)?,
+                None => return Ok(Some(Vec::new())),
+            },
+        };
+        // The table stays locked against ALTER TABLE until the last statement has run.
+        let statements = format!("{NO_HIDDEN_ROWS}; {select}; {}", self.shape_query());
         let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
         let visit = |row: TextRow| match row.len() {
             SHAPE_FIELDS => {
@@ -127,7 +141,7 @@ impl Reader {
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
         for Partial { rows, .. } in partials.iter_mut().filter(|partial| partial.timed > read.limit.records) {
-            change_rows(session, &self.promote(rows.bucket)).await?;
+            self.table.sql.change_rows(session, &self.promote(rows.bucket)).await?;
             *rows = Rows::new(rows.bucket);
             rows.has_more = true;
         }
@@ -145,6 +159,12 @@ impl Reader {
     #[must_use]
     pub fn table_oid(&self) -> Option<u32> {
         self.table_oid
+    }
+
+    /// Unstable. Makes the next reads leave out the rows whose outcomes are held.
+    #[doc(hidden)]
+    pub fn leave_out(&mut self, held: &HeldOutcomes) {
+        self.exclusions = held.exclusions(&self.table.sql);
     }
 
     /// Routes the rows of a bucket whose schema was pending. If one is still unavailable, the bucket ends before that
@@ -165,8 +185,8 @@ impl Reader {
                     }
                 }
             };
-            found.label = record.is_err().then(|| Box::new(self.label(&row)));
             found.record = Some(record);
+            self.describe_failure(found, &row);
         }
     }
 
@@ -195,7 +215,7 @@ impl Reader {
         let mut found = Row::new(id, row.number(KEY).ok(), row.number(ATTEMPTS).unwrap_or(0), record);
         found.version = Some(row.number(VERSION)?);
         found.is_scheduled = row.is_true(IS_TIMED) && found.attempts == 0;
-        found.label = matches!(found.record, Some(Err(_))).then(|| Box::new(self.label(&row)));
+        self.describe_failure(&mut found, &row);
         rows.rows.push(found);
         rows.claim = row.text(CLAIM).map(|_| row.number(CLAIM)).transpose()?;
         rows.bytes += bytes + Record::OVERHEAD;
@@ -206,12 +226,34 @@ impl Reader {
         Ok(())
     }
 
-    fn label(&self, row: &TextRow) -> EventLabel {
+    /// Gives a row that could not be routed its label and its route.
+    fn describe_failure(&self, found: &mut Row, row: &TextRow) {
+        found.label = None;
+        if !matches!(found.record, Some(Err(_))) {
+            return;
+        }
         let columns = self.columns.iter().zip(FIELDS..);
         let named: Vec<_> = columns.filter_map(|(name, at)| Some((name.as_str(), row.text(at)?.as_bytes()))).collect();
-        let value = |wanted: &str| named.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
         let options = self.table.outbox.router.options();
-        EventLabel::new(value(&options.table_field_event_id), value(&options.table_field_event_key), &named)
+        let id = self.value(row, &options.table_field_event_id);
+        let key = self.value(row, &options.table_field_event_key);
+        found.label = Some(Box::new(EventLabel::new(id.as_deref(), key.as_deref(), &named)));
+        found.route = self.value(row, &options.route_by_field).map(|route| String::from_utf8_lossy(&route).into());
+    }
+
+    /// Returns the column or JSON field with this name.
+    fn value<'r>(&self, row: &'r TextRow, name: &str) -> Option<Cow<'r, [u8]>> {
+        let source = self.table.outbox.router.source(name);
+        let index = self.columns.iter().position(|column| source.column() == Some(column))?;
+        source.value(row.text(FIELDS + index)?.as_bytes())
+    }
+
+    /// Returns whether the router finds a key in the JSON of a row for which the database has found none.
+    fn has_key_unknown_to_sql(&self, row: &TextRow) -> bool {
+        let router = &self.table.outbox.router;
+        let name = &router.options().table_field_event_key;
+        let is_json = matches!(router.source(name), Source::Json(_));
+        is_json && self.table.options.settings.is_ordered && self.value(row, name).is_some()
     }
 
     fn route(&mut self, row: &TextRow, id: i64, bytes: usize, now: Timestamp) -> Result<Record, RouteError> {
@@ -228,96 +270,13 @@ impl Reader {
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() };
         let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
         let Routed::Record(record) = self.table.outbox.router.try_route(&mut self.binding, &event)?;
+        if row.text(KEY).is_none() && self.has_key_unknown_to_sql(row) {
+            let reason = "[json_field_invalid] PostgreSQL cannot read the JSON that holds the key, so the row has no \
+                          order; remove escapes such as \\u0000 from it";
+            return Err(RowError::new(reason).into());
+        }
         self.lossy.extend(self.binding.lossy_columns(&event).cloned());
         Ok(record)
-    }
-
-    /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
-    fn cells(&self, due_time: Option<&str>) -> String {
-        let cell = |(index, name): (usize, &String)| match due_time {
-            Some(time) if self.table.options.due_column.as_ref() == Some(name) => format!("{time} AS walpost_{index}"),
-            _ => format!("{} AS walpost_{index}", quote_identifier(name)),
-        };
-        self.columns.iter().enumerate().map(cell).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Returns the statement for a read that claims its rows.
-    fn claim(&self, read: &Read) -> String {
-        let sql @ Sql { table, bucket, is_open, columns, statuses, .. } = &self.table.sql;
-        let Columns { id, status, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
-        let wanted = buckets(read.buckets.iter().copied());
-        let ready = sql.ready_rows();
-        let due = sql.due_rows();
-        let count = read.limit.records;
-        let processing = &statuses.processing;
-        let expiry = sql.next_attempt_at.after(self.table.options.settings.lease);
-        let keep_due_time = sql.keep_due_time();
-        // A row in another partition may have the same ID.
-        let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
-        // RETURNING cannot read `xmin` of a row that moves to another partition.
-        let version = version("pg_current_xact_id()::xid");
-        let cells = self.cells(None);
-        format!(
-            "WITH claimed AS (
-                 UPDATE {table} SET {status} = {processing}, {next} = {expiry},
-                     {claim_token} = pg_current_xact_id()::text::int8{keep_due_time}
-                 WHERE {is_available} AND {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
-                     SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
-                     UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
-                     LIMIT {count}) AS picked))
-                 RETURNING {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, {cells}
-             ) SELECT * FROM claimed ORDER BY 1, 4"
-        )
-    }
-
-    /// Returns the statement for a read.
-    fn statement(&self, read: &Read) -> String {
-        if !self.table.options.settings.is_ordered {
-            return self.claim(read);
-        }
-        let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
-        let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
-        let wanted = buckets(read.buckets.iter().copied());
-        let ready = sql.ready_rows();
-        let due = sql.due_rows();
-        let count = read.limit.records;
-        let cells = self.cells(sql.due_time().as_deref());
-        let fields = format!(
-            "{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
-        );
-        let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
-        format!(
-            "SELECT walpost_bucket,
-                 CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
-                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_id END,
-                 NULL, found.*
-             FROM {wanted}, LATERAL (
-                 (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
-                 ORDER BY walpost_id) AS found"
-        )
-    }
-
-    fn promote(&self, bucket: u8) -> String {
-        let sql @ Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
-        let keep_due_time = sql.keep_due_time();
-        let is_due = sql.is_due("clock_timestamp()");
-        format!(
-            "UPDATE {table} SET {next_attempt_at} = NULL{keep_due_time}
-             WHERE ({is_open} AND {is_due}) IS TRUE AND {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
-                 SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE) AS due))",
-            buckets([bucket]),
-            sql.due_rows()
-        )
-    }
-
-    /// Returns a query for a text that changes with the name, type or enum labels of any column, and the table's OID.
-    fn shape_query(&self) -> String {
-        format!(
-            "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, \
-                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum), attrelid \
-             FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped GROUP BY attrelid",
-            quote_literal(&quote_table(&self.table.outbox.table))
-        )
     }
 }
 

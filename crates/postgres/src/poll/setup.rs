@@ -2,9 +2,10 @@
 
 mod checks;
 mod columns;
-mod enqueue;
+pub(super) mod enqueue;
 mod indexes;
 mod locking;
+mod numbering;
 mod table;
 
 pub use enqueue::{enqueue_step, has_enqueue};
@@ -21,6 +22,7 @@ use crate::admin::inspect::{self, OutboxSubject, Table};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
+use crate::json_fields;
 
 const LEASE_TABLES: &str = include_str!("../../../../migrations/0010_leases.sql");
 const POLLER_SETTINGS: &str = include_str!("../../../../migrations/0020_poller_settings.sql");
@@ -84,8 +86,11 @@ impl Plan {
             plan.findings.push(Finding::error("source.url", message, "upgrade the server"));
             return Ok(plan);
         }
+        if json_fields::needs_functions(&outbox.router) && !json_fields::has_functions(session).await? {
+            plan.step(Target::Table, json_fields::PURPOSE, in_own_schema(session, json_fields::FUNCTIONS).await?);
+        }
         match &inspected.found {
-            Some(shape) => table::complete(&mut plan, session, outbox, options, shape).await?,
+            Some(shape) => table::complete(&mut plan, session, outbox, &options.for_table(shape), shape).await?,
             None if with_outbox => table::create(&mut plan, outbox, options),
             None => {
                 let remedy = match &inspected.nearest {

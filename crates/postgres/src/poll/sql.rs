@@ -6,6 +6,7 @@
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::dlq::OnBadRow;
 use walpost_core::poll::BUCKETS;
+use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -15,6 +16,7 @@ use crate::admin::inspect::Table;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, TextRow};
+use crate::json_fields;
 
 /// A number that changes whenever the server may have lost commits, and may therefore use their transaction IDs again.
 ///
@@ -24,7 +26,7 @@ use crate::client::sql::{Session, TextRow};
 const SERVER_HISTORY: &str = "(SELECT hashtextextended(concat(pg_postmaster_start_time(), \
      CASE WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END), 0))";
 
-const LOCK_NOT_AVAILABLE: &str = "55P03";
+pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
 
 /// How often a change waits a second for a lock before it fails.
 const LOCK_ATTEMPTS: u32 = 30;
@@ -43,7 +45,16 @@ pub(super) struct Sql {
     pub(super) bucket: String,
     /// The hash of a row's route and key, or NULL if it has no key.
     pub(super) key: String,
+    /// The text of a row's event ID, route and key, or NULL if the table has no such column.
+    pub(super) texts: [String; 3],
     pub(super) is_open: String,
+    pub(super) is_sent: String,
+    pub(super) is_dead: String,
+    /// The assignments that mark a row as sent, and those that make it pending.
+    pub(super) set_sent: String,
+    pub(super) set_pending: String,
+    /// A statement that gives the table's triggers the usual search path. It returns no row.
+    pub(super) prepare_triggers: String,
     /// The predicates of the three indexes.
     pub(super) is_ready: String,
     pub(super) is_timed: String,
@@ -66,19 +77,33 @@ impl Sql {
     pub(super) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>) -> Self {
         let (columns, statuses) = (quoted_columns(&options.columns), literals(&options.statuses));
         let Columns { id, status, attempt_count, next_attempt_at: next, .. } = &columns;
-        let Statuses { pending, processing, dead, .. } = &statuses;
-        let key = quote_identifier(&outbox.router.options().table_field_event_key);
-        let route = &outbox.router.options().route_by_field;
+        let router = &outbox.router;
+        let names = router.options();
+        let value = |name: &str| match router.source(name) {
+            // The planner would remove a constant from the statements, and then not match their order with an index.
+            Source::Null => format!("nullif({id}, {id})"),
+            _ => json_fields::expression("", &json_fields::column_path(router, name)),
+        };
+        let text = |name: &String| {
+            let exists = |column| shape.is_none_or(|shape| shape.kind_of(column).is_some());
+            let is_read = router.source(name).column().is_some_and(exists);
+            if is_read { format!("{}::text", value(name)) } else { "NULL::text".to_owned() }
+        };
+        let key = value(&names.table_field_event_key);
+        let route = &names.route_by_field;
         // An index expression must be immutable, and the text of an enum is not.
-        let has_route = outbox.router.only_topic().is_none() && shape.is_none_or(|shape| has_fixed_text(shape, route));
-        let seed = match has_route {
-            true => format!("hashtext(coalesce({}::text, ''))", quote_identifier(route)),
+        let is_json = matches!(router.source(route), Source::Json(_));
+        let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
+        let seed = match router.only_topic().is_none() && is_immutable {
+            true => format!("hashtext(coalesce({}::text, ''))", value(route)),
             false => "0".to_owned(),
         };
-        let is_open = format!("{status} IN ({pending}, {processing})");
+        let sent_at = TimeColumn::new(&options.columns.sent_at, outbox, shape);
+        let State { is_open, is_sent, is_dead, set_sent, set_pending } = State::new(outbox, options, shape);
+        let dead = &statuses.dead;
         let is_parked = format!("{is_open} AND {next} = 'infinity'");
         let may_block = format!(
-            "{status} = {dead} OR ({is_open} AND ({next} = 'infinity' OR ({next} IS NOT NULL AND {attempt_count} > 0)))"
+            "{is_dead} OR ({is_open} AND ({next} = 'infinity' OR ({next} IS NOT NULL AND {attempt_count} > 0)))"
         );
         let blocks = match options.settings.on_bad_row {
             _ if !options.settings.is_ordered => format!("({may_block}) AND {is_parked}"),
@@ -97,14 +122,20 @@ impl Sql {
             key: format!("(hashtextextended({key}::text, {seed}))"),
             is_ready: format!("{is_open} AND {next} IS NULL"),
             is_timed: format!("{is_open} AND {next} < 'infinity'"),
+            texts: [&names.table_field_event_id, route, &names.table_field_event_key].map(text),
             is_open,
+            is_sent,
+            is_dead,
+            set_sent,
+            set_pending,
+            prepare_triggers: prepare_triggers(&outbox.table, shape),
             may_block,
             is_parked,
             blocks,
             is_new,
             version: version("xmin"),
             next_attempt_at: TimeColumn::new(&options.columns.next_attempt_at, outbox, shape),
-            sent_at: TimeColumn::new(&options.columns.sent_at, outbox, shape),
+            sent_at,
             due_column: options.due_column.as_deref().map(quote_identifier),
             columns,
             statuses,
@@ -116,9 +147,14 @@ impl Sql {
     /// With `=`, the planner would see that the primary key has the right order too, and may walk it through all sent
     /// rows. A range leaves only the partial index.
     pub(super) fn ready_rows(&self) -> String {
+        self.ready_rows_where("")
+    }
+
+    /// Like [`ready_rows`](Self::ready_rows), with further conditions that each start with `AND`.
+    pub(super) fn ready_rows_where(&self, conditions: &str) -> String {
         let Self { table, bucket, is_ready, columns: Columns { id, .. }, .. } = self;
         format!(
-            "FROM {table} WHERE {is_ready} AND {bucket} BETWEEN walpost_bucket AND walpost_bucket \
+            "FROM {table} WHERE {is_ready} AND {bucket} BETWEEN walpost_bucket AND walpost_bucket {conditions} \
              ORDER BY {bucket}, {id}"
         )
     }
@@ -128,9 +164,14 @@ impl Sql {
     /// The clock is read after the snapshot is taken. By `now()`, a visible row that its writer scheduled for its own
     /// `now()` could seem not due yet, and its successor would overtake it.
     pub(super) fn due_rows(&self) -> String {
+        self.due_rows_where("")
+    }
+
+    /// Like [`due_rows`](Self::due_rows), with further conditions that each start with `AND`.
+    pub(super) fn due_rows_where(&self, conditions: &str) -> String {
         let Self { table, bucket, is_timed, columns: Columns { next_attempt_at: next, .. }, .. } = self;
         let is_due = self.is_due("clock_timestamp()");
-        format!("FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {is_due} ORDER BY {next}")
+        format!("FROM {table} WHERE {is_timed} AND {bucket} = walpost_bucket AND {is_due} {conditions} ORDER BY {next}")
     }
 
     /// Returns the condition that a row's time has come by `clock`.
@@ -165,6 +206,26 @@ impl Sql {
         format!("FROM {table} WHERE {blocks} AND {condition} ORDER BY {key}, {id}")
     }
 
+    /// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
+    /// application does not wait for them.
+    pub(super) async fn change_rows(&self, session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
+        let statements = self.changing(statement, "1s");
+        for _ in 1..LOCK_ATTEMPTS {
+            match session.text_rows(&statements).await {
+                Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {
+                    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+                }
+                result => return result,
+            }
+        }
+        session.text_rows(&statements).await
+    }
+
+    /// Returns the statements that run a change with a lock timeout.
+    pub(super) fn changing(&self, statement: &str, lock_timeout: &str) -> String {
+        format!("SET LOCAL lock_timeout = '{lock_timeout}'; {}; {statement}", self.prepare_triggers)
+    }
+
     /// Returns the seconds since the insert of the oldest row that is first in its bucket, or NULL.
     pub(super) fn oldest_ready_age(&self, time: Option<&TimeColumn>) -> String {
         let Some(time) = time.map(TimeColumn::instant) else { return "NULL".to_owned() };
@@ -175,6 +236,63 @@ impl Sql {
             self.ready_rows()
         )
     }
+}
+
+/// The conditions and assignments for a row's state.
+struct State {
+    is_open: String,
+    is_sent: String,
+    is_dead: String,
+    set_sent: String,
+    set_pending: String,
+}
+
+impl State {
+    fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>) -> Self {
+        let Columns { status, sent_at, .. } = quoted_columns(&options.columns);
+        let Statuses { pending, processing, sent, dead } = literals(&options.statuses);
+        let now = |column: &str| TimeColumn::new(column, outbox, shape).value("now()");
+        let set_time = format!("{sent_at} = {}", now(&options.columns.sent_at));
+        let is_open = format!("{status} IN ({pending}, {processing})");
+        let is_dead = format!("{status} = {dead}");
+        let set_pending = format!("{status} = {pending}");
+        let Some(name) = &options.sent_flag else {
+            let is_sent = format!("{status} = {sent}");
+            return Self { set_sent: format!("{is_sent}, {set_time}"), is_open, is_sent, is_dead, set_pending };
+        };
+        let flag = quote_identifier(name);
+        let (is_unsent, set, unset) = match shape.and_then(|shape| shape.kind_of(name)) {
+            Some(Kind::Boolean) => (format!("{flag} IS NOT TRUE"), "true".to_owned(), "false"),
+            _ => (format!("{flag} IS NULL"), now(name), "NULL"),
+        };
+        // The status of a sent row is pending, so that clearing the flag publishes the row again.
+        let mut set_sent = format!("{set_pending}, {flag} = {set}");
+        if flag != sent_at {
+            set_sent = format!("{set_sent}, {set_time}");
+        }
+        Self {
+            is_open: format!("{is_open} AND {is_unsent}"),
+            is_sent: format!("NOT ({is_unsent})"),
+            is_dead: format!("({is_dead} AND {is_unsent})"),
+            set_sent,
+            set_pending: format!("{set_pending}, {flag} = {unset}"),
+        }
+    }
+}
+
+/// Returns a statement that resets `search_path` for the transaction, if the table has a trigger. Without one, the path
+/// stays `pg_catalog`, so that no other schema can replace a function of walpost's statements.
+pub(super) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> String {
+    let tables = match shape.is_some_and(|shape| shape.kind == 'p') {
+        true => with_partitions(table),
+        false => format!("{}::regclass", quote_literal(&quote_table(table))),
+    };
+    format!(
+        "SELECT FROM (
+             SELECT set_config('search_path', NULL, true) AS path FROM pg_trigger
+             WHERE tgrelid IN ({tables}) AND NOT tgisinternal LIMIT 1) AS reset
+         WHERE path IS NULL"
+    )
 }
 
 /// Returns a number that distinguishes a row from every other that had or will have its ID. `writer` is the transaction
@@ -209,21 +327,6 @@ pub(super) fn with_partitions(table: &TableName) -> String {
          TABLE tree",
         oid_of(table)
     )
-}
-
-/// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
-/// application does not wait for them.
-pub(super) async fn change_rows(session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
-    let statements = format!("SET LOCAL lock_timeout = '1s'; {statement}");
-    for _ in 1..LOCK_ATTEMPTS {
-        match session.text_rows(&statements).await {
-            Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-            result => return result,
-        }
-    }
-    session.text_rows(&statements).await
 }
 
 /// Returns an array literal of type `int8[]`.

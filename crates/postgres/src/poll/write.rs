@@ -1,19 +1,15 @@
-//! Stores the outcomes of published rows, and releases parked rows.
+//! Stores the outcomes of published rows.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
-use super::sql::{Sql, array, change_rows};
-use super::time::TimeColumn;
+use super::sql::{LOCK_NOT_AVAILABLE, Sql, array};
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
-
-/// The number of parked rows that one sweep releases.
-const RELEASED_ROWS: usize = 5000;
 
 /// The most characters that `last_error` gets.
 const REASON_CHARACTERS: usize = 2000;
@@ -31,72 +27,96 @@ pub struct Written {
     pub changed: Vec<i64>,
 }
 
-/// The ID and the version of a row that was read.
-type ReadRow = (i64, Option<i64>);
-
-/// The result of a [sweep](walpost_core::poll::Request::Sweep).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Sweep {
-    /// The number of released rows. Unless it is 0, the next three numbers were not counted.
-    pub released: u64,
-    /// The number of dead rows.
-    pub dead: u64,
-    /// The number of parked rows.
-    pub parked: u64,
-    /// The number of rows that wait for another attempt.
-    pub retrying: u64,
-    /// The number of blocked keys.
-    pub blocked_keys: u64,
-    /// The age of the oldest row that is ready, if there is one and the table has a time column.
-    pub oldest_ready: Option<Duration>,
-    /// The same for the rows that wait for another attempt.
-    pub oldest_retrying: Option<Duration>,
+/// Why a write did not store the outcomes of some rows.
+#[derive(Debug)]
+pub(super) enum Unstored {
+    /// A trigger or rule skipped or undid a mark.
+    Skipped,
+    /// The statement failed.
+    Failed(Error),
 }
+
+impl From<Error> for Unstored {
+    fn from(error: Error) -> Self {
+        let is_undone = error.sqlstate() == Some(UNDEFINED_OBJECT) && chain(&error).contains(MARK_UNDONE);
+        if is_undone { Self::Skipped } else { Self::Failed(error) }
+    }
+}
+
+/// The ID and the version of a row that was read.
+pub(super) type ReadRow = (i64, Option<i64>);
 
 impl PolledTable {
     /// Performs a [write request](walpost_core::poll::Request::Write), and returns the buckets whose lease has another
-    /// token by now. Returns `None` if a trigger or rule kept a row from being marked, because the next read would
+    /// token by now. Returns `None` if a trigger, a rule or a lock kept a row from being marked, because the next read would
     /// publish that row again. Repeating a write does no harm.
     ///
     /// # Errors
     /// The statement failed.
     pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Vec<u8>>, Error> {
-        Ok(self.write_and_report(session, outcomes).await?.map(|written| written.fenced))
+        match self.store(session, outcomes, false).await {
+            Ok((written, locked)) => Ok(locked.is_empty().then_some(written.fenced)),
+            Err(Unstored::Skipped) => Ok(None),
+            Err(Unstored::Failed(error)) => Err(error),
+        }
     }
 
-    /// Unstable. Like [`write`](Self::write), but also reports the rows that have changed since their read.
+    /// Stores outcomes, and also returns the IDs of the rows that another transaction has locked.
     ///
-    /// # Errors
-    /// The statement failed.
-    #[doc(hidden)]
-    pub async fn write_and_report(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Written>, Error> {
-        let rows = match change_rows(session, &self.write_statement(outcomes)).await {
-            Err(error) if error.sqlstate() == Some(UNDEFINED_OBJECT) && chain(&error).contains(MARK_UNDONE) => {
-                return Ok(None);
-            }
-            result => result?,
+    /// Skipping locked rows locks each row a second time, so it is used only when a lock is expected or has been met.
+    pub(super) async fn store(
+        &self,
+        session: &Session,
+        outcomes: &[Outcomes],
+        expects_locks: bool,
+    ) -> Result<(Written, Vec<i64>), Unstored> {
+        let mut result = None;
+        if !expects_locks {
+            let statements = self.sql.changing(&self.write_statement(outcomes, false), "100ms");
+            let attempt = session.text_rows(&statements).await;
+            let has_met_lock = attempt.as_ref().is_err_and(|error| error.sqlstate() == Some(LOCK_NOT_AVAILABLE));
+            result = (!has_met_lock).then_some(attempt);
+        }
+        let skips_locked = result.is_none();
+        let rows = match result {
+            Some(result) => result?,
+            None => self.sql.change_rows(session, &self.write_statement(outcomes, true)).await?,
         };
         let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
         let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
         let fenced = outcomes.iter().map(|of| of.bucket).filter(|bucket| !valid.contains(bucket)).collect();
-        let sent: Vec<ReadRow> = outcomes.iter().filter(|of| valid.contains(&of.bucket)).flat_map(sent_rows).collect();
-        let mut changed = Vec::new();
+        let applied = || outcomes.iter().filter(|of| valid.contains(&of.bucket));
+        let sent: Vec<ReadRow> = applied().flat_map(sent_rows).collect();
+        let mut written = Written { fenced, changed: Vec::new() };
+        let mut locked = Vec::new();
         // The count is also short after a repeated write, and for rows that an operator has deleted.
-        if marked < sent.len() {
-            let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
-            let (ids, versions) = arrays(&sent);
-            let is_unchanged = self.is_unchanged(&sent, &format!("SELECT unnest({ids}), unnest({versions})"));
-            let is_ours = self.is_ours(outcomes);
-            let remaining = format!("SELECT {id}, {is_unchanged} FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})");
-            for row in session.text_rows(&remaining).await? {
-                if row.is_true(1) {
-                    return Ok(None);
+        if marked < sent.len() || skips_locked {
+            let expected = if skips_locked { applied().flat_map(all_rows).collect() } else { sent.clone() };
+            let sent_ids: BTreeSet<i64> = sent.iter().map(|(id, _)| *id).collect();
+            for (id, is_unchanged) in self.remaining(session, outcomes, &expected).await? {
+                match is_unchanged {
+                    true if skips_locked => locked.push(id),
+                    true => return Err(Unstored::Skipped),
+                    false => written.changed.extend(sent_ids.get(&id)),
                 }
-                changed.push(row.number(0)?);
             }
         }
-        Ok(Some(Written { fenced, changed }))
+        Ok((written, locked))
+    }
+
+    /// Returns the IDs of these rows that are still unsent, each with whether it is still the row that was read.
+    async fn remaining(
+        &self,
+        session: &Session,
+        outcomes: &[Outcomes],
+        rows: &[ReadRow],
+    ) -> Result<Vec<(i64, bool)>, Error> {
+        let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
+        let (ids, versions) = arrays(rows);
+        let is_unchanged = self.is_unchanged(rows, &format!("SELECT unnest({ids}), unnest({versions})"));
+        let is_ours = self.is_ours(outcomes);
+        let query = format!("SELECT {id}, {is_unchanged} FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})");
+        session.text_rows(&query).await?.iter().map(|row| Ok((row.number(0)?, row.is_true(1)))).collect()
     }
 
     /// Returns the condition that a row is one of `rows`, which `query` lists. Only rows that a
@@ -120,9 +140,9 @@ impl PolledTable {
         }
     }
 
-    fn write_statement(&self, outcomes: &[Outcomes]) -> String {
-        let Sql { table, name, columns, statuses: Statuses { pending, sent, dead, .. }, .. } = &self.sql;
-        let Columns { id, status, attempt_count, next_attempt_at: next, last_error, sent_at, .. } = columns;
+    fn write_statement(&self, outcomes: &[Outcomes], skips_locked: bool) -> String {
+        let Sql { table, name, columns, set_sent, statuses: Statuses { pending, dead, .. }, .. } = &self.sql;
+        let Columns { id, status, attempt_count, next_attempt_at: next, last_error, .. } = columns;
         let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
         // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
         let fence = match self.options.settings.is_ordered {
@@ -132,14 +152,13 @@ impl PolledTable {
             false => format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
         };
         let keep_due_time = self.sql.keep_due_time();
-        let now = self.sql.sent_at.value("now()");
         let mark = match self.options.deletes {
             true => format!("DELETE FROM {table} WHERE"),
-            false => format!("UPDATE {table} SET {status} = {sent}, {sent_at} = {now}{keep_due_time} WHERE"),
+            false => format!("UPDATE {table} SET {set_sent}{keep_due_time} WHERE"),
         };
-        let mut changes = self.change("marked", &mark, outcomes, sent_rows);
+        let mut changes = self.change("marked", &mark, outcomes, skips_locked, sent_rows);
         let park = format!("UPDATE {table} SET {next} = 'infinity'{keep_due_time} WHERE");
-        changes += &self.change("parked", &park, outcomes, |of| with_versions(&of.parked, &of.parked_versions));
+        changes += &self.change("parked", &park, outcomes, skips_locked, parked_rows);
         for (change, new_status, is_dead) in [("dead", dead, true), ("retrying", pending, false)] {
             let is_wanted = |failed: &&Failed| failed.retry_after.is_none() == is_dead;
             let failures =
@@ -151,7 +170,7 @@ impl PolledTable {
                  WHERE {id} = walpost_id AND"
             );
             let rows = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|row| (row.id, row.version)).collect();
-            changes += &self.change(change, &update, outcomes, rows);
+            changes += &self.change(change, &update, outcomes, skips_locked, rows);
         }
         // A trigger that undoes a mark still gives the row a new version, which would be published again and again.
         let marked = match (outcomes.iter().all(|of| of.sent.is_empty()), self.options.deletes) {
@@ -172,6 +191,7 @@ impl PolledTable {
         name: &str,
         statement: &str,
         outcomes: &[Outcomes],
+        skips_locked: bool,
         rows_of: impl Fn(&Outcomes) -> Vec<ReadRow>,
     ) -> String {
         let mut all = Vec::new();
@@ -185,8 +205,12 @@ impl PolledTable {
         if all.is_empty() {
             return String::new();
         }
-        let Sql { is_open, columns: Columns { id, .. }, .. } = &self.sql;
+        let Sql { table, is_open, columns: Columns { id, .. }, .. } = &self.sql;
         let lists = lists.join(", ");
+        let mut ids = format!("ARRAY(SELECT walpost_read_id FROM {name}_rows)");
+        if skips_locked {
+            ids = format!("ARRAY(SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED)");
+        }
         let is_ours = self.is_ours(outcomes);
         let is_unchanged = self.is_unchanged(&all, &format!("TABLE {name}_rows"));
         format!(
@@ -194,8 +218,7 @@ impl PolledTable {
                  SELECT unnest(column2) AS walpost_read_id, unnest(column3) AS walpost_version
                  FROM (VALUES {lists}) AS lists WHERE column1 IN (TABLE fence)
              ), {name} AS (
-                 {statement} {is_ours} AND {id} = ANY (ARRAY(SELECT walpost_read_id FROM {name}_rows))
-                     AND {is_unchanged}
+                 {statement} {is_ours} AND {id} = ANY ({ids}) AND {is_unchanged}
                  RETURNING {is_open} AS is_open)"
         )
     }
@@ -218,60 +241,19 @@ impl PolledTable {
             failed.retry_after.map_or("NULL::timestamptz".to_owned(), |delay| self.sql.next_attempt_at.after(delay));
         format!("({}, {}, {}, {next})", failed.id, failed.attempts.min(i16::MAX as u32), quote_literal(&reason))
     }
-
-    /// Releases the parked rows of each key whose first blocking row is parked, and counts the rows that remain.
-    ///
-    /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
-    /// row is locked is skipped, because the next read would only park its other rows again.
-    ///
-    /// # Errors
-    /// The statement failed.
-    pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
-        let sql @ Sql { table, key, may_block, is_parked, is_timed, columns, statuses, .. } = &self.sql;
-        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
-        let (Columns { id, status, next_attempt_at, .. }, dead) = (columns, &statuses.dead);
-        let head = |condition: &str| {
-            format!(
-                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
-                sql.blocking_rows(condition)
-            )
-        };
-        let (first, next) = (head(&format!("{key} IS NOT NULL")), head(&format!("{key} > head.walpost_key")));
-        let parked = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked}"));
-        let statement = format!(
-            "WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next),
-             released AS (
-                 UPDATE {table} SET {next_attempt_at} = NULL WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY(
-                     SELECT walpost_id FROM head,
-                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
-                             FOR UPDATE SKIP LOCKED) AS parked
-                     WHERE walpost_is_parked
-                         AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first FOR UPDATE SKIP LOCKED)
-                     LIMIT {RELEASED_ROWS}))
-                 RETURNING 1)
-             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {status} = {dead}),
-                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
-                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
-             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
-            sql.oldest_ready_age(self.time.as_ref())
-        );
-        let row = session.text_row(&statement).await?;
-        let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
-        let age = |index| row.number(index).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        Ok(Sweep {
-            released: row.number(0)?,
-            dead,
-            parked,
-            retrying: all - dead - parked,
-            blocked_keys: row.number(4)?,
-            oldest_ready: age(5),
-            oldest_retrying: age(6),
-        })
-    }
 }
 
-fn sent_rows(outcomes: &Outcomes) -> Vec<ReadRow> {
+pub(super) fn sent_rows(outcomes: &Outcomes) -> Vec<ReadRow> {
     with_versions(&outcomes.sent, &outcomes.sent_versions)
+}
+
+pub(super) fn parked_rows(outcomes: &Outcomes) -> Vec<ReadRow> {
+    with_versions(&outcomes.parked, &outcomes.parked_versions)
+}
+
+pub(super) fn all_rows(outcomes: &Outcomes) -> Vec<ReadRow> {
+    let failed = outcomes.failed.iter().map(|row| (row.id, row.version)).collect();
+    [sent_rows(outcomes), parked_rows(outcomes), failed].concat()
 }
 
 fn with_versions(ids: &[i64], versions: &[Option<i64>]) -> Vec<ReadRow> {
@@ -279,7 +261,7 @@ fn with_versions(ids: &[i64], versions: &[Option<i64>]) -> Vec<ReadRow> {
 }
 
 /// Returns the array literals of the IDs and of the versions.
-fn arrays(rows: &[ReadRow]) -> (String, String) {
+pub(super) fn arrays(rows: &[ReadRow]) -> (String, String) {
     let ids = array(rows.iter().map(|(id, _)| *id));
     let versions = array(rows.iter().filter_map(|(_, version)| *version));
     (ids, versions)

@@ -19,7 +19,7 @@ use walpost_core::time::Timestamp;
 
 use super::{Table, Time};
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_literal};
+use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
 use crate::xid;
 
@@ -320,7 +320,7 @@ impl GapTable {
 }
 
 fn column(name: &str) -> String {
-    format!("o.{}", quote_identifier(name))
+    crate::json_fields::expression("o.", name)
 }
 
 #[cfg(test)]

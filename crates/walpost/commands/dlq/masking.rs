@@ -30,15 +30,19 @@ impl<'a> Masking<'a> {
 
     /// Returns the text to show for a column. Only what a record would reveal is shown.
     pub(super) fn column(self, name: &str, text: &[u8]) -> Vec<u8> {
+        let payload = self.router.source(&self.router.options().table_field_event_payload);
         if self.is_payload(name) {
-            return self.payload(text);
+            return payload.value(text).map_or_else(|| MASK.into(), |payload| self.payload(&payload));
+        }
+        if self.router.extensions().json_fields.iter().any(|field| field.column == name) {
+            return MASK.into();
         }
         let is_shown = self.is_read(name) && !self.becomes_redacted_header(name) && !self.holds_headers(name);
         if is_shown { text.to_vec() } else { MASK.into() }
     }
 
     fn is_payload(self, column: &str) -> bool {
-        column == self.router.options().table_field_event_payload
+        self.router.source(&self.router.options().table_field_event_payload).column() == Some(column)
     }
 
     fn payload(self, text: &[u8]) -> Vec<u8> {

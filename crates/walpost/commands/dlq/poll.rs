@@ -97,9 +97,12 @@ impl Admin {
                 }
             }
             DlqFormat::Payload => {
-                let name = &self.table.outbox().router.options().table_field_event_payload;
-                let payload = columns.iter().find(|(column, _)| column == name).and_then(|(_, value)| value.as_deref());
-                let payload = payload.unwrap_or_default().as_bytes();
+                let router = &self.table.outbox().router;
+                let source = router.source(&router.options().table_field_event_payload);
+                let column = columns.iter().find(|(column, _)| source.column() == Some(column));
+                let text = column.and_then(|(_, value)| value.as_deref()).unwrap_or_default().as_bytes();
+                // A masked column holds only the payload, and a malformed one is shown whole.
+                let payload = &*source.value(text).unwrap_or(text.into());
                 match std::io::stdout().is_terminal() {
                     true => show::payload_for_terminal(payload).iter().for_each(|line| say!("{line}")),
                     false => output::bytes(payload),

@@ -3,20 +3,22 @@
 mod steps;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::router::outbox::Outbox;
 use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::support;
-use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step, has_enqueue};
+use walpost_postgres::poll::internal::other_enqueue_target;
+use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step};
 
 use super::Init;
 use crate::commands::dlq::printable;
-use crate::commands::hint;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::destination;
 use crate::operations::polled::{Polled, refuse_errors, require_wal};
 use crate::operations::setup::{Extras, SetupError};
+use crate::operations::trial::statuses;
 
 pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -> Result<(), SetupError> {
     if extras.is_partitioned {
@@ -30,13 +32,18 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         plan.grant(&sql, polled.outbox, role).await?;
     }
     refuse_errors(&plan.findings)?;
-    let is_new = plan.table.is_none() && !has_enqueue(&sql).await?;
-    if extras.with_enqueue || is_new {
-        plan.steps.push(enqueue(&sql, polled.settings).await?);
-    } else if plan.table.is_none() {
-        let message = "[enqueue_exists] the function walpost.enqueue already exists, and may insert into another table";
-        let remedy = format!("to make it insert into this one, run: {}", hint::command("init --with-enqueue"));
-        plan.findings.push(Finding::note(format!("outbox {}", polled.outbox.table), message, remedy));
+    if let Some(shape) = &plan.table {
+        // The indexes depend on the statuses.
+        refuse_errors(&statuses::findings(&sql, polled, shape).await?)?;
+    }
+    match other_enqueue_target(&sql, polled.outbox).await? {
+        Some(conflict) if plan.table.is_none() && !extras.with_enqueue => {
+            plan.findings.push(Finding { severity: Severity::Note, ..conflict });
+        }
+        _ if extras.with_enqueue || plan.table.is_none() => {
+            plan.steps.push(enqueue(&sql, polled.settings, polled.outbox).await?);
+        }
+        _ => {}
     }
     let support_steps = polled.support_steps(&sql, extras.grant_to.clone()).await?;
     if options.is_dry_run {
@@ -70,28 +77,33 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         say!("note: {}", finding.without_severity());
     }
     refuse_errors(&remaining)?;
-    say!("done; to start publishing, run: {}", hint::command("run"));
+    super::finish(polled.settings).await;
     Ok(())
 }
 
-/// Creates `walpost.enqueue` in WAL mode, or prints its SQL.
+/// Creates the functions of the first outbox and of those that name one in WAL mode, or prints their SQL.
 pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result<(), SetupError> {
     let sql =
         sql::Session::connect(settings.source().connection(), crate::operations::polled::STATEMENT_TIMEOUT).await?;
-    let step = enqueue(&sql, settings).await?;
-    if is_dry_run {
-        print_sql(&step);
-        return Ok(());
-    }
-    steps::apply(&step, &sql).await
-}
-
-/// Plans the function for the first outbox table, as it will be after the setup.
-async fn enqueue(sql: &sql::Session, settings: &Settings) -> Result<Step, SetupError> {
-    let Some(outbox) = settings.outboxes().first() else {
+    let Some((first, others)) = settings.outboxes().split_first() else {
         let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
         return Err(CommandError::with_message(Exit::Usage, message).into());
     };
+    let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
+    for outbox in [first].into_iter().chain(named) {
+        let step = enqueue(&sql, settings, outbox).await?;
+        if is_dry_run {
+            print_sql(&step);
+        } else {
+            steps::apply(&step, &sql).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Plans the function for an outbox table, as it will be after the setup.
+async fn enqueue(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<Step, SetupError> {
+    refuse_errors(other_enqueue_target(sql, outbox).await?.as_slice())?;
     let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
     let found = inspect::inspect_table(sql, &subject).await?.found;
     let schedule = settings.poll().columns.next_attempt_at.as_str();

@@ -3,12 +3,13 @@
 use walpost_core::protocol::pgoutput::Cell;
 use walpost_core::wal::inserts::RowKey;
 use walpost_postgres::client::sql;
-use walpost_postgres::snapshot::Table;
+use walpost_postgres::poll::{Options, Statuses};
 
 use crate::commands::counted;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
+use crate::operations::tables::Readable;
 
 /// The number of rows that one statement makes pending again.
 const REQUEUE_ROWS: usize = 5000;
@@ -20,25 +21,33 @@ pub(super) enum Status {
     Unsent,
 }
 
-/// The positions of a table's ID and status columns.
-pub(super) struct Columns<'a> {
-    polled: Polled<'a>,
+/// The positions of a table's ID and state columns.
+pub(super) struct Columns {
+    statuses: Statuses,
     id: usize,
     status: usize,
+    sent_flag: Option<usize>,
 }
 
-impl<'a> Columns<'a> {
-    pub(super) fn of(polled: Polled<'a>, table: &Table) -> Option<Self> {
-        let index = |name: &String| table.columns.iter().position(|column| column.name == *name);
-        Some(Self { polled, id: index(&polled.options.columns.id)?, status: index(&polled.options.columns.status)? })
+impl Columns {
+    pub(super) fn of(polled: Polled<'_>, readable: &Readable) -> Option<Self> {
+        let options = polled.options.for_table(&readable.shape);
+        let index = |name: &String| readable.table.columns.iter().position(|column| column.name == *name);
+        Some(Self {
+            id: index(&options.columns.id)?,
+            status: index(&options.columns.status)?,
+            sent_flag: options.sent_flag.as_ref().and_then(index),
+            statuses: options.statuses,
+        })
     }
 
     /// Returns a key that holds the row's ID, and the row's status.
     pub(super) fn read(&self, cells: &[Cell<'_>]) -> (RowKey, Status) {
         let text = |index: usize| str::from_utf8(cells.get(index)?.bytes()?).ok();
         let id: i128 = text(self.id).and_then(|id| id.parse().ok()).unwrap_or(i128::MAX);
-        let statuses = &self.polled.options.statuses;
+        let statuses = &self.statuses;
         let status = match text(self.status) {
+            _ if Options::is_flag_set(self.sent_flag.and_then(text)) => Status::Sent,
             Some(status) if status == statuses.sent => Status::Sent,
             Some(status) if status == statuses.dead => Status::Dead,
             _ => Status::Unsent,

@@ -78,7 +78,7 @@ impl Source<'_> {
             gap.table.time = time;
         }
         gap.zone = tables::zone_of(self.settings, &gap.table, self.shape);
-        gap.tally(&self.diagnosis.sql, &self.outbox.router.options().table_field_event_id).await
+        gap.tally(&self.diagnosis.sql, &tables::id_path(self.outbox)).await
     }
 }
 
@@ -199,10 +199,9 @@ impl GapAnalysis {
         let Source { diagnosis, outbox, shape, tracked, .. } = *source;
         let sql = &diagnosis.sql;
         let name = &outbox.table;
-        let options = outbox.router.options();
         gap.horizon = diagnosis.horizon.as_ref().map(|horizon| horizon.xid);
         gap.selects_by_commit = gap.horizon.is_none() && tracked != TracksCommits::No;
-        gap.key = shape.description.column(&options.table_field_event_key).map(|key| key.name.clone());
+        gap.key = tables::key_path(outbox, shape);
         gap.clock = tables::usual_time_column(shape).map(str::to_owned);
         let has_ordered_serial = gap.find_serial(sql).await?;
         let (mut tally, mut surplus) = source.tally(&mut gap, None).await?;
@@ -250,7 +249,7 @@ impl GapAnalysis {
             ));
         }
         // An event may also be erased between this analysis and the read.
-        erased::exclude(sql, &mut gap.table, &options.table_field_event_id).await?;
+        erased::exclude(sql, &mut gap.table, &tables::id_path(outbox)).await?;
         Ok(OutboxAnalysis { table, gap: Some(gap), tally: Some(tally) })
     }
 

@@ -15,6 +15,7 @@ use walpost_postgres::snapshot::Time;
 
 use super::gap::rows;
 use crate::commands::counted;
+use crate::operations::tables::key_path;
 
 /// The value of `--by` that asks for commit order even though rows were updated. No user column can have this name.
 pub(super) const BY_COMMIT: &str = "xmin";
@@ -137,15 +138,14 @@ impl Candidate<'_> {
 
     /// Counts the rows of the gap whose commit order within their key contradicts a timestamp or an integer id.
     async fn reordered_rows(&self, sql: &sql::Session, gap: &GapTable) -> Result<i64, Error> {
-        let options = self.outbox.router.options();
-        let (key, id) = (options.table_field_event_key.as_str(), options.table_field_event_id.as_str());
+        let id = self.outbox.router.options().table_field_event_id.as_str();
         let reference = match self.configured {
             Some(Time::Column(column)) => Some(column.as_str()),
             _ if self.is_integer(id) => Some(id),
             _ => self.timestamp_columns().next(),
         };
-        match reference.filter(|_| self.shape.description.column(key).is_some()) {
-            Some(reference) => gap.reordered_rows(sql, key, reference).await,
+        match key_path(self.outbox, self.shape).zip(reference) {
+            Some((key, reference)) => gap.reordered_rows(sql, &key, reference).await,
             None => Ok(0),
         }
     }

@@ -1,10 +1,13 @@
 //! `walpost status` in poll mode: the unsent rows, and the instances that share them.
 
+mod progress;
+
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::Value;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::POLL_NEWEST_ROWS_DEAD;
 use walpost_postgres::poll::Summary;
 use walpost_postgres::poll::internal::hazards;
 
@@ -16,6 +19,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::destination;
 use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::operations::setup::SetupError;
+use crate::operations::trial::statuses;
 use crate::telemetry::guard::Assessment;
 
 /// The output of `--json`. The field names are a stable interface, and the first five are those of WAL mode.
@@ -47,19 +51,27 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
         let sql = polled.connect(STATEMENT_TIMEOUT).await?;
         let table = polled.open(&sql, None).await?;
         let refusal = destination::refusal(&sql, polled.settings).await?;
-        Ok::<_, SetupError>((table.summary(&sql).await?, hazards(&sql, &table).await?, refusal))
+        let summary = table.summary(&sql).await?;
+        let mut problems = Vec::from_iter(refusal);
+        let mut notes = hazards(&sql, &table).await?;
+        for finding in statuses::findings(&sql, polled, table.shape()).await? {
+            let is_problem = finding.severity == Severity::Error || POLL_NEWEST_ROWS_DEAD.is_code_of(&finding.sentence);
+            if is_problem { problems.push(finding) } else { notes.push(finding) }
+        }
+        problems.extend(progress::problems(&sql, polled, &table, &summary).await?);
+        Ok::<_, SetupError>((summary, notes, problems))
     };
     let (summary, relay) = tokio::join!(query, relay::query(polled.settings));
     let mut notes = Vec::new();
     let (summary, mut findings) = match summary {
-        Ok((summary, hazards, refusal)) => {
+        Ok((summary, hazards, problems)) => {
             notes.extend(hazards.iter().map(Finding::without_severity));
-            (Some(summary), refusal.iter().map(Finding::without_severity).collect())
+            (Some(summary), problems.iter().map(Finding::without_severity).collect())
         }
         Err(error) => (None, CommandError::from(error).coded_messages()),
     };
     findings.extend(relay.reasons());
-    if findings.is_empty() && summary.as_ref().is_some_and(|summary| summary.instances.is_empty()) {
+    if relay.reasons().is_empty() && summary.as_ref().is_some_and(|summary| summary.instances.is_empty()) {
         findings.push(format!(
             "[poll_no_instance] no relay is polling {}, or none can reach its sink; check the relay's log, or run: {}",
             polled.outbox.table,

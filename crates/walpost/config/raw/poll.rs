@@ -60,15 +60,16 @@ section! {
         /// after a pause. While events arrive, the relay reads every few milliseconds.
         idle_interval_ms: Millis = Millis(250), "50" | "250";
         /// The number of failed attempts that makes a row dead, when its topic is missing or denied; at most 10,000.
-        /// `[retry]` sets the delays, which are at least two seconds here. A broker outage counts against no row.
-        max_attempts: u64 = 20, "100" | "20";
+        /// By default, the row waits until the topic accepts it. `[retry]` sets the delays, which are at least two
+        /// seconds here. A broker outage counts against no row.
+        max_attempts: Option<u64> = None, "100" | "20";
         /// A `timestamptz` column in which the relay keeps the due time of each scheduled row; `walpost init` adds it.
         /// That time then replaces an earlier one from `table.field.event.timestamp` as the record timestamp, so that
         /// Kafka's retention does not count the time that the row waited.
         due_column: Option<Text> = None, "\"due_at\"" | "\"scheduled_for\"";
         /// The names of an existing table's state columns: `id`, `status`, `attempt_count`, `next_attempt_at`,
         /// `last_error`, `sent_at` and `claim_token`. Each defaults to its key, and `walpost init` adds the missing
-        /// ones.
+        /// ones. `status` may also name a boolean or a timestamp that is set once a row is published.
         columns: Properties<true> = Properties::default(), "{ id = \"position\" }" | "{ id = \"id\" }";
         /// The values of an existing status column: `pending`, `processing`, `sent` and `dead`. Each defaults to its
         /// key. They must differ, except that `processing` may equal `pending`.

@@ -6,6 +6,7 @@
 mod checkpoint;
 mod dead_letter;
 mod events;
+mod json_fields;
 mod outbox;
 mod poll;
 mod protection;

@@ -106,7 +106,7 @@ fn local_columns(settings: &Settings, outbox: &Outbox, shape: &Table) -> Vec<Str
     names.extend(tables::time_column(settings, outbox, shape, None).unwrap_or_default());
     if settings.is_polling() {
         let columns = &settings.poll().columns;
-        names.extend([columns.next_attempt_at.as_str(), columns.sent_at.as_str()]);
+        names.extend([&columns.next_attempt_at, &columns.sent_at, &columns.status].map(String::as_str));
     }
     names.retain(|name| shape.kind_of(name) == Some(Kind::Timestamp));
     names.sort_unstable();

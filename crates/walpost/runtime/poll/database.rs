@@ -1,5 +1,6 @@
 //! Runs the poller's requests in three tasks, so that reads, writes and lease renewals do not wait for each other.
 
+use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,10 +10,11 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::internal::Written;
+use walpost_postgres::poll::internal::{HeldOutcomes, WriteError, Written};
 use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
+use super::topics::Topics;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
@@ -28,12 +30,17 @@ pub(super) enum Response {
     /// The outcomes, and which of them were not stored.
     Written(Vec<Outcomes>, Result<Written, String>),
     Swept(Result<Sweep, String>),
+    /// The outcomes that were held, after another attempt to store them. It answers no request.
+    Retried(Vec<Outcomes>, Written),
 }
 
 struct Shared {
     settings: Settings,
     table: PolledTable,
     membership: Membership,
+    topics: Topics,
+    /// Only the task for writes changes it.
+    held: RefCell<HeldOutcomes>,
 }
 
 pub(super) struct Database {
@@ -45,7 +52,9 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn start(settings: &Settings, table: PolledTable, membership: Membership) -> Self {
-        let shared = Rc::new(Shared { settings: settings.clone(), table, membership });
+        let topics = Topics::new(settings.sink());
+        let shared =
+            Rc::new(Shared { settings: settings.clone(), table, membership, topics, held: RefCell::default() });
         let (sender, responses) = unbounded_channel();
         let workers = [(); 3].map(|()| {
             let (requests, receiver) = unbounded_channel();
@@ -64,6 +73,14 @@ impl Database {
         };
         // A worker ends only when its sender is dropped.
         let _ = requests.send(request);
+    }
+
+    pub(super) fn topics(&self) -> &Topics {
+        &self.shared.topics
+    }
+
+    pub(super) fn held(&self) -> Ref<'_, HeldOutcomes> {
+        self.shared.held.borrow()
     }
 
     /// Waits for the next response. Cancel-safe.
@@ -95,7 +112,7 @@ struct Worker {
 impl Worker {
     async fn run(mut self, mut requests: UnboundedReceiver<Request>, responses: UnboundedSender<Response>) -> Self {
         let shared = Rc::clone(&self.shared);
-        let Shared { table, membership, .. } = &*shared;
+        let Shared { table, membership, topics, held, .. } = &*shared;
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
@@ -103,23 +120,40 @@ impl Worker {
                 }
                 Request::Read(read) => {
                     let mut reader = self.reader.take().unwrap_or_else(|| Reader::new(table.clone()));
+                    reader.leave_out(&held.borrow());
                     let work = async |sql: &Session| {
                         membership.require()?;
                         read_rows(sql, &mut reader, &read, &shared.settings).await
                     };
                     let rows = self.attempt(work).await;
+                    topics.look_up(rows.as_deref().unwrap_or_default()).await;
                     self.notice_replacement(reader.table_oid());
                     let reader = self.reader.insert(reader);
                     let hold = reader.hold_reason().map(|reason| Failure::new(Class::Route, reason));
                     Response::Read(rows.map(|rows| (rows, reader.take_lossy_values())), hold)
                 }
                 Request::Write(outcomes) => {
-                    let work =
-                        async |sql: &Session| table.write_and_report(sql, &outcomes).await?.ok_or_else(mark_skipped);
+                    let work = async |sql: &Session| {
+                        let mut updated = held.borrow().clone();
+                        let written = updated.write(table, sql, &outcomes).await.map_err(write_failure)?;
+                        held.replace(updated);
+                        Ok(written)
+                    };
                     let written = self.attempt(work).await;
                     Response::Written(outcomes, written)
                 }
-                _ => Response::Swept(self.attempt(async |sql| Ok(table.sweep(sql).await?)).await),
+                _ => {
+                    let work = async |sql: &Session| {
+                        let waiting = held.borrow().clone();
+                        if !waiting.is_empty() {
+                            let (remaining, written) = waiting.retry(table, sql).await.map_err(write_failure)?;
+                            held.replace(remaining);
+                            let _ = responses.send(Response::Retried(waiting.outcomes(), written));
+                        }
+                        Ok(table.sweep(sql).await?)
+                    };
+                    Response::Swept(self.attempt(work).await)
+                }
             };
             // The driver may have stopped listening.
             let _ = responses.send(response);
@@ -155,10 +189,11 @@ impl Worker {
     }
 }
 
-fn mark_skipped() -> SetupError {
-    let message = "[poll_mark_skipped] published rows stay unsent although the relay marked or deleted them; correct \
-                   the trigger or rule on the outbox that skips the change";
-    CommandError::with_message(Exit::SourceRefused, message).into()
+fn write_failure(error: WriteError) -> SetupError {
+    match error {
+        WriteError::Statement(error) => error.into(),
+        WriteError::TooManyRows(message) => CommandError::with_message(Exit::SourceRefused, message).into(),
+    }
 }
 
 /// Reads rows. If the table has changed, binds the router again, and leaves the rows for the next read.

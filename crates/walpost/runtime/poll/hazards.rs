@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::hazards;
 
 use crate::config::Settings;
-use crate::operations::polled::STATEMENT_TIMEOUT;
+use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::trial::statuses;
 use crate::telemetry::events;
 
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -20,7 +22,11 @@ pub(super) async fn watch(settings: Settings, table: PolledTable) {
         sleep(INTERVAL).await;
         let check = async {
             let sql = Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
-            hazards(&sql, &table).await
+            let mut found = hazards(&sql, &table).await?;
+            if let Some(polled) = Polled::of(&settings) {
+                found.extend(statuses::findings(&sql, polled, table.shape()).await?);
+            }
+            Ok::<_, PostgresError>(found)
         };
         match check.await {
             Ok(found) => {

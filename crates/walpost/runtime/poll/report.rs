@@ -11,7 +11,7 @@ use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::LossyValues;
-use walpost_postgres::poll::internal::Written;
+use walpost_postgres::poll::internal::{HeldOutcomes, Written};
 
 use super::changed::ChangedRows;
 use super::database::Response;
@@ -36,6 +36,8 @@ enum Statement {
     Read,
     Write,
     Sweep,
+    /// A write of one row, whose outcome is held.
+    RowWrite,
 }
 
 #[derive(Debug, Default)]
@@ -51,10 +53,11 @@ pub(super) struct Reporter {
     table: TableName,
     stalled_after: Duration,
     report: PollReport,
-    statements: [StatementState; 4],
+    statements: [StatementState; 5],
     is_ordered: bool,
     leases: usize,
     failed_rows: u64,
+    locks_logged_at: Option<Moment>,
     has_logged_delivery: bool,
     loss_log: LossLog,
     next_copy_at: Option<Moment>,
@@ -73,6 +76,7 @@ impl Reporter {
             is_ordered: polled.options.settings.is_ordered,
             leases: 0,
             failed_rows: 0,
+            locks_logged_at: None,
             has_logged_delivery: false,
             loss_log: LossLog::default(),
             next_copy_at: None,
@@ -123,8 +127,12 @@ impl Reporter {
         self.statements[statement as usize].requested_at = Some(now);
     }
 
-    pub(super) fn responded(&mut self, response: &Response, now: Moment) {
+    pub(super) fn responded(&mut self, response: &Response, held: &HeldOutcomes, now: Moment) {
+        if matches!(response, Response::Written(..) | Response::Retried(..)) {
+            self.held(held, now);
+        }
         let (statement, result) = match response {
+            Response::Retried(outcomes, written) => return self.changed_rows.record(outcomes, &written.changed, now),
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
             Response::Read(read, hold) => {
                 self.report.hold.clone_from(hold);
@@ -135,6 +143,27 @@ impl Reporter {
             }
             Response::Swept(sweep) => (Statement::Sweep, sweep.as_ref().map(|sweep| self.report.swept(*sweep))),
         };
+        self.finished(statement, result.map_err(String::as_str), now);
+    }
+
+    fn held(&mut self, held: &HeldOutcomes, now: Moment) {
+        self.finished(Statement::RowWrite, held.rejection().map_or(Ok(()), Err), now);
+        let locked = held.locked_ids();
+        if let Some(row) = locked.first()
+            && self.locks_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL)
+        {
+            self.locks_logged_at = Some(now);
+            tracing::warn!(
+                code = "poll_row_locked",
+                table = %self.table,
+                row,
+                rows = locked.len(),
+                "another transaction has locked unsent rows; the relay goes on, and marks them once they are free"
+            );
+        }
+    }
+
+    fn finished(&mut self, statement: Statement, result: Result<(), &str>, now: Moment) {
         let was_failing = self.statements.iter().any(|state| state.failure.is_some());
         let last = std::mem::take(&mut self.statements[statement as usize]).failure;
         let Err(reason) = result else {
@@ -149,7 +178,7 @@ impl Reporter {
             tracing::warn!(code = "poll_statement_failed", ?statement, reason, "a database statement failed; retrying");
             now
         });
-        self.statements[statement as usize].failure = Some((reason.clone(), logged_at));
+        self.statements[statement as usize].failure = Some((reason.to_owned(), logged_at));
         self.report.failed_statements += 1;
     }
 

@@ -71,7 +71,8 @@ impl MessageRouter {
         let found = parsed.as_deref().unwrap_or_default();
         let options = outbox.router.options();
         let stored = [&options.table_field_event_id, &options.route_by_field, &options.table_field_event_key];
-        let stored = stored.into_iter().map(|name| cell(found, name).unwrap_or(Cell::Null));
+        let stored = stored.into_iter().map(|name| outbox.router.source(name).column());
+        let stored = stored.map(|name| name.and_then(|name| cell(found, name)).unwrap_or(Cell::Null));
         let new = Tuple { cells: stored.chain([Cell::Text(content)]).collect() };
         let insert = encoded(&Message::Insert(Insert { relation: 0, new }));
         let row = WalRow { head: Arc::clone(&self.layout), commit_time, insert };

@@ -446,8 +446,9 @@ impl Decoder {
     fn count_event(&mut self, identity: Identity, error: Option<&RowError>, row: &WalRow) -> Result<(), SessionError> {
         if let Some(fault) = error {
             if self.on_bad_row == OnBadRow::Stop {
-                let (table, event_id, fault) = (row.head.table.clone(), row.event_id(), fault.clone());
-                return Err(SessionError::Row { table, identity, event_id, fault });
+                let table = row.head.table.clone();
+                let event_id = row.event_id_by(&self.catalog.row_fields());
+                return Err(SessionError::Row { table, identity, event_id, fault: fault.clone() });
             }
             self.counters.bad_rows += 1;
         }

@@ -182,7 +182,12 @@ impl Session {
             return EventLabel::default();
         };
         let of_row = match origin {
-            Origin::Log(row) => EventLabel::of_dead_letter(&row.to_dead_letter(*identity, dlq::Cause::Parked, None)),
+            Origin::Log(row) => EventLabel::of_dead_letter(&row.dead_letter_by(
+                &self.dispatcher.dlq.fields,
+                *identity,
+                dlq::Cause::Parked,
+                None,
+            )),
             Origin::Letter(_) => EventLabel::default(),
         };
         of_row.or(made.as_ref().ok())

@@ -1,9 +1,10 @@
 //! Reports the columns and settings of an existing table that poll mode cannot work with.
 
+use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
-use super::super::sql::oid_of;
+use super::super::sql::{oid_of, with_partitions};
 use super::super::{Columns, Options, Statuses};
 use super::Plan;
 use crate::admin::inspect::Table;
@@ -22,6 +23,7 @@ pub(super) fn hazards(plan: &mut Plan, outbox: &Outbox, options: &Options, shape
     let Columns { id, status, attempt_count, next_attempt_at, last_error, sent_at, claim_token } = &options.columns;
     let mut written = vec![status, attempt_count, next_attempt_at, last_error, sent_at, claim_token];
     written.extend(&options.due_column);
+    written.extend(&options.sent_flag);
     let read = outbox.router.required_columns();
     if let Some(name) = written.iter().find(|name| read.contains(&name.as_str())) {
         let message = format!("[config_conflict] the relay would overwrite column \"{name}\", which the router reads");
@@ -49,6 +51,68 @@ pub(super) fn hazards(plan: &mut Plan, outbox: &Outbox, options: &Options, shape
         let message = format!("[poll_id_not_unique] nothing keeps column \"{id}\" unique across the partitions");
         warn(message, "fill it from one sequence, because the ID gives the order and selects rows in walpost dlq");
     }
+}
+
+/// Reports the ways in which published rows would count as pending, or new rows as published.
+pub(super) fn sent_rows(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table, has_rows: bool) {
+    let Columns { status, sent_at, .. } = &options.columns;
+    let Some(flag) = options.sent_flag.as_ref().and_then(|name| shape.description.column(name)) else {
+        if has_rows && shape.kind_of(status).is_none() && shape.kind_of(sent_at).is_some() {
+            let message = format!(
+                "[poll_rows_pending] a new status column would make all rows pending, including those that have a time \
+                 in column \"{sent_at}\""
+            );
+            let remedy = format!("set status = {sent_at:?} under [poll.columns], or name a new column as sent_at");
+            plan.error(outbox, &message, &remedy);
+        }
+        return;
+    };
+    let name = &flag.name;
+    let is_boolean = shape.kind_of(name) == Some(Kind::Boolean);
+    if !is_boolean && flag.not_null {
+        let message = format!("[poll_column_type] column \"{name}\" is NOT NULL, so every row would count as sent");
+        plan.error(outbox, &message, "name another column as the status under [poll.columns]");
+    } else if let Some(default) =
+        flag.default.as_ref().filter(|default| *default != "false" && !default.starts_with("NULL"))
+    {
+        let message =
+            format!("[poll_status_default] new rows get {default} in column \"{name}\", and so count as sent");
+        plan.error(outbox, &message, "name another column as the status under [poll.columns], or drop the default");
+    }
+}
+
+/// Reports a table that cannot be changed, because it has no replica identity and a publication includes the change.
+pub(super) async fn replica_identity(
+    plan: &mut Plan,
+    session: &Session,
+    outbox: &Outbox,
+    options: &Options,
+) -> Result<(), Error> {
+    let query = format!(
+        "WITH unidentified AS MATERIALIZED (
+             SELECT oid FROM pg_class AS leaf
+             WHERE oid IN ({}) AND relkind = 'r' AND relreplident <> 'f' AND NOT EXISTS (
+                 SELECT FROM pg_index WHERE indrelid = leaf.oid
+                     AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))
+         SELECT unidentified.oid::regclass::text AS name, pubname::text AS publication
+         FROM unidentified, pg_publication
+         WHERE (pubupdate OR (pubdelete AND $1)) AND EXISTS (
+             SELECT FROM pg_get_publication_tables(pubname::text) AS published
+             WHERE published.relid = unidentified.oid
+                 OR published.relid IN (SELECT ancestor.relid::oid FROM pg_partition_ancestors(unidentified.oid) AS ancestor))
+         LIMIT 1",
+        with_partitions(&outbox.table)
+    );
+    if let Some(row) = session.query(&query, &[&options.deletes]).await?.first() {
+        let name: String = field(row, "name")?;
+        let publication: String = field(row, "publication")?;
+        let message = format!(
+            "[poll_replica_identity] PostgreSQL rejects the relay's changes, because {name} has no replica identity \
+             and is in the publication \"{publication}\""
+        );
+        plan.error(outbox, &message, &format!("add a primary key, or run ALTER TABLE {name} REPLICA IDENTITY FULL"));
+    }
+    Ok(())
 }
 
 /// Returns whether an expression is this value: a bare number, or a quoted literal that may have a cast.

@@ -5,8 +5,8 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 
 use super::super::Options;
-use super::Plan;
 use super::locking::Lock;
+use super::{Plan, numbering};
 use crate::admin::inspect::Table;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 
@@ -56,10 +56,12 @@ fn state_columns(options: &Options) -> Vec<StateColumn<'_>> {
 }
 
 /// Plans one `ALTER TABLE` for all missing columns and defaults.
-pub(super) fn add(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table) {
+pub(super) fn add(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table, has_rows: bool) {
     let names = &options.columns;
     let column = |name: &str| shape.description.column(name);
-    let mut changes = missing_state_columns(plan, outbox, options, shape);
+    let lacks_id = column(&names.id).is_none();
+    let is_numbered = lacks_id && has_rows && shape.heirs.is_empty() && numbering::add_id(plan, outbox, options, shape);
+    let mut changes = missing_state_columns(plan, outbox, options, shape, is_numbered);
     changes.extend(missing_event_columns(plan, outbox, options, shape));
     if column(&names.next_attempt_at).is_some_and(|column| column.not_null) {
         changes.push(format!("ALTER COLUMN {} DROP NOT NULL", quote_identifier(&names.next_attempt_at)));
@@ -78,21 +80,30 @@ pub(super) fn add(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &T
         let adds_message_id =
             outbox.router.required_columns().contains(&"message_id") && column("message_id").is_none();
         // These two columns get another value in each row.
-        if column(&names.id).is_none() || adds_message_id {
+        if (lacks_id && !is_numbered) || adds_message_id {
             reason += ", which rewrites the table: all its readers and writers wait until that is done";
             lock = Lock::Rewrite;
         }
         plan.alter(&outbox.table, lock, &reason, sql);
     }
-    if column(&names.status).is_none() {
+    if column(&names.status).is_none() && options.sent_flag.is_none() {
         plan.findings.push(all_rows_pending(outbox, options));
     }
 }
 
 /// Returns the `ADD COLUMN` clauses for the relay's own columns, and reports those of a wrong type.
-fn missing_state_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, shape: &Table) -> Vec<String> {
+fn missing_state_columns(
+    plan: &mut Plan,
+    outbox: &Outbox,
+    options: &Options,
+    shape: &Table,
+    has_id: bool,
+) -> Vec<String> {
     let mut clauses = Vec::new();
     for StateColumn { key, name, definition, accepts } in state_columns(options) {
+        if key == "id" && has_id {
+            continue;
+        }
         let Some(kind) = shape.kind_of(name) else {
             clauses.push(format!("ADD COLUMN {} {definition}", quote_identifier(name)));
             continue;

@@ -2,8 +2,11 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::router::{self, Options};
 
+use super::super::sql::oid_of;
 use super::{Step, Target, in_own_schema};
 use crate::admin::inspect::Table;
 use crate::client::error::Error;
@@ -14,6 +17,22 @@ const FUNCTION: &str = include_str!("../../../../../migrations/0011_enqueue.sql"
 
 /// The lines between which the function inserts its row.
 const INSERT: [&str; 2] = ["    -- The insert:\n", "    RETURN message_id;\n"];
+
+/// The changes that make the function's second form, which takes a `json` payload or writes a tombstone.
+///
+/// PostgreSQL prefers `text` to `bpchar`, so a call whose payload has no type still finds the first form alone.
+const SECOND_FORM: [(&str, &str); 4] = [
+    ("aggregate_type text,", "aggregate_type bpchar,"),
+    ("payload        jsonb,", "payload        json,"),
+    ("DEFAULT false\n", "DEFAULT false,\n    tombstone      boolean     DEFAULT false\n"),
+    (
+        "WHEN payload IS NULL THEN 'payload'\n    END;\nBEGIN\n",
+        "WHEN payload IS NULL AND tombstone IS NOT TRUE THEN 'payload'\n    END;\nBEGIN\n    \
+         IF tombstone AND payload IS NOT NULL THEN\n        \
+         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a tombstone must have the payload NULL';\n    \
+         END IF;\n",
+    ),
+];
 
 /// The arguments that every call passes or that the function needs to store.
 const REQUIRED: [&str; 5] = ["aggregate_type", "aggregate_id", "event_type", "payload", "message_id"];
@@ -35,25 +54,32 @@ pub async fn enqueue_step(
     let zone = outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
     let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| table.kind_of(name).is_some());
     let event_type = if has("event_type") { "event_type" } else { &options.table_field_event_type };
+    let headers_column = outbox.router.extensions().headers_column.as_deref().unwrap_or_default();
     let arguments = [
         ("aggregate_type", options.route_by_field.as_str()),
         ("aggregate_id", &options.table_field_event_key),
         ("event_type", event_type),
         ("payload", &options.table_field_event_payload),
-        ("headers", outbox.router.extensions().headers_column.as_deref().unwrap_or_default()),
+        ("headers", headers_column),
         ("schema_version", "schema_version"),
         ("correlation_id", "correlation_id"),
         ("causation_id", "causation_id"),
         ("message_id", &options.table_field_event_id),
         ("not_before", schedule),
     ];
-    let (mut checks, mut columns, mut values) = (String::new(), Vec::new(), Vec::new());
+    let mut checks = route_check(outbox).to_owned();
+    let mut columns = Vec::new();
+    let mut values = Vec::new();
     for (argument, column) in arguments {
         let is_numbered =
             argument == "message_id" && table.and_then(|table| table.kind_of(column)).is_some_and(Kind::is_integer);
-        if has(column) && !is_numbered && !columns.contains(&quote_identifier(column)) {
+        let is_column = outbox.router.source(column) == Source::Column(column);
+        if has(column) && is_column && !is_numbered && !columns.contains(&quote_identifier(column)) {
             columns.push(quote_identifier(column));
             values.push(value(argument, column, table, zone));
+            if argument != "headers" && has(headers_column) {
+                checks.push_str(&header_checks(options, argument, column));
+            }
         } else if REQUIRED.contains(&argument) {
             let message = format!(
                 "[enqueue_unsupported] walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is \
@@ -78,11 +104,83 @@ pub async fn enqueue_step(
     let function = in_own_schema(session, FUNCTION).await?;
     let (start, rest) = function.split_once(INSERT[0]).unwrap_or_default();
     let end = rest.find(INSERT[1]).map_or("", |at| &rest[at..]);
-    let reason = match has_enqueue(session).await? {
-        true => format!("replaces the function walpost.enqueue, so that all its callers insert into {}", outbox.table),
-        false => format!("creates the function walpost.enqueue, which inserts into {}", outbox.table),
-    };
-    Ok(Ok(Step { target: Target::Optional, reason, sql: format!("{start}{insert}{end}"), lock: None }))
+    let function = format!("walpost.{}", function_name(outbox));
+    let verb = if exists(session, function_name(outbox)).await? { "replaces" } else { "creates" };
+    let reason = format!("{verb} the function {function}, which inserts into {}", outbox.table);
+    let start = start.replace("walpost.enqueue", &function);
+    let mut second = start[start.find("CREATE OR REPLACE").unwrap_or_default()..].to_owned();
+    for (old, new) in SECOND_FORM {
+        second = second.replace(old, new);
+    }
+    let sql = format!("{start}{insert}{end}\n{second}{insert}{end}");
+    Ok(Ok(Step { target: Target::Optional, reason, sql, lock: None }))
+}
+
+/// Returns the name of an outbox's function in the schema `walpost`.
+pub(crate) fn function_name(outbox: &Outbox) -> &str {
+    outbox.router.extensions().enqueue_function.as_deref().unwrap_or("enqueue")
+}
+
+/// Returns the statement that rejects an aggregate type that would make an illegal topic name.
+fn route_check(outbox: &Outbox) -> &'static str {
+    let router = &outbox.router;
+    let is_unchanged = router.options().route_topic_regex == Options::default().route_topic_regex
+        && router.options().route_topic_replacement.contains("${routedByValue}")
+        && router.extensions().regex_router.is_none();
+    if !is_unchanged {
+        return "";
+    }
+    "    IF aggregate_type COLLATE \"C\" !~ '^[A-Za-z0-9._-]{1,249}$' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: aggregate_type becomes part of a topic name',
+            HINT = 'Use only ASCII letters, digits, periods, underscores and hyphens.';
+    END IF;\n"
+}
+
+/// Returns the statements that keep `headers` from repeating a header that an argument's column already supplies.
+fn header_checks(options: &Options, argument: &str, column: &str) -> String {
+    let value = if argument == "schema_version" { "coalesce(schema_version, 1)" } else { argument };
+    let mut checks = String::new();
+    for placed in options.table_fields_additional_placement.iter().filter(|placed| placed.column == column) {
+        let router::Target::Header(header) = &placed.target else { continue };
+        let header = quote_literal(header);
+        checks += &format!(
+            "    IF headers->>{header} = {value}::text THEN
+        headers := headers - {header};
+    ELSIF headers ? {header} AND {value} IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers contradicts the argument {argument}';
+    END IF;\n"
+        );
+    }
+    checks
+}
+
+/// Returns a finding if the outbox's function already inserts into another table, whose writers it would redirect.
+///
+/// # Errors
+/// The catalog cannot be read.
+pub async fn other_enqueue_target(session: &Session, outbox: &Outbox) -> Result<Option<Finding>, Error> {
+    let function = function_name(outbox);
+    let query = format!(
+        r#"SELECT target.oid::regclass, string_agg(function.oid::regprocedure::text, ', ')
+           FROM pg_proc AS function, pg_class AS target JOIN pg_namespace AS schema ON schema.oid = relnamespace
+           WHERE pronamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'walpost') AND proname = {}
+               AND relkind IN ('r', 'p') AND target.oid IS DISTINCT FROM {}
+               AND strpos(prosrc, format('INSERT INTO "%s"."%s" (', replace(nspname, '"', '""'), replace(relname, '"', '""'))) > 0
+           GROUP BY 1"#,
+        quote_literal(function),
+        oid_of(&outbox.table)
+    );
+    let Some(row) = session.text_rows(&query).await?.pop() else { return Ok(None) };
+    let message = format!(
+        "[enqueue_exists] walpost.{function} inserts into {}, and its callers would be redirected",
+        row.text(0).unwrap_or_default()
+    );
+    let remedy = format!(
+        "set enqueue_function in [[outbox]] to another name, such as \"enqueue_invoice\". To redirect them, first run: \
+         DROP FUNCTION {}",
+        row.text(1).unwrap_or_default()
+    );
+    Ok(Some(Finding::error(format!("outbox {}", outbox.table), message, remedy)))
 }
 
 /// Returns the expression that converts an argument to the type of its column.
@@ -103,7 +201,14 @@ fn value(argument: &str, column: &str, table: Option<&Table>, zone: &str) -> Str
 /// # Errors
 /// The catalog cannot be read.
 pub async fn has_enqueue(session: &Session) -> Result<bool, Error> {
-    let exists = "SELECT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace \
-                  WHERE nspname = 'walpost' AND proname = 'enqueue')";
-    Ok(session.text_row(exists).await?.is_true(0))
+    exists(session, "enqueue").await
+}
+
+async fn exists(session: &Session, function: &str) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT EXISTS (SELECT FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
+             WHERE nspname = 'walpost' AND proname = {})",
+        quote_literal(function)
+    );
+    Ok(session.text_row(&query).await?.is_true(0))
 }

@@ -78,7 +78,12 @@ pub(super) async fn complete(
         plan.error(outbox, "[outbox_not_a_table] it is a view or a foreign table", "set outbox.table to a table");
         return Ok(());
     }
-    columns::add(plan, outbox, options, shape);
+    // Only a table that was never polled needs the answer.
+    let is_new = [&options.columns.id, &options.columns.status].iter().any(|name| shape.kind_of(name).is_none());
+    let has_rows = is_new && inspect::has_rows(session, &outbox.table).await.unwrap_or(true);
+    columns::add(plan, outbox, options, shape, has_rows);
+    checks::sent_rows(plan, outbox, options, shape, has_rows);
+    checks::replica_identity(plan, session, outbox, options).await?;
     checks::hazards(plan, outbox, options, shape);
     checks::statuses(plan, session, outbox, options, shape).await?;
     indexes::add(plan, session, outbox, options, shape).await?;

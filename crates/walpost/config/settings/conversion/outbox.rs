@@ -62,6 +62,12 @@ impl Conversion<'_> {
             let type_column = self.column(&section.type_column);
             let context = router.as_ref().map(|router| Context { file, keys, router, layout, type_column });
             let pipeline = context.map(|context| Arc::new(self.pipeline(steps, context)));
+            if let Some(router) = &router {
+                self.check_keyless(section, router);
+                if let Some(redactor) = pipeline.as_ref().and_then(|pipeline| pipeline.redactor.as_ref()) {
+                    self.check_redacted_fields(section, router, redactor);
+                }
+            }
             if let Some(pipeline) = pipeline.clone().filter(|pipeline| !pipeline.is_empty()) {
                 router = router.map(|router| router.with_transform(pipeline));
             }
@@ -118,6 +124,9 @@ impl Conversion<'_> {
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.trace_column = self.column(&section.trace_column);
+        extensions.json_fields = self.json_fields(section);
+        extensions.is_keyless = !section.has_key.value;
+        extensions.enqueue_function = self.enqueue_function(&section.enqueue_function);
         extensions.time_zone = self.time_zone(&section.time_zone);
         if file.source.mode.value == Mode::Poll {
             extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
@@ -139,6 +148,15 @@ impl Conversion<'_> {
         }
         let extended = router?.with_extensions(extensions);
         extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
+    }
+
+    fn enqueue_function(&mut self, key: &Key) -> Option<String> {
+        let name = &key.value.as_ref()?.value;
+        let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+        if !is_plain || !name.starts_with("enqueue") || name.len() > table_name::MAX_NAME_BYTES {
+            self.error(key, "use a name that starts with enqueue, and has at most 63 lower-case letters, digits or _");
+        }
+        Some(name.clone())
     }
 
     fn time_zone(&mut self, key: &Key) -> Option<TimeZone> {

@@ -25,7 +25,7 @@ impl Conversion<'_> {
         let lease = self.millis(&section.lease_ms, 1000, 3_600_000);
         let idle_interval = self.millis(&section.idle_interval_ms, 1, 60_000);
         let batch_rows = section.batch_rows.value.map(|rows| self.count(&section.batch_rows, rows));
-        let max_attempts = self.count(&section.max_attempts, section.max_attempts.value);
+        let max_attempts = section.max_attempts.value.map(|attempts| self.count(&section.max_attempts, attempts));
         let (columns, statuses) = (&mut options.columns, &mut options.statuses);
         let names = [
             ("id", &mut columns.id),
@@ -54,7 +54,11 @@ impl Conversion<'_> {
             Some(rows) => settings.batch_rows = rows?.into(),
             None => settings.batch_growth = BATCH_GROWTH,
         }
-        settings.max_attempts = max_attempts?.into();
+        settings.max_attempts = match max_attempts {
+            Some(attempts) => attempts?.into(),
+            None => u32::MAX,
+        };
+        settings.flood_limit = dead_letter.policy.flood_limit;
         settings.limits = Window { records: limits.in_flight_records, bytes: limits.in_flight_bytes };
         settings.rate_limit = limits.rate;
         (settings.retry_initial, settings.retry_ceiling) = (retry.initial, retry.max);
@@ -96,8 +100,8 @@ impl Conversion<'_> {
             **name = given;
         }
         for (index, (key, name)) in names.iter().enumerate() {
-            // A status column may have one value for both `pending` and `processing`.
-            let may_be_equal = |other_key: &str| other_key == "pending" && *key == "processing";
+            // A status column may have one value for both `pending` and `processing`, or be the time of publishing.
+            let may_be_equal = |other: &str| [("pending", "processing"), ("status", "sent_at")].contains(&(other, key));
             let same = names[..index].iter().find(|other| other.1 == *name && !may_be_equal(other.0));
             if let Some((other, _)) = same {
                 self.error(section, format!("[config_conflict] {other} and {key} are both {name:?}; change one"));

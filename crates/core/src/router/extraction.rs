@@ -1,0 +1,86 @@
+//! Appends an outbox's JSON fields to each row, so that the rest of the router reads them like text columns.
+
+use std::borrow::Cow;
+
+use super::binding::{Binding, Slot};
+use super::column::Column;
+use super::event::Event;
+use super::json_field::{Found, JsonField, Source};
+use super::{Routed, Router, present};
+use crate::diagnostics::route_error::RouteError;
+use crate::diagnostics::row_error::RowError;
+use crate::protocol::pgoutput::Cell;
+
+/// The source of one appended column.
+#[derive(Debug)]
+pub(super) enum Extraction {
+    Json(Slot<Column>, JsonField),
+    /// The key of an outbox that has none.
+    Null,
+}
+
+impl Router {
+    /// Unstable. Returns where the value with this name comes from.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn source<'a>(&'a self, name: &'a str) -> Source<'a> {
+        if self.extensions.is_keyless && name == self.options.table_field_event_key {
+            return Source::Null;
+        }
+        let field = self.extensions.json_fields.iter().find(|field| field.name == name);
+        field.map_or(Source::Column(name), Source::Json)
+    }
+
+    /// Unstable. Returns whether the field with this name may be an object or an array.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reads_as_document(&self, name: &str) -> bool {
+        let containers = [&self.extensions.headers_column, &self.extensions.trace_column];
+        name == self.options.table_field_event_payload
+            || containers.iter().any(|column| column.as_deref() == Some(name))
+    }
+
+    pub(crate) fn appends_columns(&self) -> bool {
+        self.extensions.is_keyless || !self.extensions.json_fields.is_empty()
+    }
+
+    #[inline(never)]
+    pub(super) fn route_extended(
+        &self,
+        extractions: &[Extraction],
+        binding: &mut Binding,
+        event: &Event<'_>,
+    ) -> Result<Routed, RouteError> {
+        let mut values = Vec::with_capacity(extractions.len());
+        for extraction in extractions {
+            values.push(match extraction {
+                Extraction::Json(column, field) => self.extract(present(column)?, field, event)?,
+                Extraction::Null => None,
+            });
+        }
+        let mut cells = event.cells.to_vec();
+        cells.extend(values.iter().map(|value| value.as_deref().map_or(Cell::Null, Cell::Text)));
+        self.route_complete(binding, &Event { cells: &cells, ..*event })
+    }
+
+    fn extract<'a>(
+        &self,
+        column: &Column,
+        field: &JsonField,
+        event: &Event<'a>,
+    ) -> Result<Option<Cow<'a, [u8]>>, RowError> {
+        let name = &field.name;
+        let found = column.text(event)?.map_or(Ok(Found::Nothing), |text| field.read(text));
+        // A missing payload would otherwise become a tombstone, which deletes its key from a compacted topic.
+        let is_required = [&self.options.table_field_event_payload, &self.options.table_field_event_id].contains(&name);
+        let problem = match found {
+            Ok(Found::Scalar(value)) => return Ok(Some(value)),
+            Ok(Found::Container(value)) if self.reads_as_document(name) => return Ok(Some(value)),
+            Ok(Found::Nothing) if is_required => "[json_field_missing] has no value",
+            Ok(Found::Nothing | Found::Null) => return Ok(None),
+            Ok(Found::Container(_)) => "[json_field_invalid] has an object or an array instead of a single value",
+            Err(_) => "[json_field_invalid] is not valid JSON, so it has no value",
+        };
+        Err(column.error(&format!("{problem} for the field \"{name}\"")))
+    }
+}

@@ -1,0 +1,188 @@
+//! Keeps the outcomes of rows that cannot be changed for now, so that the other rows of their batch are not delayed.
+//!
+//! Another transaction may have locked a row, or a trigger or constraint may reject its update. Reads leave such a row
+//! out until its outcome is stored. If it was not published, they leave out the other rows of its key too.
+
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::poll::Outcomes;
+
+use super::PolledTable;
+use super::sql::{Sql, array};
+use super::write::{Unstored, Written, all_rows, arrays, parked_rows, sent_rows};
+use crate::client::error::Error;
+use crate::client::sql::Session;
+
+/// With more rows than these, the cause is not in single rows, and the whole write fails.
+const MAX_LOCKED: usize = 10_000;
+const MAX_REJECTED: usize = 16;
+
+/// The SQLSTATE classes of errors that a row's values or a trigger can cause.
+const ROW_ERROR_CLASSES: [&str; 7] = ["09", "22", "23", "27", "38", "44", "P0"];
+
+const MARK_SKIPPED: &str = "[poll_mark_skipped] published rows stay unsent although the relay marked or deleted them; \
+                            correct the trigger or rule on the outbox that skips the change";
+
+/// Why a write has failed as a whole.
+#[derive(Debug)]
+pub enum WriteError {
+    /// The statement failed.
+    Statement(Error),
+    /// Too many rows cannot be changed. The text is a message with a code.
+    TooManyRows(String),
+}
+
+/// The outcomes that wait, one row each.
+#[derive(Debug, Clone, Default)]
+pub struct HeldOutcomes {
+    locked: Vec<Outcomes>,
+    /// Each with the error of its last write.
+    rejected: Vec<(Outcomes, String)>,
+}
+
+impl HeldOutcomes {
+    /// Returns whether nothing waits.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.locked.is_empty() && self.rejected.is_empty()
+    }
+
+    /// Returns the IDs of the locked rows.
+    #[must_use]
+    pub fn locked_ids(&self) -> Vec<i64> {
+        self.locked.iter().flat_map(all_rows).map(|(id, _)| id).collect()
+    }
+
+    /// Returns why the first rejected row cannot be changed.
+    #[must_use]
+    pub fn rejection(&self) -> Option<&str> {
+        self.rejected.first().map(|(_, reason)| reason.as_str())
+    }
+
+    /// Returns all outcomes.
+    #[must_use]
+    pub fn outcomes(&self) -> Vec<Outcomes> {
+        self.iter().cloned().collect()
+    }
+
+    fn iter(&self) -> impl Iterator<Item = &Outcomes> {
+        self.locked.iter().chain(self.rejected.iter().map(|(outcome, _)| outcome))
+    }
+
+    /// Stores outcomes, and keeps those that cannot be stored. After an error, discard this value and repeat the write.
+    ///
+    /// # Errors
+    /// The statement failed, or too many rows cannot be changed.
+    pub async fn write(
+        &mut self,
+        table: &PolledTable,
+        session: &Session,
+        outcomes: &[Outcomes],
+    ) -> Result<Written, WriteError> {
+        let mut written = Written::default();
+        if self.attempt(table, session, outcomes, &mut written).await?.is_none() {
+            return Ok(written);
+        }
+        // Halve the rows until the rejected ones are alone.
+        let rows: Vec<Outcomes> = outcomes.iter().flat_map(split).collect();
+        let mut parts = vec![rows.as_slice()];
+        while let Some(part) = parts.pop() {
+            let Some(reason) = self.attempt(table, session, part, &mut written).await? else { continue };
+            match part {
+                [_] if self.rejected.len() == MAX_REJECTED => return Err(WriteError::TooManyRows(reason)),
+                [row] => self.rejected.push((row.clone(), reason)),
+                _ => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    parts.extend([second, first]);
+                }
+            }
+        }
+        Ok(written)
+    }
+
+    /// Tries again to store all outcomes, and returns those that still wait.
+    ///
+    /// # Errors
+    /// The statement failed, or too many rows cannot be changed.
+    pub async fn retry(&self, table: &PolledTable, session: &Session) -> Result<(Self, Written), WriteError> {
+        let mut remaining = Self::default();
+        let mut written = Written::default();
+        let rejected: Vec<Outcomes> = self.rejected.iter().map(|(outcome, _)| outcome.clone()).collect();
+        for outcomes in [&rejected, &self.locked].into_iter().filter(|outcomes| !outcomes.is_empty()) {
+            let more = remaining.write(table, session, outcomes).await?;
+            written.fenced.extend(more.fenced);
+            written.changed.extend(more.changed);
+        }
+        Ok((remaining, written))
+    }
+
+    /// Runs one write. Returns the error message if a row may have caused it.
+    async fn attempt(
+        &mut self,
+        table: &PolledTable,
+        session: &Session,
+        outcomes: &[Outcomes],
+        written: &mut Written,
+    ) -> Result<Option<String>, WriteError> {
+        let is_row_error = |state: &str| ROW_ERROR_CLASSES.iter().any(|class| state.starts_with(class));
+        let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty()).await {
+            Ok(result) => result,
+            Err(Unstored::Skipped) => return Ok(Some(MARK_SKIPPED.to_owned())),
+            Err(Unstored::Failed(error)) if error.sqlstate().is_some_and(is_row_error) => {
+                return Ok(Some(chain(&error)));
+            }
+            Err(Unstored::Failed(error)) => return Err(WriteError::Statement(error)),
+        };
+        written.fenced.extend(stored.fenced);
+        written.changed.extend(stored.changed);
+        if self.locked.len() + locked.len() > MAX_LOCKED {
+            let message =
+                format!("[poll_row_locked] other transactions have locked more than {MAX_LOCKED} unsent rows");
+            return Err(WriteError::TooManyRows(message));
+        }
+        if !locked.is_empty() {
+            locked.sort_unstable();
+            let is_locked = |row: &Outcomes| all_rows(row).iter().any(|(id, _)| locked.binary_search(id).is_ok());
+            self.locked.extend(outcomes.iter().flat_map(split).filter(is_locked));
+        }
+        Ok(None)
+    }
+
+    /// Returns the conditions, each starting with `AND`, that leave the held rows out of a read.
+    pub(super) fn exclusions(&self, sql: &Sql) -> String {
+        if self.is_empty() {
+            return String::new();
+        }
+        let Sql { table, key, columns, .. } = sql;
+        let (ids, versions) = arrays(&self.iter().flat_map(all_rows).collect::<Vec<_>>());
+        let is_held = sql.is_among(&format!("SELECT unnest({ids}), unnest({versions})"));
+        let unpublished = self.iter().filter(|row| row.sent.is_empty()).flat_map(all_rows).map(|(id, _)| id);
+        let blocked_keys = format!("SELECT {key} FROM {table} WHERE {} = ANY ({})", columns.id, array(unpublished));
+        format!("AND NOT ({is_held}) AND ({key} = ANY (ARRAY({blocked_keys}))) IS NOT TRUE")
+    }
+}
+
+/// Returns the outcome of each row on its own.
+fn split(outcomes: &Outcomes) -> Vec<Outcomes> {
+    let mut empty = Outcomes::default();
+    empty.bucket = outcomes.bucket;
+    empty.token = outcomes.token;
+    let mut rows = Vec::new();
+    for (id, version) in sent_rows(outcomes) {
+        let mut row = empty.clone();
+        row.sent.push(id);
+        row.sent_versions.push(version);
+        rows.push(row);
+    }
+    for (id, version) in parked_rows(outcomes) {
+        let mut row = empty.clone();
+        row.parked.push(id);
+        row.parked_versions.push(version);
+        rows.push(row);
+    }
+    for failed in &outcomes.failed {
+        let mut row = empty.clone();
+        row.failed.push(failed.clone());
+        rows.push(row);
+    }
+    rows
+}

@@ -1,0 +1,81 @@
+//! Finds the reasons why a table's IDs may not grow in the order of its inserts, which poll mode relies on.
+
+use walpost_core::diagnostics::finding::Finding;
+
+use super::PolledTable;
+use super::sql::{Sql, oid_of, with_partitions};
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::{Session, TextRow, field};
+
+/// Returns a warning about the first such reason. The setup reports a sequence that caches its values.
+pub(super) async fn finding(session: &Session, table: &PolledTable) -> Result<Option<Finding>, Error> {
+    let Some((problem, remedy)) = problem(session, table).await? else { return Ok(None) };
+    let message = format!("[poll_id_order] {problem}, so a key's events may be published out of order");
+    Ok(Some(Finding::warning(format!("outbox {}", table.outbox.table), message, remedy)))
+}
+
+async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(String, String)>, Error> {
+    let name = &table.options.columns.id;
+    let new_column = || "name a new column as the id under [poll.columns], and run: walpost init".to_owned();
+    let query = format!(
+        "WITH id AS (SELECT attrelid, attnum FROM pg_attribute WHERE attrelid IN ({tables}) AND attname::text = {column}),
+         used AS (
+             SELECT attrelid, objid AS oid FROM pg_depend JOIN id ON (refobjid, refobjsubid) = (attrelid, attnum)
+             WHERE classid = 'pg_class'::regclass AND deptype = 'i'
+             UNION
+             SELECT attrelid, refobjid FROM pg_attrdef JOIN id ON (adrelid, adnum) = (attrelid, attnum)
+             JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid)
+         SELECT seqrelid::regclass::text AS name, seqincrement AS increment, seqcycle AS cycles,
+             seqcache > 1 AND NOT EXISTS (SELECT FROM pg_depend WHERE objid = seqrelid AND refobjid = {outbox}) AS is_cached,
+             bool_or(attrelid = {outbox}) AS is_of_outbox,
+             has_sequence_privilege(seqrelid, 'SELECT, USAGE') AS is_readable
+         FROM pg_sequence JOIN used ON used.oid = seqrelid GROUP BY seqrelid, seqincrement, seqcycle, seqcache",
+        tables = with_partitions(&table.outbox.table),
+        outbox = oid_of(&table.outbox.table),
+        column = quote_literal(name)
+    );
+    let rows = session.query(&query, &[]).await?;
+    let default = table.shape.description.column(name).and_then(|column| column.default.as_deref());
+    let is_plain = default.is_none_or(|default| default.starts_with("nextval(") && default.ends_with("::regclass)"));
+    let row = match rows.as_slice() {
+        [row] if is_plain && field(row, "is_of_outbox")? => row,
+        [_, _, ..] => return Ok(Some((format!("column \"{name}\" is filled from several sequences"), new_column()))),
+        _ => return Ok(Some((format!("column \"{name}\" does not take its values from a sequence"), new_column()))),
+    };
+    let sequence: String = field(row, "name")?;
+    let increment: i64 = field(row, "increment")?;
+    let alter = |change: &str| format!("run ALTER SEQUENCE {sequence} {change}");
+    if increment != 1 {
+        // Hibernate and EF Core take a block of IDs with each value of such a sequence.
+        let problem =
+            format!("the sequence {sequence} has the increment {increment}, which suggests that writers choose IDs");
+        return Ok(Some((problem, new_column())));
+    }
+    if field(row, "cycles")? {
+        return Ok(Some((format!("the sequence {sequence} starts again at its end"), alter("NO CYCLE"))));
+    }
+    if field(row, "is_cached")? {
+        return Ok(Some((format!("the sequence {sequence} caches values"), alter("CACHE 1"))));
+    }
+    if field(row, "is_readable")?
+        && let Some(row) = highest_id_ahead_of(session, table, &sequence).await?
+    {
+        let problem = format!("the table has IDs that the sequence {sequence} has not reached");
+        let remedy = alter(&format!("RESTART {}", row.number::<i64>(0)?.saturating_add(1)));
+        return Ok(Some((problem, format!("let the sequence fill the column, and {remedy}"))));
+    }
+    Ok(None)
+}
+
+/// The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.
+async fn highest_id_ahead_of(session: &Session, table: &PolledTable, sequence: &str) -> Result<Option<TextRow>, Error> {
+    let Sql { table, columns, .. } = &table.sql;
+    let query = format!(
+        "SELECT highest FROM (SELECT max({}) AS highest FROM {table}) AS ids
+         WHERE highest > coalesce(pg_sequence_last_value({}::regclass), 0)",
+        columns.id,
+        quote_literal(sequence)
+    );
+    Ok(session.text_rows(&query).await?.pop())
+}

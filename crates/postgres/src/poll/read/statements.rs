@@ -1,0 +1,113 @@
+//! The statements of a read.
+
+use walpost_core::poll::Read;
+
+use super::{NO_HIDDEN_ROWS, Reader};
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::TextRow;
+use crate::poll::Columns;
+use crate::poll::sql::{Sql, array, buckets};
+
+/// The number of due rows that one statement makes ready in a bucket.
+const PROMOTED_ROWS: usize = 5000;
+
+impl Reader {
+    /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
+    fn cells(&self, due_time: Option<&str>) -> String {
+        let cell = |(index, name): (usize, &String)| match due_time {
+            Some(time) if self.table.options.due_column.as_ref() == Some(name) => format!("{time} AS walpost_{index}"),
+            _ => format!("{} AS walpost_{index}", quote_identifier(name)),
+        };
+        self.columns.iter().enumerate().map(cell).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the statement that claims rows. Its result is one small row, so it commits even if the instance freezes.
+    pub(super) fn claim(&self, read: &Read) -> String {
+        let sql @ Sql { table, is_open, columns, statuses, .. } = &self.table.sql;
+        let Columns { id, status, next_attempt_at: next, claim_token, .. } = columns;
+        let wanted = buckets(read.buckets.iter().copied());
+        let ready = sql.ready_rows();
+        let due = sql.due_rows();
+        let count = read.limit.records;
+        let processing = &statuses.processing;
+        let expiry = sql.next_attempt_at.after(self.table.options.settings.lease);
+        let keep_due_time = sql.keep_due_time();
+        // A row in another partition may have the same ID.
+        let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
+        format!(
+            "{NO_HIDDEN_ROWS};
+             WITH claimed AS (
+                 UPDATE {table} SET {status} = {processing}, {next} = {expiry},
+                     {claim_token} = pg_current_xact_id()::text::int8{keep_due_time}
+                 WHERE {is_available} AND {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
+                     SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+                     UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
+                     LIMIT {count}) AS picked))
+                 RETURNING {claim_token}, {next}
+             ) SELECT * FROM claimed LIMIT 1"
+        )
+    }
+
+    /// Returns the query for the rows of a claim, which all have the same token and expiry.
+    pub(super) fn claimed_rows(&self, read: &Read, claim: &TextRow) -> Result<String, Error> {
+        let Sql { table, bucket, is_timed, version, columns, .. } = &self.table.sql;
+        let Columns { id, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
+        let token: i64 = claim.number(0)?;
+        let expiry = quote_literal(claim.text(1).unwrap_or_default());
+        let wanted = array(read.buckets.iter().copied());
+        let cells = self.cells(None);
+        Ok(format!(
+            "SELECT {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, {cells} FROM {table}
+             WHERE {is_timed} AND {bucket} = ANY ({wanted}) AND {next} = {expiry} AND {claim_token} = {token}
+             ORDER BY 1, 4"
+        ))
+    }
+
+    /// Returns the statement for a read.
+    pub(super) fn statement(&self, read: &Read) -> String {
+        let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
+        let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
+        let wanted = buckets(read.buckets.iter().copied());
+        let ready = sql.ready_rows_where(&self.exclusions);
+        let due = sql.due_rows_where(&self.exclusions);
+        let count = read.limit.records;
+        let cells = self.cells(sql.due_time().as_deref());
+        let fields = format!(
+            "{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
+        );
+        let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
+        format!(
+            "SELECT walpost_bucket,
+                 CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
+                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_id END,
+                 NULL, found.*
+             FROM {wanted}, LATERAL (
+                 (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
+                 ORDER BY walpost_id) AS found"
+        )
+    }
+
+    pub(super) fn promote(&self, bucket: u8) -> String {
+        let sql @ Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
+        let keep_due_time = sql.keep_due_time();
+        let is_due = sql.is_due("clock_timestamp()");
+        format!(
+            "UPDATE {table} SET {next_attempt_at} = NULL{keep_due_time}
+             WHERE ({is_open} AND {is_due}) IS TRUE AND {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
+                 SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE SKIP LOCKED) AS due))",
+            buckets([bucket]),
+            sql.due_rows()
+        )
+    }
+
+    /// Returns a query for a text that changes with the name, type or enum labels of any column, and the table's OID.
+    pub(super) fn shape_query(&self) -> String {
+        format!(
+            "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, \
+                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum), attrelid \
+             FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped GROUP BY attrelid",
+            quote_literal(&quote_table(&self.table.outbox.table))
+        )
+    }
+}

@@ -1,0 +1,84 @@
+//! Releases parked rows, and counts the rows that block their keys.
+
+use std::time::Duration;
+
+use super::sql::Sql;
+use super::time::TimeColumn;
+use super::{Columns, PolledTable};
+use crate::client::error::Error;
+use crate::client::sql::Session;
+
+/// The number of parked rows that one sweep releases.
+const RELEASED_ROWS: usize = 5000;
+
+/// The result of a [sweep](walpost_core::poll::Request::Sweep).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Sweep {
+    /// The number of released rows. Unless it is 0, the next three numbers were not counted.
+    pub released: u64,
+    /// The number of dead rows.
+    pub dead: u64,
+    /// The number of parked rows.
+    pub parked: u64,
+    /// The number of rows that wait for another attempt.
+    pub retrying: u64,
+    /// The number of blocked keys.
+    pub blocked_keys: u64,
+    /// The age of the oldest row that is ready, if there is one and the table has a time column.
+    pub oldest_ready: Option<Duration>,
+    /// The same for the rows that wait for another attempt.
+    pub oldest_retrying: Option<Duration>,
+}
+
+impl PolledTable {
+    /// Releases the parked rows of each key whose first blocking row is parked, and counts the rows that remain.
+    ///
+    /// This needs no lease, because a row that stays parked still blocks the released rows after it. A key whose first
+    /// row is locked is skipped, because the next read would only park its other rows again.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
+        let sql @ Sql { table, key, may_block, is_parked, is_timed, is_dead, columns, .. } = &self.sql;
+        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
+        let Columns { id, next_attempt_at, .. } = columns;
+        let head = |condition: &str| {
+            format!(
+                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
+                sql.blocking_rows(condition)
+            )
+        };
+        let (first, next) = (head(&format!("{key} IS NOT NULL")), head(&format!("{key} > head.walpost_key")));
+        let parked = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked}"));
+        let statement = format!(
+            "WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next),
+             released AS (
+                 UPDATE {table} SET {next_attempt_at} = NULL WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY(
+                     SELECT walpost_id FROM head,
+                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
+                             FOR UPDATE SKIP LOCKED) AS parked
+                     WHERE walpost_is_parked
+                         AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first FOR UPDATE SKIP LOCKED)
+                     LIMIT {RELEASED_ROWS}))
+                 RETURNING 1)
+             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {is_dead}),
+                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
+                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
+             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
+            sql.oldest_ready_age(self.time.as_ref())
+        );
+        let row = session.text_row(&format!("{}; {statement}", sql.prepare_triggers)).await?;
+        let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
+        let age = |index| row.number(index).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        Ok(Sweep {
+            released: row.number(0)?,
+            dead,
+            parked,
+            retrying: all - dead - parked,
+            blocked_keys: row.number(4)?,
+            oldest_ready: age(5),
+            oldest_retrying: age(6),
+        })
+    }
+}

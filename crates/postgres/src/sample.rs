@@ -1,0 +1,164 @@
+//! Reads a bounded sample of a table's newest rows, however large the table is.
+
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::table::TableName;
+
+use crate::admin::inspect::Table;
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::Session;
+
+const MAX_ROWS: usize = 200;
+
+/// The sample ends with the row that brings its stored size to this.
+const MAX_STORED_BYTES: usize = 4 << 20;
+
+/// The same for the size of its text, which compression can make much larger.
+const MAX_TEXT_BYTES: usize = 32 << 20;
+
+/// The numbers of last pages to read. The larger one gets past pages whose rows were deleted.
+const LAST_PAGES: [i64; 2] = [128, 8192];
+
+/// The number of partitions to try, from the newest that has pages.
+const MAX_PARTITIONS: usize = 4;
+
+const TIME_LIMITS: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = '2s'";
+
+/// The text of each requested column, or `None` for NULL.
+pub type SampledRow = Vec<Option<String>>;
+
+/// Why no rows were read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unsampled {
+    /// The role lacks the SELECT privilege.
+    Denied,
+    /// The server's message, such as that of a timeout.
+    Failed(String),
+}
+
+/// Returns some columns of the newest rows that match `filter`, the newest first.
+///
+/// An index on an integer primary key or on `order_by` finds them. Without one, they are those of the last pages.
+///
+/// # Errors
+/// The session has ended.
+pub async fn newest_rows(
+    session: &Session,
+    name: &TableName,
+    shape: &Table,
+    columns: &[&str],
+    order_by: Option<&str>,
+    filter: Option<&str>,
+) -> Result<Result<Vec<SampledRow>, Unsampled>, Error> {
+    let sampler = Sampler { session, name, columns, filter: filter.unwrap_or("true") };
+    match sampler.read(shape, order_by).await {
+        Ok(rows) => Ok(Ok(rows)),
+        Err(error) if error.sqlstate() == Some("42501") => Ok(Err(Unsampled::Denied)),
+        Err(error) if error.sqlstate().is_some() && !session.is_closed() => Ok(Err(Unsampled::Failed(chain(&error)))),
+        Err(error) => Err(error),
+    }
+}
+
+struct Sampler<'a> {
+    session: &'a Session,
+    name: &'a TableName,
+    columns: &'a [&'a str],
+    filter: &'a str,
+}
+
+impl Sampler<'_> {
+    async fn read(&self, shape: &Table, order_by: Option<&str>) -> Result<Vec<SampledRow>, Error> {
+        let serial = match shape.identity.as_slice() {
+            [only] if shape.kind_of(only).is_some_and(Kind::is_integer) => Some(only.as_str()),
+            _ => None,
+        };
+        let indexed = self.indexed_columns().await?;
+        if let Some(column) = serial.into_iter().chain(order_by).find(|name| indexed.iter().any(|first| first == name))
+        {
+            let only = if shape.kind == 'p' { "" } else { "ONLY " };
+            let column = quote_identifier(column);
+            let table = format!("{only}{}", quote_table(self.name));
+            return self.select(&table, &format!("{column} IS NOT NULL"), &column).await;
+        }
+        for (table, pages) in self.tables_with_pages().await? {
+            for count in LAST_PAGES {
+                let first = (pages - count).max(0);
+                let rows = self.select(&format!("ONLY {table}"), &format!("ctid >= '({first},0)'"), "ctid").await?;
+                if !rows.is_empty() {
+                    return Ok(rows);
+                }
+                if first == 0 {
+                    break;
+                }
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    fn regclass(&self) -> String {
+        format!("{}::regclass", quote_literal(&quote_table(self.name)))
+    }
+
+    /// Returns the first column of each B-tree index that covers all rows.
+    async fn indexed_columns(&self) -> Result<Vec<String>, Error> {
+        let query = format!(
+            "SELECT attname FROM pg_index
+             JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
+             WHERE indrelid = {} AND indisvalid AND indpred IS NULL
+                 AND pg_index_column_has_property(indexrelid, 1, 'orderable')",
+            self.regclass()
+        );
+        let rows = self.session.text_rows(&format!("{TIME_LIMITS}; {query}")).await?;
+        Ok(rows.iter().filter_map(|row| row.text(0)).map(str::to_owned).collect())
+    }
+
+    /// Returns the table, or its newest partitions, with their numbers of pages.
+    async fn tables_with_pages(&self) -> Result<Vec<(String, i64)>, Error> {
+        let table = self.regclass();
+        let query = format!(
+            "SELECT format('%s.%I', relnamespace::regnamespace, relname),
+                 pg_relation_size(oid) / current_setting('block_size')::int8
+             FROM pg_class
+             WHERE oid = ANY (ARRAY(SELECT {table}::oid UNION SELECT relid FROM pg_partition_tree({table})))
+                 AND relkind = 'r' AND pg_relation_size(oid) > 0
+             ORDER BY oid DESC LIMIT {MAX_PARTITIONS}"
+        );
+        let rows = self.session.text_rows(&format!("{TIME_LIMITS}; {query}")).await?;
+        rows.iter().map(|row| Ok((row.text(0).unwrap_or_default().to_owned(), row.number(1)?))).collect()
+    }
+
+    async fn select(&self, table: &str, condition: &str, order: &str) -> Result<Vec<SampledRow>, Error> {
+        let mut selected = String::new();
+        let mut results = Vec::new();
+        let mut size = "0".to_owned();
+        for (index, name) in self.columns.iter().enumerate() {
+            selected += &format!(", {} AS walpost_{index}", quote_identifier(name));
+            results.push(format!("walpost_{index}"));
+            size += &format!(" + coalesce(pg_column_size(walpost_{index})::int8, 0)");
+        }
+        let statements = format!(
+            "{TIME_LIMITS};
+             SELECT {results} FROM (
+                 SELECT *, sum({size}) OVER earlier AS bytes_before FROM (
+                     SELECT {order} AS position{selected} FROM {table}
+                     WHERE {condition} AND ({filter}) ORDER BY {order} DESC LIMIT {MAX_ROWS}) AS newest
+                 WINDOW earlier AS (ORDER BY position DESC ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)) AS sized
+             WHERE coalesce(bytes_before, 0) < {MAX_STORED_BYTES} ORDER BY position DESC",
+            results = results.join(", "),
+            filter = self.filter
+        );
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        self.session
+            .visit(&statements, |row| {
+                if bytes < MAX_TEXT_BYTES {
+                    let texts: SampledRow = (0..row.len()).map(|index| row.text(index).map(str::to_owned)).collect();
+                    bytes += texts.iter().flatten().map(String::len).sum::<usize>();
+                    rows.push(texts);
+                }
+            })
+            .await?;
+        Ok(rows)
+    }
+}

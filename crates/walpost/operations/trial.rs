@@ -1,0 +1,229 @@
+//! Routes the newest rows of each outbox through its pipeline, without publishing them.
+//!
+//! The findings name columns, topics and rules, but never quote a payload.
+
+mod rows;
+pub(crate) mod statuses;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rows::Sample;
+use tokio::time::Instant;
+use walpost_core::connect::postgres_text::oid;
+use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::RouteError;
+use walpost_core::record::Record;
+use walpost_core::router::Router;
+use walpost_core::router::internal::Source;
+use walpost_core::router::outbox::Outbox;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication, Table};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::sample::{Unsampled, newest_rows};
+
+use super::{coverage, schema_check, tables};
+use crate::config::Settings;
+
+/// No further table is tried after this time, and no schema is awaited.
+const TIME_LIMIT: Duration = Duration::from_secs(2);
+
+/// The most topics, and the most causes of failure, that are listed for one outbox.
+const MAX_LISTED: usize = 10;
+
+/// The result of trying rows.
+#[derive(Debug, Default)]
+pub(crate) struct Trial {
+    pub(crate) findings: Vec<Finding>,
+    /// The topics that the rows need.
+    pub(crate) topics: BTreeSet<String>,
+}
+
+/// Tries the rows of each outbox that names a table, and returns the findings.
+pub(crate) async fn of_database(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    Ok(Trial::run(sql, settings).await?.findings)
+}
+
+impl Trial {
+    pub(crate) async fn run(sql: &sql::Session, settings: &Settings) -> Result<Self, PostgresError> {
+        let publications =
+            if settings.is_polling() { Vec::new() } else { coverage::publications(sql, settings).await? };
+        let deadline = Instant::now() + TIME_LIMIT;
+        let mut trial = Self::default();
+        for (index, outbox) in settings.outboxes().iter().enumerate() {
+            if index > 0 && Instant::now() > deadline {
+                let total = settings.outboxes().len();
+                let message = format!("[rows_not_tried] there was time to try the rows of {index} of {total} tables");
+                trial.findings.push(Finding::note("outboxes", message, ""));
+                break;
+            }
+            let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
+            let found = inspect::inspect_table(sql, &subject).await?.found;
+            let Some(shape) = found.filter(|shape| matches!(shape.kind, 'r' | 'p')) else { continue };
+            let table = TableTrial { settings, outbox, shape: &shape, subject: format!("outbox {}", outbox.table) };
+            trial.findings.extend(table.large_object());
+            match table.sample(sql, &publications).await? {
+                Ok(Some(sample)) => table.try_rows(&sample, deadline, &mut trial).await,
+                Ok(None) => {}
+                Err(unsampled) => trial.findings.push(table.not_tried(&unsampled)),
+            }
+        }
+        Ok(trial)
+    }
+}
+
+struct TableTrial<'a> {
+    settings: &'a Settings,
+    outbox: &'a Outbox,
+    shape: &'a Table,
+    subject: String,
+}
+
+impl TableTrial<'_> {
+    /// Hibernate stores a `@Lob` outside the table, where neither the WAL nor a poller reads it.
+    fn large_object(&self) -> Option<Finding> {
+        let description = &self.shape.description;
+        let column = description.column(&self.outbox.router.options().table_field_event_payload)?;
+        let message = format!(
+            "[payload_large_object] column \"{}\" has the type oid, so each record would hold the number of a large \
+             object instead of its content",
+            column.name
+        );
+        let remedy = "store the payload in a text, jsonb or bytea column";
+        (description.base_of(column.type_id) == oid::OID).then(|| Finding::error(&self.subject, message, remedy))
+    }
+
+    /// Reads the rows. Returns `None` if a column is missing or unusable, which other checks report.
+    async fn sample(
+        &self,
+        sql: &sql::Session,
+        publications: &[Publication],
+    ) -> Result<Result<Option<Sample<'_>>, Unsampled>, PostgresError> {
+        let Self { settings, outbox, shape, .. } = *self;
+        if !schema_check::of_outbox(outbox, shape, publications).is_empty() {
+            return Ok(Ok(None));
+        }
+        let mut columns = outbox.router.required_columns();
+        columns.extend(outbox.router.optional_columns());
+        columns.sort_unstable();
+        columns.dedup();
+        columns.retain(|column| schema_check::is_published(column, outbox, shape, publications));
+        let order_by = newest_first_by(settings, outbox, shape);
+        let filter = tables::row_filter(outbox, publications);
+        let rows = newest_rows(sql, &outbox.table, shape, &columns, order_by, filter.as_deref()).await?;
+        Ok(rows.map(|rows| Some(Sample { outbox, shape, columns, rows })))
+    }
+
+    fn not_tried(&self, unsampled: &Unsampled) -> Finding {
+        match unsampled {
+            Unsampled::Denied => {
+                let message = "[rows_not_tried] no rows were tried, because the role may not read the table";
+                Finding::note(&self.subject, message, "to try some, run this command as a role with SELECT on it")
+            }
+            Unsampled::Failed(reason) => {
+                Finding::warning(&self.subject, format!("[rows_not_tried] no rows were tried: {reason}"), "try again")
+            }
+        }
+    }
+
+    async fn try_rows(&self, sample: &Sample<'_>, deadline: Instant, trial: &mut Trial) {
+        if sample.rows.is_empty() {
+            let message = "[rows_not_tried] no rows were tried, because none were found";
+            return trial.findings.push(Finding::note(&self.subject, message, ""));
+        }
+        let mut topics = BTreeSet::new();
+        let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();
+        let mut waiting = None;
+        let mut passed = 0;
+        for result in sample.route(&self.outbox.router, deadline).await {
+            match result.and_then(|record| self.within_size_limit(record)) {
+                Ok(record) => {
+                    passed += 1;
+                    topics.insert(record.topic.to_string());
+                }
+                Err(RouteError::Rejected(error)) => {
+                    let cause = code::split(&error.reason).0.unwrap_or_default().to_owned();
+                    failures.entry(cause).or_insert((0, error.reason)).0 += 1;
+                }
+                Err(RouteError::Pending(pending)) => waiting = Some(pending),
+            }
+        }
+        let total = sample.rows.len();
+        let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
+        for (count, reason) in failures.into_values().take(MAX_LISTED) {
+            let message = format!("[rows_would_fail] {count} of the newest {total} rows would fail: {reason}");
+            trial.findings.push(Finding::new(severity, &self.subject, message, ""));
+        }
+        if let Some(pending) = waiting {
+            let message = format!("[rows_would_wait] some of the newest rows would wait: {}", pending.reason);
+            let severity = if pending.is_missing { severity } else { Severity::Warning };
+            trial.findings.push(Finding::new(severity, &self.subject, message, ""));
+        }
+        if passed > 0 {
+            let message = format!("[rows_tried] {passed} of the newest {total} rows would go to {}", listed(&topics));
+            trial.findings.push(Finding::note(&self.subject, message, ""));
+        }
+        trial.topics.extend(topics);
+        trial.findings.extend(self.unmatched_fields(sample));
+        trial.findings.extend(self.unmatched_rules(sample, deadline).await);
+    }
+
+    fn within_size_limit(&self, record: Record) -> Result<Record, RouteError> {
+        let parts = [&record.key, &record.value];
+        let bytes: usize = parts.into_iter().flatten().map(bytes::Bytes::len).sum();
+        match rows::size_limit(self.settings.sink()).filter(|limit| bytes > *limit) {
+            None => Ok(record),
+            Some(limit) => {
+                let reason = format!("[record_too_large] a record has {bytes} bytes, but message.max.bytes is {limit}");
+                Err(RowError::new(reason).into())
+            }
+        }
+    }
+
+    /// Warns about each JSON field that no row has, because a missing key or header fails no row.
+    fn unmatched_fields(&self, sample: &Sample<'_>) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for field in &self.outbox.router.extensions().json_fields {
+            if sample.values(Source::Json(field)).is_empty() {
+                let message = format!("[json_field_unmatched] none of the newest rows has the field {:?}", field.name);
+                findings.push(Finding::warning(&self.subject, message, "check its path in [outbox.json_fields]"));
+            }
+        }
+        findings
+    }
+
+    async fn unmatched_rules(&self, sample: &Sample<'_>, deadline: Instant) -> Vec<Finding> {
+        let Some((router, redactor)) = self.settings.redaction(&self.outbox.table) else { return Vec::new() };
+        // The pipeline may drop the headers that its rules match.
+        let unredacted = Router::of_connector(router.options().clone(), router.connector().clone()).ok();
+        let unredacted = unredacted.and_then(|plain| plain.with_extensions(router.extensions().clone()).ok());
+        let Some(unredacted) = unredacted else { return Vec::new() };
+        let records = sample.route(&unredacted, deadline).await;
+        let headers = records.iter().flatten().flat_map(|record| &record.headers);
+        let headers: Vec<&str> = headers.map(|header| &*header.name).collect();
+        let payloads = sample.values(router.source(&router.options().table_field_event_payload));
+        let warning = |rule| {
+            let message = format!("[redaction_unmatched] the rule for {rule} matches nothing in the newest rows");
+            Finding::warning(&self.subject, message, "check its spelling, unless only other events have that value")
+        };
+        redactor.unmatched_rules(&payloads, &headers).into_iter().map(warning).collect()
+    }
+}
+
+/// Returns the column whose index can find the newest rows.
+fn newest_first_by<'a>(settings: &'a Settings, outbox: &'a Outbox, shape: &'a Table) -> Option<&'a str> {
+    let id = settings.poll().columns.id.as_str();
+    let is_polled = settings.is_polling() && shape.kind_of(id).is_some_and(|kind| kind.is_integer());
+    if is_polled { Some(id) } else { tables::time_column(settings, outbox, shape, None).unwrap_or_default() }
+}
+
+fn listed(topics: &BTreeSet<String>) -> String {
+    let names: Vec<&str> = topics.iter().take(MAX_LISTED).map(String::as_str).collect();
+    match topics.len() {
+        1 => format!("the topic {}", names.join("")),
+        count if count <= MAX_LISTED => format!("the topics {}", names.join(", ")),
+        count => format!("the topics {} and {} more", names.join(", "), count - MAX_LISTED),
+    }
+}
