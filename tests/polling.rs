@@ -8,10 +8,13 @@ mod failures;
 mod hazards;
 mod identity;
 mod instances;
+mod isolation;
+mod json_fields;
 mod local_time;
 mod locks;
 mod monitoring;
 mod scheduled;
+mod states;
 mod switching;
 mod tables;
 

@@ -103,7 +103,7 @@ fn covers_an_outbox_that_is_added_later() {
 fn selects_rows_with_where_and_dead_letters_bad_ones() {
     let (mut rig, _) = events_rig("backfill_where");
     insert(&rig, "a", 5, "1 day");
-    rig.sql("UPDATE events SET headers = '[]', aggregateid = 'bad' WHERE id = 4");
+    rig.sql("UPDATE events SET headers = '[1]', aggregateid = 'bad' WHERE id = 4");
     rig.configure(|config| {
         let backfill = r#"{ order_by = ["created_at", "id"], where = "id > 2 -- comment" }"#;
         config.outbox_key("backfill", backfill).outbox_key("headers_column", r#""headers""#)

@@ -28,7 +28,7 @@ fn everything_works_through_pgbouncer_with_a_plain_role_and_no_logical_wal() {
     rig.call(&["status"]).assert_said(10, &["[poll_no_instance]"]);
 
     rig.write(1, 2000, 20);
-    rig.sql("UPDATE outbox SET headers = '[]' WHERE id = 1999; UPDATE outbox SET status = 'sent' WHERE id = 2000");
+    rig.sql("UPDATE outbox SET headers = '[1]' WHERE id = 1999; UPDATE outbox SET status = 'sent' WHERE id = 2000");
     let relays = [rig.start_polling(), rig.start_polling()];
     rig.wait_for_count("status = 'sent'", 1999);
     let status: serde_json::Value = serde_json::from_str(&rig.status_of(&relays[0], &["--json"]).output).unwrap();

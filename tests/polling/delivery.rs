@@ -142,7 +142,7 @@ fn unordered_instances_claim_each_row_once_and_take_over_expired_claims() {
     rig.sql(
         "UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = now() WHERE id = 1; \
          UPDATE outbox SET status = 'processing', claim_token = 1, next_attempt_at = '2999-01-01' WHERE id = 2; \
-         UPDATE outbox SET headers = '[]' WHERE id = 3",
+         UPDATE outbox SET headers = '[1]' WHERE id = 3",
     );
     let _relays = [rig.start_polling(), rig.start_polling()];
     rig.write(5, 5000, 1);

@@ -1,5 +1,6 @@
 //! The SQL function `walpost.enqueue`.
 
+use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_postgres;
 
 use super::Polling;
@@ -82,9 +83,47 @@ fn default_message_ids_are_time_ordered_uuids() {
 }
 
 #[test]
-fn init_reports_that_the_function_belongs_to_another_table() {
-    let rig = Polling::ready("enqueue_second");
+fn second_outbox_gets_its_own_function_and_never_redirects_the_first() {
+    let mut rig = Polling::ready("enqueue_second");
     rig.sql("CREATE SCHEMA old; ALTER TABLE outbox SET SCHEMA old");
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &["[enqueue_exists]"]);
-    rig.call(&["init", "--with-enqueue"]).assert_said(0, &["replaces the function"]);
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &["replaces the function"]);
+    let mut second = Rig::empty("enqueue_other");
+    second.add_table("public.invoices", "events", &[]);
+    let url = toml_string(&rig.database.url());
+    second.configure(|config| config.set("source", "url", &url).set("source", "mode", r#""poll""#));
+    second.call(&["init", "--with-outbox"]).assert_said(0, &["[enqueue_exists] … public.outbox"]);
+    second.call(&["init", "--with-enqueue"]).assert_said(4, &["[enqueue_exists] … enqueue_function"]);
+    second.configure(|config| config.outbox_key("enqueue_function", r#""enqueue_invoice""#));
+    second.call(&["init", "--with-enqueue"]).assert_success();
+    rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '1'), walpost.enqueue_invoice('invoice', 'k', 'E', '2')");
+    assert_eq!(rig.value("SELECT (SELECT payload FROM outbox) || (SELECT payload FROM invoices)"), "[1, 2]");
+    rig.configure(|config| config.outbox_key("enqueue_function", r#""json_text""#));
+    rig.call(&["check"]).assert_said(3, &["starts with enqueue"]);
+}
+
+#[test]
+fn takes_json_and_tombstones_and_rejects_what_could_not_be_published() {
+    let rig = Polling::ready("enqueue_forms");
+    rig.sql(
+        r#"SELECT walpost.enqueue('order', 'k', 'E', json_build_object('a', 1));
+           SELECT walpost.enqueue('order'::varchar, 'k'::varchar, 'E'::varchar, '2');
+           SELECT walpost.enqueue(aggregate_type => 'order'::text, aggregate_id => 'k', event_type => 'E', payload => '3');
+           SELECT walpost.enqueue('order', 'k', 'E', NULL, tombstone => true);
+           SELECT walpost.enqueue('order', 'k', 'E', '5', '{"event_type": "E", "correlation_id": "c"}')"#,
+    );
+    let stored = rig.value("SELECT json_agg(json_build_array(payload, headers) ORDER BY id)::jsonb FROM outbox");
+    assert_eq!(stored, r#"[[{"a": 1}, null], [2, null], [3, null], [null, null], [5, {"correlation_id": "c"}]]"#);
+    // Drivers encode a parameter by the type that the server infers for it.
+    let prepared = "PREPARE call AS SELECT walpost.enqueue($1, $2, $3, $4); \
+                    SELECT parameter_types FROM pg_prepared_statements";
+    assert_eq!(rig.value(prepared), "{text,text,text,jsonb}");
+    for (arguments, error) in [
+        ("'Shop::Order', 'k', 'E', '1'", "part of a topic name"),
+        ("'order', 'k', 'E', NULL::json", "payload must not be NULL"),
+        ("'order', 'k', 'E', '1', tombstone => true", "must have the payload NULL"),
+        (r#"'order', 'k', 'E', '1', '{"event_type": "F"}'"#, "contradicts the argument event_type"),
+    ] {
+        let failure = rig.database.psql(&format!("SELECT walpost.enqueue({arguments})")).unwrap_err().to_string();
+        assert!(failure.contains(error), "{arguments}: {failure}");
+    }
 }

@@ -64,7 +64,7 @@ fn locked_parked_row_keeps_its_successors_parked_without_rewriting_them() {
 fn other_policies_let_later_rows_overtake_or_stop_the_relay() {
     let mut rig = Polling::ready("poll_policies");
     rig.write(1, 5, 1);
-    rig.sql("UPDATE outbox SET headers = '[]' WHERE id = 3");
+    rig.sql("UPDATE outbox SET headers = '[1]' WHERE id = 3");
     rig.stop_at_bad_rows();
     rig.start().wait(LIMIT).unwrap().assert_said(7, &["[headers_invalid]", "row 3"]);
     assert_eq!(rig.value("SELECT string_agg(id::text, ',' ORDER BY id) FROM outbox WHERE status = 'pending'"), "3,4,5");

@@ -66,7 +66,7 @@ fn claimed_row_that_was_updated_or_rewritten_is_published_again() {
 #[test]
 fn row_that_was_corrected_after_its_read_does_not_become_dead() {
     let rig = Polling::ready("poll_id_corrected");
-    rig.sql(&format!("{}; UPDATE outbox SET headers = '[]'", insert(1)));
+    rig.sql(&format!("{}; UPDATE outbox SET headers = '[1]'", insert(1)));
     let _relay = start_until_mark(&rig);
     rig.sql("UPDATE outbox SET headers = NULL");
     rig.allow_marks();

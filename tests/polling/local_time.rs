@@ -32,7 +32,7 @@ fn poll_mode_reads_and_writes_local_time_east_and_west_of_utc() {
 
         rig.write(1, 2, 2);
         rig.sql(
-            "UPDATE outbox SET headers = '[]' WHERE id = 2; \
+            "UPDATE outbox SET headers = '[1]' WHERE id = 2; \
              SELECT walpost.enqueue('order', 'later', 'E', '3', not_before => now() + interval '20 minutes')",
         );
         let status: serde_json::Value = serde_json::from_str(&rig.call(&["status", "--json"]).output).unwrap();

@@ -43,7 +43,10 @@ fn lines_identify_the_row_and_the_context_becomes_a_header() {
     rig.set("log", "format", r#""json""#);
     rig.configure(|config| config.outbox_key("trace_column", r#""headers""#));
     let relay = rig.start();
-    let bad = rig.value("SELECT walpost.enqueue('no topic', 'a', 'Placed', '\"secret\"', correlation_id => 'c1')");
+    let bad = rig.value(
+        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, correlation_id) \
+         VALUES ('no topic', 'a', 'Placed', '\"secret\"', 'c1') RETURNING message_id",
+    );
     assert_eq!(event_fields(&relay, "row_dead", &bad), json!(["a", "c1", "Placed", 1]));
     rig.sql(&format!(r#"SELECT walpost.enqueue('order', 'b', 'Paid', '1', '{{"traceparent": "{PARENT}"}}')"#));
     rig.sql("SELECT walpost.enqueue('order', 'b', 'Paid', '2', not_before => now())");

@@ -17,7 +17,7 @@ fn due_time_is_the_record_timestamp_however_the_row_was_delayed() {
         rig.call(&["init", "--with-outbox"]).assert_success();
         // So many due rows are made ready before they are read. Row 60 fails, and parks those after it.
         rig.write(1, 100, 1);
-        rig.sql(&format!("{WAITED}; UPDATE outbox SET headers = '[]' WHERE id = 60"));
+        rig.sql(&format!("{WAITED}; UPDATE outbox SET headers = '[1]' WHERE id = 60"));
         let due = rig.value("SELECT floor(extract(epoch FROM max(next_attempt_at)) * 1000) FROM outbox");
         rig.write(101, 101, 1);
         let written = rig.value("SELECT floor(extract(epoch FROM max(occurred_at)) * 1000) FROM outbox");

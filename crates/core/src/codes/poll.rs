@@ -21,6 +21,8 @@ section! {
         "New rows get a status that the relay does not read. Set `pending` under `[poll.statuses]`.";
     POLL_STATUS_UNLISTED = "poll_status_unlisted":
         "Rows have a status that the relay ignores. List the table's values under `[poll.statuses]`.";
+    POLL_INDEX_UNUSED = "poll_index_unused":
+        "The indexes were built for other settings. Drop them, and run `walpost init`.";
     POLL_ID_ORDER = "poll_id_order": "The IDs may not grow in insertion order. Fill them from one plain sequence.";
     POLL_ROWS_UNORDERED = "poll_rows_unordered":
         "`init` numbers the existing rows in physical order. Set `outbox.time_column` first.";

@@ -42,6 +42,12 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         findings.extend(super::id_order::finding(session, table).await?);
     }
 
+    if !uses_ready_index(session, table).await? {
+        let message = "[poll_index_unused] the indexes were built for other settings, so each read scans the table";
+        let remedy = "stop all instances, drop the indexes whose names contain _walpost_, and run: walpost init";
+        findings.push(Finding::warning(&subject, message, remedy));
+    }
+
     for former in abandoned_tables(session, table).await? {
         let message = format!(
             "[poll_rows_left_behind] {former} has the outbox's indexes and unsent rows, but no relay has polled it; it \
@@ -123,6 +129,18 @@ async fn abandoned_tables(session: &Session, table: &PolledTable) -> Result<Vec<
         }
     }
     Ok(abandoned)
+}
+
+/// Asks the planner, for which that index is the only way to avoid a sort.
+async fn uses_ready_index(session: &Session, table: &PolledTable) -> Result<bool, Error> {
+    let Sql { table, bucket, is_ready, columns, .. } = &table.sql;
+    let explain = format!(
+        "SET LOCAL enable_sort = off; EXPLAIN SELECT FROM {table} WHERE {is_ready} ORDER BY {bucket}, {} LIMIT 1",
+        columns.id
+    );
+    let plan = session.text_rows(&explain).await?;
+    // The line for the order of several partitions starts with "Sort Key".
+    Ok(!plan.iter().filter_map(|row| row.text(0)).any(|line| line.contains("->  Sort ")))
 }
 
 async fn has_undated_schedule(session: &Session, table: &PolledTable) -> Result<bool, Error> {

@@ -1,6 +1,6 @@
 //! Turns the events of poll mode into log lines, metrics and health.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -132,7 +132,7 @@ impl Reporter {
             self.held(held, now);
         }
         let (statement, result) = match response {
-            Response::Retried(outcomes, written) => return self.changed_rows.record(outcomes, &written.changed, now),
+            Response::Retried(outcomes, written) => return self.retried(outcomes, written, now),
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
             Response::Read(read, hold) => {
                 self.report.hold.clone_from(hold);
@@ -225,18 +225,30 @@ impl Reporter {
         self.loss_log.record(values, now);
     }
 
+    /// Reports another attempt to store held outcomes, whose failures were logged at the first.
+    fn retried(&mut self, outcomes: &[Outcomes], written: &Written, now: Moment) {
+        self.changed_rows.record(outcomes, &written.changed, now);
+        for bucket in BTreeSet::from_iter(&written.fenced) {
+            let of_bucket = outcomes.iter().filter(|outcome| outcome.bucket == *bucket);
+            self.lease_lost(*bucket, of_bucket.map(|outcome| outcome.sent.len()).sum());
+        }
+    }
+
+    fn lease_lost(&mut self, bucket: u8, duplicates: usize) {
+        self.report.fenced_writes += 1;
+        tracing::warn!(
+            code = "lease_lost",
+            bucket,
+            duplicates,
+            "another instance took over a bucket and publishes its last rows again; if this recurs, raise poll.lease_ms"
+        );
+    }
+
     fn written(&mut self, outcomes: &[Outcomes], Written { fenced, changed }: &Written, now: Moment) {
         self.changed_rows.record(outcomes, changed, now);
         for Outcomes { bucket, sent, parked, failed, .. } in outcomes {
             if fenced.contains(bucket) {
-                self.report.fenced_writes += 1;
-                tracing::warn!(
-                    code = "lease_lost",
-                    bucket,
-                    duplicates = sent.len(),
-                    "another instance took over a bucket and publishes its last rows again; if this recurs, raise \
-                     poll.lease_ms"
-                );
+                self.lease_lost(*bucket, sent.len());
                 continue;
             }
             self.report.parked_rows += parked.len() as u64;

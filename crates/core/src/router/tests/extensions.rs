@@ -18,12 +18,14 @@ fn members_become_headers_but_cannot_replace_the_id() {
     let expected =
         [("id", Some(U)), ("a", Some("x\"y")), ("n", Some("1.50")), ("o", Some(r#"{"k": []}"#)), ("z", None)];
     assert_eq!(headers(&record.unwrap()), expected);
-    assert_eq!(headers(&with_headers(TEXT, None).unwrap()), [("id", Some(U))]);
+    for empty in [None, Some(""), Some(" "), Some("null"), Some("[]"), Some("{}")] {
+        assert_eq!(headers(&with_headers(TEXT, empty).unwrap()), [("id", Some(U))], "{empty:?}");
+    }
 }
 
 #[test]
 fn headers_that_are_not_an_object_fail_without_showing_the_value() {
-    for text in ["null", "[\"secret\"]", "\"secret\"", "secret", r#"{"secret\u0000": 1}"#] {
+    for text in ["7", "[\"secret\"]", "\"secret\"", "secret", r#"{"secret\u0000": 1}"#] {
         let reason = with_headers(JSON, Some(text)).unwrap_err().reason;
         assert!(reason.starts_with("[headers_invalid]") && !reason.contains("secret"), "{reason}");
     }

@@ -1,0 +1,100 @@
+//! The ways in which existing tables record their state and their order.
+
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{shared_kafka, shared_postgres};
+
+use super::Polling;
+use crate::rig::LIMIT;
+
+const EVENT_COLUMNS: &str = "aggregate_type text DEFAULT 'order', aggregate_id text DEFAULT 'k', payload text";
+
+fn with_table(label: &str, columns: &str) -> Polling {
+    let rig = Polling::empty_on(shared_postgres(), shared_kafka(), label, &[]);
+    rig.sql(&format!("CREATE TABLE outbox ({EVENT_COLUMNS}, {columns})"));
+    rig
+}
+
+#[test]
+fn boolean_or_time_says_which_rows_are_published() {
+    for (kind, set, is_set) in [("boolean", "true", "done"), ("timestamp", "now()", "done IS NOT NULL")] {
+        let mut rig = with_table("poll_flag", &format!("id serial PRIMARY KEY, done {kind}"));
+        rig.sql(&format!(
+            "INSERT INTO outbox (payload, done) SELECT n, CASE WHEN n <= 3 THEN {set} END FROM generate_series(1, 6) AS n"
+        ));
+        rig.set("poll.columns", "status", r#""done""#);
+        rig.init();
+        let _relay = rig.start_polling();
+        rig.wait_for_count(is_set, 6);
+        assert_eq!(rig.numbers(), [4, 5, 6]);
+        rig.sql("UPDATE outbox SET done = NULL WHERE id = 5");
+        rig.wait_for_count(is_set, 6);
+        assert_eq!(rig.numbers(), [4, 5, 6, 5]);
+        rig.sql("INSERT INTO outbox (aggregate_type) VALUES ('not valid')");
+        rig.wait_for_count("walpost_status = 'dead' AND done IS NULL", 1);
+        rig.call(&["prune", "--older-than", "published", "--yes"]).assert_success();
+        assert_eq!(rig.value("SELECT string_agg(id::text, ',') FROM outbox"), "7");
+    }
+}
+
+#[test]
+fn init_refuses_to_make_processed_rows_pending() {
+    let mut rig = with_table("poll_processed", "id serial PRIMARY KEY, processed_at timestamptz");
+    rig.sql("INSERT INTO outbox (payload, processed_at) VALUES (1, now())");
+    rig.set("poll.columns", "sent_at", r#""processed_at""#);
+    rig.call(&["init"]).assert_said(4, &[r#"[poll_rows_pending] … status = "processed_at""#]);
+    rig.set("poll.columns", "status", r#""processed_at""#);
+    rig.init();
+    rig.call(&["status"]).assert_said(10, &["0 pending"]);
+}
+
+#[test]
+fn init_numbers_existing_rows_by_their_time() {
+    let rig = with_table("poll_numbering", "created_at timestamptz DEFAULT clock_timestamp()");
+    rig.sql(
+        "INSERT INTO outbox (payload) VALUES (1), (2), (3); UPDATE outbox SET payload = payload WHERE payload = '1'",
+    );
+    rig.call(&["init"]).assert_said(0, &["numbers the rows"]);
+    rig.sql("INSERT INTO outbox (payload) VALUES (4)");
+    assert_eq!(rig.value("SELECT string_agg(payload, ',' ORDER BY id) FROM outbox"), "1,2,3,4");
+    assert!(!rig.call(&["check"]).output.says("[poll_id_order]"));
+}
+
+#[test]
+fn unlisted_statuses_fail_init_check_and_status() {
+    let mut rig = with_table("poll_unlisted", "id serial PRIMARY KEY, status varchar(20) NOT NULL");
+    let insert = "INSERT INTO outbox (payload, status) VALUES (1, 'SENT'), (2, 'PENDING')";
+    let finding = r#"[poll_status_unlisted] … 2 of the newest 2 rows … "PENDING" or "SENT""#;
+    rig.sql(insert);
+    rig.call(&["init"]).assert_said(4, &[finding]);
+    rig.sql("DELETE FROM outbox");
+    rig.init();
+    let relay = rig.start_polling();
+    rig.sql(insert);
+    rig.call(&["check"]).assert_said(5, &[finding]);
+    rig.status_of(&relay, &[]).assert_said(10, &[finding]);
+    relay.stop(LIMIT).unwrap().assert_success();
+    rig.set("poll", "statuses", r#"{ pending = "PENDING", sent = "SENT" }"#);
+    rig.call(&["init"]).assert_said(0, &["[poll_index_unused]"]);
+    rig.sql("DROP INDEX outbox_walpost_ready, outbox_walpost_timed, outbox_walpost_blocking");
+    assert!(!rig.call(&["init"]).output.says("[poll_index_unused]"));
+    rig.sql("INSERT INTO outbox (payload, status) VALUES (3, 'dead')");
+    rig.call(&["check"]).assert_said(0, &["[poll_keys_blocked]"]);
+}
+
+#[test]
+fn check_warns_of_everything_that_breaks_the_order_of_ids() {
+    let rig = with_table("poll_id_order", "id bigserial PRIMARY KEY");
+    rig.init();
+    assert!(!rig.call(&["check"]).output.says("[poll_id_order]"));
+    for (change, problem) in [
+        ("INSERT INTO outbox (id) VALUES (100)", "has not reached … RESTART 101"),
+        ("ALTER SEQUENCE outbox_id_seq CACHE 20 OWNED BY NONE", "caches values"),
+        ("ALTER SEQUENCE outbox_id_seq CYCLE", "NO CYCLE"),
+        ("ALTER SEQUENCE outbox_id_seq INCREMENT 50", "increment 50"),
+        ("ALTER TABLE outbox ALTER id SET DEFAULT -nextval('outbox_id_seq')", "does not take its values"),
+        ("ALTER TABLE outbox ALTER id DROP DEFAULT", "does not take its values"),
+    ] {
+        rig.sql(change);
+        rig.call(&["check"]).assert_said(0, &[&format!("[poll_id_order] … {problem}")]);
+    }
+}
