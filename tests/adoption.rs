@@ -4,6 +4,7 @@ mod archive;
 mod backfill;
 mod beside;
 mod erased;
+mod generated;
 mod proof;
 mod prune;
 mod reconcile;

@@ -291,7 +291,8 @@ impl FromStr for Target {
 enum Config {
     /// Inspect an outbox table and print a configuration for it
     ///
-    /// Guesses the columns for the ID, key, payload, topic and headers from their names. Changes nothing.
+    /// Recognises the tables of common libraries, and otherwise guesses the columns from their names, types and
+    /// values. Writes a DECIDE comment for what it cannot guess, and tries the newest rows. Changes nothing.
     #[command(
         after_long_help = "Example:\n  walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml"
     )]

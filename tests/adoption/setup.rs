@@ -60,7 +60,7 @@ fn config_new_names_what_it_cannot_find() {
         ("", None, "no table has \"outbox\" in its name"),
         ("CREATE TABLE outbox (id int); CREATE TABLE old_outbox ()", None, "several tables"),
         ("", Some("outbux"), "did you mean"),
-        ("", Some("outbox"), "holds the payload"),
+        (r#"CREATE TABLE "Events" ()"#, Some("public.Events"), r#"did you mean 'public."Events"'?"#),
     ] {
         rig.sql(sql);
         let arguments = [vec!["config", "new", "--url", &url], table.map_or(vec![], |table| vec!["--table", table])];

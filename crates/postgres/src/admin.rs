@@ -1,5 +1,6 @@
 //! Inspects and prepares the database: preflight checks, set-up and repair.
 
+pub(crate) mod discovery;
 pub mod failover;
 pub mod inspect;
 pub mod patroni;

@@ -5,6 +5,11 @@ pub mod destination {
     pub use crate::destination::*;
 }
 
+/// The tables of a database and the values of a column, for a generated configuration.
+pub mod discovery {
+    pub use crate::admin::discovery::*;
+}
+
 /// The events that nothing may publish.
 pub mod erased {
     pub use crate::erased::*;

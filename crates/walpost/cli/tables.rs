@@ -16,7 +16,7 @@ pub(super) struct NewConfig {
     /// A password in it is used, but not printed. PGPASSWORD works too.
     #[arg(long, value_name = "URL", env = "WALPOST_SOURCE__URL", hide_env_values = true)]
     url: String,
-    /// The outbox table [default: the only one with "outbox" in its name]
+    /// The outbox table [default: the only one with "outbox" in its name, or of a known library]
     #[arg(long, value_name = "SCHEMA.TABLE")]
     table: Option<String>,
     /// Kafka's bootstrap servers
@@ -25,12 +25,15 @@ pub(super) struct NewConfig {
     /// Also publish the rows that the table already holds
     #[arg(long)]
     backfill: bool,
+    /// Write a file for poll mode [default: only if wal_level is not logical]
+    #[arg(long)]
+    poll: bool,
 }
 
 impl NewConfig {
     pub(super) fn into_options(self) -> commands::NewConfig {
-        let Self { url, table, brokers, backfill } = self;
-        commands::NewConfig { url, table, brokers, with_backfill: backfill }
+        let Self { url, table, brokers, backfill, poll } = self;
+        commands::NewConfig { url, table, brokers, with_backfill: backfill, is_polling: poll }
     }
 }
 

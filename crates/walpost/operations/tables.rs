@@ -16,7 +16,8 @@ use crate::config::Settings;
 use crate::operations::schema_check;
 
 /// The usual names of a column that holds the insert time, in order of preference, as [`find_column`] compares them.
-const TIME_COLUMNS: [&str; 9] = [
+/// Add names only at the end, so that a running relay keeps its time column.
+const TIME_COLUMNS: [&str; 19] = [
     "createdat",
     "insertedat",
     "occurredat",
@@ -26,6 +27,16 @@ const TIME_COLUMNS: [&str; 9] = [
     "created",
     "eventtime",
     "timestamp",
+    "occurredonutc",
+    "occurredatutc",
+    "createdatutc",
+    "createdonutc",
+    "createddate",
+    "creationdate",
+    "insertedon",
+    "eventtimestamp",
+    "addedat",
+    "added",
 ];
 
 /// An outbox table that the role can read.

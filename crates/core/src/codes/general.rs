@@ -36,7 +36,7 @@ section! {
     CONFIG_REFERENCE_INVALID = "config_reference_invalid": "A `${…}` reference is malformed.";
     CONFIG_FILE_UNREADABLE = "config_file_unreadable": "A file that the configuration names cannot be read.";
     CONFIG_IMPORT_UNDECIDED = "config_import_undecided":
-        "An imported option is unresolved. Follow its `DECIDE` comment.";
+        "An imported or generated option is unresolved. Follow its `DECIDE` comment.";
     CONFIG_TOO_MANY_ERRORS = "config_too_many_errors": "Validation stopped after 100 errors.";
     CONFIG_SECRET_EXPOSED = "config_secret_exposed":
         "Other users can read a file that holds a password. Run `chmod 600`.";

@@ -66,7 +66,11 @@ section! {
     READ_STALLED = "read_stalled":
         "walpost ended a read of the outbox, because the sink accepts nothing. A backfill resumes by itself.";
     COLUMN_NOT_GUESSED = "column_not_guessed":
-        "`config new` found no column with a usual name. Write the router by hand.";
+        "`config new` cannot guess a column, a topic or a status value. Follow the `DECIDE` comment in its output.";
+    OUTBOX_NOT_PUBLISHABLE = "outbox_not_publishable":
+        "The table belongs to a library that keeps no plain events in it. Write events to a separate outbox.";
+    POLL_MODE_CHOSEN = "poll_mode_chosen":
+        "`config new` wrote a file for poll mode, because `wal_level` is not `logical`.";
     TIME_COLUMN_NEEDED = "time_column_needed":
         "The table has no time column with a usual name. Set `outbox.time_column`.";
     TIME_COLUMN_INVALID = "time_column_invalid": "The named time column is missing or not a timestamp. Choose another.";

@@ -80,7 +80,8 @@ section! {
     SERVER_IS_STANDBY = "server_is_standby": "The server is a standby. Connect to the primary.";
     POOLER_DETECTED = "pooler_detected":
         "`source.url` points at a connection pooler. Connect directly, or use poll mode.";
-    WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical": "`wal_level` is not `logical`. Set it and restart PostgreSQL.";
+    WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical":
+        "`wal_level` is not `logical`. Set it and restart PostgreSQL, or use poll mode.";
     WAL_RETENTION_UNLIMITED = "wal_retention_unlimited":
         "`max_slot_wal_keep_size` is unlimited, so an outage can fill the disk. `walpost check` warns; `walpost run` \
          logs it at INFO.";

@@ -110,7 +110,8 @@ pub fn encoding(name: &str) -> Option<Finding> {
 pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
     let message =
         format!("[wal_level_not_logical] wal_level is {}, which does not allow logical decoding", server.wal_level);
-    let remedy = "run ALTER SYSTEM SET wal_level = logical and restart PostgreSQL";
+    let remedy = "run ALTER SYSTEM SET wal_level = logical and restart PostgreSQL, or use poll mode, which needs \
+                  neither: walpost config new --poll --url URL";
     (server.wal_level != "logical").then(|| Finding::error("wal_level", message, remedy))
 }
 

@@ -72,8 +72,10 @@ pub(super) fn connector<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, run
 /// Validates the router options, individually and in combination with the connector options.
 pub(super) fn router<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>, connector: Connector) -> Validation<Router> {
     let pairs: Vec<_> = pairs.collect();
-    let parsed = Options::from_pairs(pairs.iter().copied())
-        .map_err(|errors| with_variable_hints(to_issues(with_topic_errors(errors, &pairs, &connector)), &pairs))?;
+    let parsed = Options::from_pairs(pairs.iter().copied()).map_err(|errors| {
+        let errors = to_issues(with_topic_errors(errors, &pairs, &connector));
+        explain_undecided(with_variable_hints(errors, &pairs), &[])
+    })?;
     let router = Router::of_connector(parsed.options, connector)
         .map_err(|errors| with_variable_hints(to_issues(errors), &pairs))?;
     if let Some(reason) = router_checks::illegal_topic(router.options()) {
@@ -126,15 +128,17 @@ fn with_combination_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)],
     errors
 }
 
-/// Replaces the "unknown option" error with a specific one for each option that `walpost import` left undecided.
+/// Returns the error for the line below a DECIDE comment of `walpost import` or `walpost config new`.
+pub(super) fn undecided(option: &str) -> String {
+    format!("[config_import_undecided] {option} needs your decision; follow its DECIDE comment, then delete this line")
+}
+
+/// Replaces the "unknown option" error with a specific one for each option that is left undecided.
 fn explain_undecided(mut errors: Vec<Issue>, pairs: &[(&str, &str)]) -> Vec<Issue> {
     for Issue { key, reason } in &mut errors {
         let pair = pairs.iter().find(|(name, _)| key.as_deref() == Some(name));
         if let Some(option) = key.as_deref().and_then(|key| key.strip_prefix(options::DECIDE_PREFIX)) {
-            *reason = format!(
-                "[config_import_undecided] {option} could not be imported automatically; follow its DECIDE comment, \
-                 then delete this line"
-            );
+            *reason = undecided(option);
         } else if let Some(entry) = pair.and_then(|(name, value)| options::to_decide(name, value)) {
             *reason = format!(
                 "walpost does not support this Debezium option: {} Decide what consumers should receive without it, \

@@ -84,9 +84,9 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "57P01" | "57P02" | "57P03" => Class::ShuttingDown,
         "55006" if phase == Phase::Query => Class::Transient,
         "55006" => Class::SlotBusy,
-        "55000" if error.message.contains("wal_level") => {
-            Class::NeedsOperator("set wal_level = logical and restart PostgreSQL")
-        }
+        "55000" if error.message.contains("wal_level") => Class::NeedsOperator(
+            "set wal_level = logical and restart PostgreSQL, or use poll mode: walpost config new --poll --url URL",
+        ),
         // The database has ALLOW_CONNECTIONS false, usually for maintenance.
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
         "55000" if phase == Phase::Query => {

@@ -18,6 +18,7 @@ use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
 use crate::config::value::{Properties, Property, Text};
 use crate::config::{table_name, time_zone};
+use crate::debezium::options::DECIDE_PREFIX;
 
 type Key = Field<Option<Text>>;
 
@@ -247,7 +248,10 @@ impl Conversion<'_> {
         let properties = &section.value.0;
         for property in properties.iter().filter(|property| names.iter().all(|(name, _)| *name != property.name)) {
             let valid = names.map(|(name, _)| name).join(", ");
-            let reason = format!("[config_unknown_key] unknown key; the valid keys are {valid}");
+            let reason = match property.name.strip_prefix(DECIDE_PREFIX) {
+                Some(option) => adapters::undecided(option),
+                None => format!("[config_unknown_key] unknown key; the valid keys are {valid}"),
+            };
             self.findings.error(format!("{}.{}", section.key, property.name), property.place, reason);
         }
         names.map(|(name, is_required)| {

@@ -1,0 +1,111 @@
+//! Reads what `walpost config new` needs to find an outbox and to describe its columns.
+
+use tokio_postgres::Row;
+use walpost_core::table::TableName;
+
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_table};
+use crate::client::sql::{Session, field};
+
+/// The most values that [`values`] returns. A status column has far fewer.
+const MAX_VALUES: usize = 30;
+
+/// How many rows [`values`] reads from the start of a table.
+const MAX_ROWS: usize = 200_000;
+
+const TABLES: &str = "
+SELECT n.nspname::text AS schema, c.relname::text AS name,
+       ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped) AS columns
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence <> 't'
+  AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'walpost')
+ORDER BY 1, 2";
+
+const SERIAL_COLUMN: &str = "
+SELECT a.attname::text AS name
+FROM pg_attribute a
+JOIN pg_class c ON c.oid = a.attrelid
+JOIN pg_namespace n ON n.oid = c.relnamespace
+LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
+WHERE n.nspname = $1::text AND c.relname = $2::text AND NOT a.attisdropped
+  AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
+  AND (a.attidentity <> '' OR pg_get_expr(d.adbin, d.adrelid) LIKE 'nextval(%')
+ORDER BY a.attnum
+LIMIT 1";
+
+const CONSTRAINTS: &str = "
+SELECT pg_get_expr(k.conbin, k.conrelid) AS value
+FROM pg_constraint k
+JOIN pg_class c ON c.oid = k.conrelid
+JOIN pg_namespace n ON n.oid = c.relnamespace
+JOIN pg_attribute a ON a.attrelid = k.conrelid AND k.conkey = ARRAY[a.attnum]
+WHERE k.contype = 'c' AND n.nspname = $1::text AND c.relname = $2::text AND a.attname = $3::text";
+
+/// A table and the names of its columns.
+#[derive(Debug, Clone)]
+pub struct Listed {
+    /// The table.
+    pub name: TableName,
+    /// Its columns.
+    pub columns: Vec<String>,
+}
+
+/// What is known about the values of a column.
+#[derive(Debug, Clone, Default)]
+pub struct Values {
+    /// The distinct values in the first rows, as text.
+    pub used: Vec<String>,
+    /// The CHECK constraints that read only this column.
+    pub constraints: Vec<String>,
+}
+
+/// Returns the users' tables, without partitions and temporary tables.
+///
+/// # Errors
+/// The session has ended.
+pub async fn tables(session: &Session) -> Result<Vec<Listed>, Error> {
+    let listed = |row: &Row| {
+        let name = TableName { schema: field(row, "schema")?, table: field(row, "name")? };
+        Ok(Listed { name, columns: field(row, "columns")? })
+    };
+    session.query(TABLES, &[]).await?.iter().map(listed).collect()
+}
+
+/// Returns the server's `wal_level`.
+///
+/// # Errors
+/// The session has ended.
+pub async fn wal_level(session: &Session) -> Result<String, Error> {
+    field(&session.query_one("SELECT current_setting('wal_level') AS level", &[]).await?, "level")
+}
+
+/// Returns the first integer column that a sequence fills.
+///
+/// # Errors
+/// The session has ended.
+pub async fn serial_column(session: &Session, table: &TableName) -> Result<Option<String>, Error> {
+    let rows = session.query(SERIAL_COLUMN, &[&table.schema, &table.table]).await?;
+    rows.first().map(|row| field(row, "name")).transpose()
+}
+
+/// Returns the values of a status column. They come from the start of the table, where a sample of the newest rows
+/// does not look. If the server refuses that read, only the constraints are returned.
+///
+/// # Errors
+/// The session has ended.
+pub async fn values(session: &Session, table: &TableName, column: &str) -> Result<Values, Error> {
+    let texts = |rows: &[Row]| rows.iter().map(|row| field(row, "value")).collect::<Result<Vec<String>, Error>>();
+    let constraints = texts(&session.query(CONSTRAINTS, &[&table.schema, &table.table, &column]).await?)?;
+    let query = format!(
+        "SELECT value FROM (SELECT {}::text AS value FROM {} LIMIT {MAX_ROWS}) AS first_rows
+         WHERE value IS NOT NULL GROUP BY value ORDER BY count(*) DESC, value LIMIT {MAX_VALUES}",
+        quote_identifier(column),
+        quote_table(table)
+    );
+    let used = match session.query(&query, &[]).await {
+        Ok(rows) => texts(&rows)?,
+        Err(error) if error.sqlstate().is_some() && !session.is_closed() => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    Ok(Values { used, constraints })
+}

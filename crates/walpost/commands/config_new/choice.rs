@@ -1,0 +1,88 @@
+//! Finds the outbox table among the tables of the database.
+
+use walpost_core::table::TableName;
+use walpost_postgres::admin::inspect::{self, OutboxSubject, Table};
+use walpost_postgres::client::sql::Session;
+use walpost_postgres::internal::discovery::{self, Listed};
+
+use super::library::Library;
+use super::{guess, usage};
+use crate::commands::hint;
+use crate::config::table_name;
+use crate::debezium::import::tables;
+use crate::exit::CommandError;
+use crate::operations::setup::SetupError;
+
+/// Parts of the names of tables that have the columns of a library's outbox, but another purpose.
+const NOT_OUTBOXES: [&str; 3] = ["inbox", "received", "archive"];
+
+/// Parses the value of `--table`.
+pub(super) fn parse(name: &str) -> Result<TableName, CommandError> {
+    let parsed = table_name::parse(name).map_err(|reason| usage(format!("--table is invalid: {reason}")))?;
+    Ok(parsed.name)
+}
+
+pub(super) fn sql_name(name: &TableName) -> String {
+    tables::sql_name([name.schema.as_str(), name.table.as_str()])
+}
+
+/// Inspects the named table, or the only one that looks like an outbox.
+pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<(TableName, Table), SetupError> {
+    let all = discovery::tables(sql).await?;
+    let name = match name {
+        Some(name) => name,
+        None => choose(&all)?,
+    };
+    let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
+    let inspected = inspect::inspect_table(sql, &subject).await?;
+    if let Some(table) = inspected.found {
+        return Ok((name, table));
+    }
+    let is_nearest = |other: &&Listed| {
+        let plain = format!("{}.{}", other.name.schema, other.name.table);
+        inspected.nearest.as_ref() == Some(&plain)
+    };
+    let nearest = all.iter().find(is_nearest).map(argument).or_else(|| inspected.nearest.clone());
+    let hint = nearest.map_or("correct --table".to_owned(), |nearest| format!("did you mean {nearest}?"));
+    Err(usage(format!("[outbox_table_missing] the table {name} does not exist; {hint}")).into())
+}
+
+/// Returns a table's name as the value of `--table` in a shell.
+fn argument(table: &Listed) -> String {
+    hint::quoted(&sql_name(&table.name))
+}
+
+fn choose(all: &[Listed]) -> Result<TableName, CommandError> {
+    let is_named = |table: &Listed, part: &str| table.name.table.to_lowercase().contains(part);
+    let library = |table: &Listed| {
+        let has_other_purpose = NOT_OUTBOXES.iter().any(|part| is_named(table, part));
+        Library::of(table.columns.iter().map(String::as_str)).filter(|_| !has_other_purpose)
+    };
+    let mut candidates: Vec<&Listed> = all.iter().filter(|table| is_named(table, "outbox")).collect();
+    if candidates.is_empty() {
+        candidates = all.iter().filter(|table| library(table).is_some()).collect();
+    }
+    // Libraries keep their locks and offsets in tables with similar names.
+    let holds_events = |table: &&Listed| match library(table) {
+        Some(library) => library.refusal.is_none(),
+        None => table.columns.iter().any(|column| guess::is_payload_name(column)),
+    };
+    if candidates.iter().any(holds_events) {
+        candidates.retain(holds_events);
+    }
+    match candidates.as_slice() {
+        [only] => Ok(only.name.clone()),
+        [] => Err(usage(
+            "[outbox_table_missing] cannot find the outbox: no table has \"outbox\" in its name, or the columns of a \
+             known library; name it with --table, or see docs/tutorial.md to create one"
+                .to_owned(),
+        )),
+        several => {
+            let names: Vec<String> = several.iter().take(5).copied().map(argument).collect();
+            Err(usage(format!(
+                "cannot choose the outbox: several tables look like one; add --table with a name such as {}",
+                names.join(" or ")
+            )))
+        }
+    }
+}
