@@ -19,7 +19,7 @@ mod wal_row;
 use bytes::Bytes;
 pub use matching::DeadLetteredRows;
 pub use reference::{Keep, Reference};
-pub(crate) use wal_row::{KeyTexts, RowFields};
+pub(crate) use wal_row::KeyTexts;
 pub use wal_row::{RowLayout, WalRow};
 
 use crate::position::{Identity, Place};

@@ -28,6 +28,7 @@ mod json_field;
 mod options;
 pub mod outbox;
 mod placement;
+pub(crate) mod row_fields;
 mod topic;
 pub mod transform;
 

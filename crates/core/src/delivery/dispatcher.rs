@@ -195,7 +195,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Builds the dead letter for a row that is being dead-lettered.
     pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        let dead_letter = row.dead_letter_by(&self.dlq.fields, *identity, cause, made.as_ref().ok().cloned());
+        let dead_letter = self.dlq.fields.dead_letter(row, *identity, cause, made.as_ref().ok().cloned());
         Some(dead_letter.stored_as(self.dlq.policy.keep))
     }
 

@@ -48,12 +48,12 @@ pub(crate) use unparking::KeyStatus;
 
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::dlq::RowFields;
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, KeyTexts, Marked, ParkingKey, Policy, Request, WalRow,
 };
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
+use crate::router::row_fields::RowFields;
 use crate::table::TableName;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
@@ -181,7 +181,7 @@ impl DlqTracker {
         if self.open.keys.is_empty() || !self.policy.is_parking() {
             return None;
         }
-        self.open.keys.get(&row.head.table)?.get(&row.key_texts(&self.fields)?)
+        self.open.keys.get(&row.head.table)?.get(&self.fields.key_texts(row)?)
     }
 
     /// Returns an error if dead-lettering this row would exceed a DLQ limit.
@@ -206,7 +206,7 @@ impl DlqTracker {
         let waits_for_earlier = cause.is_root() || self.key_entries(row).is_some_and(|entries| entries.is_late);
         // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
         let copy = |text: bytes::Bytes| bytes::Bytes::copy_from_slice(&text);
-        let texts = row.key_texts(&self.fields).map(|(route, key)| (route.map(copy), copy(key)));
+        let texts = self.fields.key_texts(row).map(|(route, key)| (route.map(copy), copy(key)));
         let key = texts.map(|(route, key)| ParkingKey { table: row.head.table.clone(), route, key });
         let is_root = cause.is_root();
         let footprint =

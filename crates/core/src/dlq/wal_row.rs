@@ -10,9 +10,6 @@ use super::{Cause, DeadLetter, Keep, ParkingKey, Row};
 use crate::position::Identity;
 use crate::protocol::pgoutput::{Cell, Message};
 use crate::record::Record;
-use crate::router::Options;
-use crate::router::internal::Source;
-use crate::router::outbox::{Outbox, Outboxes};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -48,74 +45,39 @@ pub struct WalRow {
 /// The raw text of a row's route and key columns, which together determine parking.
 pub(crate) type KeyTexts = (Option<Bytes>, Bytes);
 
-/// Finds the ID, route and key of a row inside the columns that its [`RowLayout`] names, for outboxes with JSON fields.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct RowFields(Option<Outboxes>);
-
-impl RowFields {
-    pub(crate) fn new(outboxes: &Outboxes) -> Self {
-        let has_fields = outboxes.iter().any(|outbox| outbox.router.appends_columns());
-        Self(has_fields.then(|| Arc::clone(outboxes)))
-    }
-
-    fn outbox(&self, table: &TableName) -> Option<&Outbox> {
-        let outboxes = self.0.as_ref()?;
-        let by_pattern = || outboxes.iter().find(|outbox| outbox.matches(&table.schema, &table.table));
-        outboxes.iter().find(|outbox| outbox.table == *table).or_else(by_pattern)
-    }
-
-    /// Returns the value that an option names, given the text of its column.
-    fn value(&self, table: &TableName, option: fn(&Options) -> &str, text: Option<Bytes>) -> Option<Bytes> {
-        let Some(outbox) = self.outbox(table) else { return text };
-        match outbox.router.source(option(outbox.router.options())) {
-            Source::Column(_) => text,
-            source => source.value(&text?).map(|value| value.into_owned().into()),
-        }
-    }
-}
-
 impl WalRow {
     /// Returns the route and key text, or `None` if the key is NULL.
-    pub(crate) fn key_texts(&self, fields: &RowFields) -> Option<KeyTexts> {
+    pub(crate) fn key_texts(&self) -> Option<KeyTexts> {
         let [key, route] = self.texts([self.head.key, self.head.route]);
-        let key = fields.value(&self.head.table, |options| &options.table_field_event_key, key)?;
-        let route = fields.value(&self.head.table, |options| &options.route_by_field, route);
-        Some((route, key))
+        Some((route, key?))
     }
 
     /// Returns the text of the column for the `id` header, to identify the row in messages. Truncates long values.
     #[must_use]
     pub fn event_id(&self) -> Option<String> {
-        self.event_id_by(&RowFields::default())
+        self.id_text().map(|id| Self::shortened_id(&id))
     }
 
-    pub(crate) fn event_id_by(&self, fields: &RowFields) -> Option<String> {
+    pub(crate) fn id_text(&self) -> Option<Bytes> {
         let [id] = self.texts([self.head.id]);
-        let id = fields.value(&self.head.table, |options| &options.table_field_event_id, id)?;
-        Some(String::from_utf8_lossy(&id).chars().take(MAX_EVENT_ID_CHARS).collect())
+        id
+    }
+
+    pub(crate) fn shortened_id(id: &[u8]) -> String {
+        String::from_utf8_lossy(id).chars().take(MAX_EVENT_ID_CHARS).collect()
     }
 
     /// Builds the dead letter for this row.
     #[must_use]
     pub fn to_dead_letter(&self, identity: Identity, cause: Cause, record: Option<Record>) -> DeadLetter {
-        self.dead_letter_by(&RowFields::default(), identity, cause, record)
-    }
-
-    pub(crate) fn dead_letter_by(
-        &self,
-        fields: &RowFields,
-        identity: Identity,
-        cause: Cause,
-        record: Option<Record>,
-    ) -> DeadLetter {
         let table = self.head.table.clone();
-        let parking_key = self.key_texts(fields).map(|(route, key)| ParkingKey { table: table.clone(), route, key });
+        let parking_key = self.key_texts().map(|(route, key)| ParkingKey { table: table.clone(), route, key });
         DeadLetter {
             identity,
             commit_time: self.commit_time,
             table,
             parking_key,
-            event_id: self.event_id_by(fields),
+            event_id: self.event_id(),
             cause,
             record,
             row: self.row(),

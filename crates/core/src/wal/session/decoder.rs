@@ -447,7 +447,7 @@ impl Decoder {
         if let Some(fault) = error {
             if self.on_bad_row == OnBadRow::Stop {
                 let table = row.head.table.clone();
-                let event_id = row.event_id_by(&self.catalog.row_fields());
+                let event_id = self.catalog.row_fields().event_id(row);
                 return Err(SessionError::Row { table, identity, event_id, fault: fault.clone() });
             }
             self.counters.bad_rows += 1;

@@ -182,8 +182,8 @@ impl Session {
             return EventLabel::default();
         };
         let of_row = match origin {
-            Origin::Log(row) => EventLabel::of_dead_letter(&row.dead_letter_by(
-                &self.dispatcher.dlq.fields,
+            Origin::Log(row) => EventLabel::of_dead_letter(&self.dispatcher.dlq.fields.dead_letter(
+                row,
                 *identity,
                 dlq::Cause::Parked,
                 None,
