@@ -21,7 +21,8 @@ pub(super) enum Import {
     /// A FILE can hold connectors as JSON (the Connect REST request, the bare map, or several of them), a connector or
     /// worker as a properties file, or Debezium Server's application.properties. These may be inside a ConfigMap or a
     /// curl script. Strimzi's KafkaConnector and KafkaConnect resources work too. Include the worker's file, because it
-    /// names the brokers and the converters.
+    /// names the brokers and the converters. That may be the Compose or Kubernetes YAML that sets the environment
+    /// variables of the worker or of Debezium Server.
     ///
     /// With --checkpoint or --offsets, the command also takes over the stopped connector's position, and creates the
     /// same objects as `walpost init`. docs/handover.md describes the whole migration and how to roll it back.

@@ -7,6 +7,7 @@
 //! Kafka Connect, and in the database it writes only the checkpoint, on request.
 
 mod offsets;
+mod validation;
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -65,7 +66,7 @@ pub(crate) async fn import_for(import: Import, purpose: Purpose) -> Outcome {
     let mut imported = Vec::new();
     for connector in &everything.connectors {
         match connector::import_for(connector, &everything, import.version, purpose) {
-            Ok(done) => imported.push(done),
+            Ok(done) => imported.push(validation::with_errors_marked(done)),
             Err(reason) => complain!(
                 "[import_connector_skipped] {}: skipping connector {:?}: {reason}",
                 connector.file,
@@ -151,12 +152,15 @@ fn read(files: &[PathBuf]) -> Result<InputFiles, CommandError> {
             .map_err(|error| refused(format!("cannot read the file: {error}")))?;
         given::decoded(bytes).and_then(|text| everything.read(&name, &text)).map_err(refused)?;
     }
+    everything
+        .resolve_containers()
+        .map_err(|reason| CommandError::with_message(Exit::Configuration, format!("[import_file_invalid] {reason}")))?;
     Ok(everything)
 }
 
 /// Writes the configuration to a new file in `directory`. Never overwrites a file.
 fn write(directory: &Path, imported: &Imported) -> Result<(), CommandError> {
-    let path = directory.join(file_name(&imported.name));
+    let path = directory.join(file_name(&imported.label));
     let written = fs::create_dir_all(directory)
         .and_then(|()| File::create_new(&path))
         .and_then(|mut file| file.write_all(imported.toml.as_bytes()));

@@ -12,19 +12,23 @@ use super::router::{self, Chain, Routing};
 use super::section::Section;
 use super::snapshot::{self, Purpose};
 use super::tables::{self, TableList};
-use super::text::{has_reference, is_secret, literal};
+use super::text::{has_reference, is_quoted, is_secret, literal};
 use super::version::Version;
-use super::{database, variables};
+use super::{database, messages, variables};
 use crate::debezium::options::{self, CONNECTOR, Entry, PRODUCER, SERVER, Support, WORKER};
 
 const CONNECTOR_CLASSES: [&str; 3] =
     ["io.debezium.connector.postgresql.PostgresConnector", "PostgresConnector", "Postgres"];
+
+const QUOTES: &str = "the quotes are part of the value, as they are for Debezium; remove them and import again";
 
 /// The result of importing a connector.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Imported {
     /// The connector's name.
     pub(crate) name: String,
+    /// The name for its file. All instances of Debezium Server have one connector name, so it is their container's.
+    pub(crate) label: String,
     /// `topic.prefix`, under which Connect stores its offsets.
     pub(crate) prefix: String,
     /// The content of the walpost.toml.
@@ -34,14 +38,15 @@ pub(crate) struct Imported {
 }
 
 impl Imported {
-    /// Returns the file without its undecided lines. They do not affect where the relay resumes.
+    /// Returns the file with its undecided lines left blank. They do not affect where the relay resumes.
     pub(crate) fn without_undecided(&self) -> String {
         // SASL settings are invalid without a supported mechanism, so a placeholder replaces an unsupported one.
         let blocked_mechanism = self.undecided.iter().find(|line| line.contains("sasl.mechanism\" = "));
-        let lines = self.toml.lines().filter_map(|line| match blocked_mechanism {
-            Some(blocked) if blocked == line => Some(r#""sasl.mechanism" = "PLAIN""#),
-            Some(_) if line.starts_with("\"sasl.mechanism\" = ") => None,
-            _ => (!self.undecided.iter().any(|undecided| undecided == line)).then_some(line),
+        let lines = self.toml.lines().map(|line| match blocked_mechanism {
+            Some(blocked) if blocked == line => r#""sasl.mechanism" = "PLAIN""#,
+            Some(_) if line.starts_with("\"sasl.mechanism\" = ") => "",
+            _ if self.undecided.iter().any(|undecided| undecided == line) => "",
+            _ => line,
         });
         lines.fold(String::new(), |file, line| file + line + "\n")
     }
@@ -63,12 +68,15 @@ pub(crate) fn import_for(
     purpose: Purpose,
 ) -> Result<Imported, String> {
     let mut options = connector.options.clone();
+    refuse_quotes(&options)?;
     let class = options.take("connector.class").unwrap_or_default();
     if !CONNECTOR_CLASSES.contains(&class.trim()) {
         return Err(format!("connector.class is {class}, but only Debezium's PostgreSQL connector can be imported"));
     }
     options.take("name");
-    let (version, version_reason) = detect_version(&options, version);
+    let deployment =
+        if connector.runtime == Runtime::Connect { &everything.worker_deployment } else { &connector.deployment };
+    let (version, version_reason) = detect_version(&options, version, deployment.version);
     let prefix = options.take("topic.prefix").or_else(|| options.take("database.server.name")).unwrap_or_default();
     let mut draft = Draft::default();
     let mut worker =
@@ -88,6 +96,7 @@ pub(crate) fn import_for(
     let mut connect = converters::connect(&mut options, (&prefix, encoding.is_some()), &defaults, version, &mut draft);
     encoding.iter().for_each(|encoding| connect.append(encoding.undecided.clone()));
     connect.append(undecided);
+    deployment.report(&mut connect);
     block_unsupported(&mut options, version, &mut connect);
     let mut merged = worker.clone();
     connector.options.iter().for_each(|(name, value)| merged.put(name, value));
@@ -100,17 +109,34 @@ pub(crate) fn import_for(
     omit_worker_options(&worker, &mut draft);
     let header = header(connector, everything, version, version_reason);
     let (toml, undecided) = draft.finish(&header);
-    Ok(Imported { name: connector.name.clone(), prefix, toml, undecided })
+    let label = connector.deployment.name.clone().unwrap_or_else(|| connector.name.clone());
+    Ok(Imported { name: connector.name.clone(), label, prefix, toml, undecided })
 }
 
-/// Returns the Debezium version and the reason for choosing it. Without `requested`, infers it from the options.
-fn detect_version(options: &OptionMap, requested: Option<Version>) -> (Version, &'static str) {
-    match requested {
-        Some(version) => (version, "set by --debezium-version"),
-        None if options.has("database.server.name") && !options.has("topic.prefix") => {
+/// Refuses quotes around the values that identify the connector and its transformations.
+fn refuse_quotes(options: &OptionMap) -> Result<(), String> {
+    let is_class = |name: &str| name.starts_with("transforms.") && name.ends_with(".type");
+    let identifies = |name: &str| name == "connector.class" || name == "transforms" || is_class(name);
+    match options.iter().find(|(name, value)| identifies(name) && is_quoted(value)) {
+        Some((name, value)) => Err(format!("{name} is {value}: {QUOTES}")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the Debezium version and the reason for choosing it. Without `requested`, infers it from the options or
+/// the image.
+fn detect_version(
+    options: &OptionMap,
+    requested: Option<Version>,
+    of_image: Option<Version>,
+) -> (Version, &'static str) {
+    match (requested, of_image) {
+        (Some(version), _) => (version, "set by --debezium-version"),
+        (None, Some(version)) => (version, "the tag of the image; override with --debezium-version"),
+        (None, None) if options.has("database.server.name") && !options.has("topic.prefix") => {
             (Version::LAST_WITH_SERVER_NAME, "inferred from database.server.name; override with --debezium-version")
         }
-        None => (Version::CURRENT, "the latest version; override with --debezium-version"),
+        (None, None) => (Version::CURRENT, "the latest version; override with --debezium-version"),
     }
 }
 
@@ -175,7 +201,14 @@ fn block_unresolved(options: &OptionMap, connect: &mut Section) {
     let is_carried = |name: &str| {
         CARRIED.iter().any(|start| name.starts_with(start)) && !is_secret(name) && !name.starts_with("database.history")
     };
-    for (name, value) in options.iter().filter(|(name, _)| is_carried(name)) {
+    for (name, value) in options.iter() {
+        if is_quoted(value) && (is_carried(name) || (name.contains(".converter") && !is_secret(name))) {
+            connect.block(name, value, &format!("{QUOTES}."));
+            continue;
+        }
+        if !is_carried(name) {
+            continue;
+        }
         let is_replacement = name.ends_with(".replacement") || name.ends_with(".topic.format");
         if name == "plugin.name" && has_reference(value) {
             connect.block(
@@ -184,7 +217,7 @@ fn block_unresolved(options: &OptionMap, connect: &mut Section) {
                 "the plugin determines whether the slot can be reused; fill in its name and import again.",
             );
         } else if variables::is_unresolved(value, is_replacement) {
-            let why = "the value looks like a placeholder, or includes quotes or a comment; write the real value in \
+            let why = "the value looks like a placeholder, or includes a comment; write the real value in \
                        this file.";
             connect.block(name, value, why);
         }
@@ -200,7 +233,13 @@ fn block_missing(options: &OptionMap, connect: &mut Section) {
     }
 }
 
-/// Writes an `[[outbox]]` section for each table of each router.
+/// Where the events of an outbox come from.
+enum Source<'a> {
+    Table(&'a str),
+    Messages(&'a str),
+}
+
+/// Writes an `[[outbox]]` section for each table and message prefix of each router.
 fn outboxes(
     options: &mut OptionMap,
     (routings, purpose): (&[Routing], Purpose),
@@ -214,25 +253,34 @@ fn outboxes(
         .unwrap_or(("table.include.list", String::new()));
     let listed = tables::listed(&list);
     let predicates: Vec<_> = routings.iter().map(|routing| &routing.predicate).collect();
-    let plan = Plan::new(&listed, &predicates, options);
+    let mut plan = Plan::new(&listed, &predicates, options);
+    let has_messages = routings.iter().any(|routing| routing.reads_messages);
+    let prefixes = if has_messages { messages::take_prefixes(options, &mut connect) } else { Vec::new() };
+    if !has_messages {
+        plan.require_table();
+    } else if list.is_empty() {
+        connect.check("table.include.list is not set; if a table holds events too, add an [[outbox]] for it.");
+    }
     if !plan.questions.is_empty() {
         connect.block(name, &list, &plan.questions.join(" "));
     }
     let (snapshot_mode, mut is_first) = (snapshot::take_mode(options, purpose), true);
     for (routing, found) in routings.iter().zip(&plan.tables) {
-        if found.is_empty() {
+        let prefixes = prefixes.iter().filter(|_| routing.reads_messages).map(|prefix| Source::Messages(prefix));
+        let sources: Vec<Source<'_>> = found.iter().map(|table| Source::Table(table)).chain(prefixes).collect();
+        if sources.is_empty() {
             let why = "it receives no table.";
             draft.omit(Heading::Needless, "transforms", "an additional EventRouter", why);
         }
-        for (index, table) in found.iter().enumerate() {
+        for (index, source) in sources.iter().enumerate() {
             draft.section("[[outbox]]");
             if is_first {
                 comment_on_tables(name, &listed, &plan, draft);
             }
-            if table.chars().any(char::is_uppercase) {
-                draft.check("Debezium ignores case in table names; spell the name as it is in the database.");
+            match source {
+                Source::Table(table) => write_table(table, name, draft),
+                Source::Messages(prefix) => messages::write_prefix(prefix, draft),
             }
-            draft.raw("table", &tables::as_sql(table));
             if let Some(column) = &routing.trace_column {
                 draft.check(
                     "Debezium adds trace headers only under an OpenTelemetry agent; remove this key if it had none.",
@@ -244,7 +292,7 @@ fn outboxes(
             }
             routing.section.write("[outbox.router]", index == 0, draft);
             routing.rename.iter().for_each(|rename| rename.write("[outbox.regex_router]", index == 0, draft));
-            if let Some(mode) = &snapshot_mode {
+            if let (Some(mode), Source::Table(_)) = (&snapshot_mode, source) {
                 let backfill = snapshot::backfill(mode, routing.section.get("table.field.event.timestamp"), options);
                 backfill.write("[outbox.backfill]", true, draft);
             }
@@ -275,7 +323,14 @@ fn comment_on_tables(name: &str, listed: &TableList, plan: &Plan, draft: &mut Dr
             plan.auxiliary.join(", ")
         ));
     }
-    draft.comment(name);
+}
+
+fn write_table(table: &str, option: &str, draft: &mut Draft) {
+    draft.comment(option);
+    if table.chars().any(char::is_uppercase) {
+        draft.check("Debezium ignores case in table names; spell the name as it is in the database.");
+    }
+    draft.raw("table", &tables::as_sql(table));
 }
 
 fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft: &mut Draft) {
@@ -302,11 +357,26 @@ fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft
         draft.block(STRIMZI_SECURITY, &kind, why);
     }
     if creates_topics {
-        draft.section("[sink.topic_creation]");
-        for (name, value) in options.take_prefixed("topic.creation.") {
-            draft.comment(&format!("topic.creation.{name}"));
-            let translated = draft.translate(&value);
-            draft.option(&name, &translated);
+        topic_creation(&options.take_prefixed("topic.creation."), draft);
+    }
+}
+
+/// Writes `[sink.topic_creation]`. Connect ignores the options that belong to no group.
+fn topic_creation(options: &OptionMap, draft: &mut Draft) {
+    draft.section("[sink.topic_creation]");
+    let groups = options.get("groups").unwrap_or_default().split(',').map(str::trim);
+    let prefixes: Vec<String> = groups.chain(["default"]).map(|group| format!("{group}.")).collect();
+    for (name, value) in options.iter() {
+        let full_name = format!("topic.creation.{name}");
+        if name == "groups" || prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            draft.comment(&full_name);
+            let translated = draft.translate(value);
+            draft.option(name, &translated);
+        } else if name == "enable" {
+            draft.omit(Heading::Needless, &full_name, value, "a worker option, which Connect ignores in a connector.");
+        } else {
+            let why = "topic.creation.groups does not list its group, so Connect ignores it.";
+            draft.omit(Heading::Needless, &full_name, value, why);
         }
     }
 }

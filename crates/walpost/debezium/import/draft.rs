@@ -188,7 +188,7 @@ impl Draft {
 }
 
 /// Writes a comment, wrapped at whitespace.
-fn wrap(out: &mut String, prefix: &str, text: &str) {
+pub(crate) fn wrap(out: &mut String, prefix: &str, text: &str) {
     let mut line = String::new();
     // TOML forbids control characters in comments, and they should not reach a terminal either.
     let text: String =

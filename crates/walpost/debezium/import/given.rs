@@ -1,10 +1,13 @@
 //! Reads connector and worker configurations from the input files.
 //!
 //! A file may be JSON in the shapes of Connect's REST API, a properties file, or Debezium Server's
-//! `application.properties`. Each of these may also be inside a Kubernetes manifest or a shell script.
+//! `application.properties`. Each of these may also be inside a Kubernetes manifest or a shell script. Workers
+//! and Debezium Server may also be configured by the variables of a container.
 
 use serde_json::Value;
 
+use super::containers::Containers;
+use super::deployment::{self, Deployment, Instance};
 use super::manifest::{self, Part};
 use super::option_map::OptionMap;
 use super::{json, properties, script, variables, yaml};
@@ -32,6 +35,8 @@ pub(crate) struct Connector {
     pub(crate) file: String,
     pub(super) runtime: Runtime,
     pub(super) options: OptionMap,
+    /// The container of Debezium Server. A connector in Connect has that of its worker.
+    pub(super) deployment: Deployment,
 }
 
 /// Decodes a file as UTF-8, or else as ISO-8859-1.
@@ -59,6 +64,12 @@ pub(crate) struct InputFiles {
     pub(super) worker: OptionMap,
     /// The names of the worker files.
     pub(super) worker_files: Vec<String>,
+    pub(super) worker_deployment: Deployment,
+    containers: Containers,
+    /// The `application.properties` files, which a container's variables may override.
+    server_files: Vec<Instance>,
+    /// The files that have containers or ConfigMaps, and nothing else.
+    container_files: Vec<String>,
 }
 
 impl InputFiles {
@@ -69,6 +80,35 @@ impl InputFiles {
     pub(crate) fn read(&mut self, file: &str, text: &str) -> Result<(), String> {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         self.read_text(file, &text, MAX_NESTING)?;
+        self.check_size()
+    }
+
+    /// Adds the settings in the containers' variables. Call it once, after the last file.
+    ///
+    /// # Errors
+    /// A file with containers was given, but none of them is a worker or Debezium Server.
+    pub(crate) fn resolve_containers(&mut self) -> Result<(), String> {
+        let containers = self.containers.resolve();
+        let servers = deployment::servers(&containers, std::mem::take(&mut self.server_files));
+        let worker = deployment::worker(&containers);
+        if worker.is_none() && servers.is_empty() && !self.container_files.is_empty() {
+            return Err(format!(
+                "{}: no container is a Connect worker (CONNECT_BOOTSTRAP_SERVERS, or OFFSET_STORAGE_TOPIC) or \
+                 Debezium Server (DEBEZIUM_SOURCE_CONNECTOR_CLASS); also pass the ConfigMaps and the \
+                 application.properties that it uses, or the output of `docker compose config`",
+                self.container_files.join(", ")
+            ));
+        }
+        self.connectors.retain(|connector| connector.runtime == Runtime::Connect);
+        self.connectors.extend(servers.into_iter().map(server_connector));
+        if let Some(worker) = worker {
+            self.add_worker(&worker.file, &worker.options);
+            self.worker_deployment = worker.deployment;
+        }
+        self.check_size()
+    }
+
+    fn check_size(&self) -> Result<(), String> {
         let mut all = self.connectors.iter().map(|connector| &connector.options).chain([&self.worker]);
         if all.any(|options| options.len() > MAX_OPTIONS) {
             return Err(format!(
@@ -93,7 +133,8 @@ impl InputFiles {
             Some(Err(error)) if !is_script => return Err(error),
             _ => {}
         }
-        let is_manifest = starts_line(&["apiVersion:", "kind:", "services:"]);
+        let has_variables = text.lines().any(|line| ["environment:", "env:"].contains(&line.trim()));
+        let is_manifest = starts_line(&["apiVersion:", "kind:", "services:"]) || (has_variables && !is_script);
         // `connector.class: X` is valid in a properties file too.
         if is_manifest || text.lines().any(|line| line.trim_start().starts_with("connector.class: ")) {
             match yaml::parse(text) {
@@ -111,9 +152,14 @@ impl InputFiles {
             }
             return connectors.iter().try_for_each(|json| self.read_json(file, None, json));
         }
-        let pairs = OptionMap::new(properties::parse(text)?);
+        let mut pairs = OptionMap::new(properties::parse(text)?);
         if pairs.iter().any(|(name, _)| name.starts_with("debezium.")) {
-            self.connectors.push(server_connector(file, pairs));
+            // A packaged Quarkus application runs with the profile `prod`.
+            let production = pairs.take_prefixed("%prod.");
+            pairs.extend(production);
+            let server = Instance { file: file.to_owned(), options: pairs, deployment: Deployment::default() };
+            self.connectors.push(server_connector(server.clone()));
+            self.server_files.push(server);
         } else if pairs.has("connector.class") {
             self.add(file, None, &pairs);
         } else if is_worker(&pairs) {
@@ -130,12 +176,16 @@ impl InputFiles {
         let nesting = nesting.checked_sub(1).ok_or("too many files are nested inside each other")?;
         let mut parts = Vec::new();
         documents.iter().for_each(|document| manifest::collect(document, "", &mut parts));
-        if parts.is_empty() {
-            return Err(
-                "this YAML or Kubernetes file has no connector; expected a KafkaConnector with spec.class, or a \
-                        ConfigMap or script with connector.class"
-                    .to_owned(),
-            );
+        let mut has_containers = false;
+        for document in documents {
+            has_containers |= self.containers.collect(file, document);
+        }
+        if parts.is_empty() && has_containers {
+            self.container_files.push(file.to_owned());
+        } else if parts.is_empty() {
+            return Err("this YAML or Kubernetes file has no connector; expected a KafkaConnector with spec.class, a \
+                 ConfigMap or script with connector.class, or a container with environment variables"
+                .to_owned());
         }
         parts.into_iter().try_for_each(|part| match part {
             Part::Json(json) => self.read_json(file, None, &json),
@@ -178,7 +228,8 @@ impl InputFiles {
     fn add(&mut self, file: &str, name: Option<&str>, options: &OptionMap) {
         let options = variables::normalized(options, false);
         let name = options.get("name").or(name).unwrap_or("connector").to_owned();
-        self.connectors.push(Connector { name, file: file.to_owned(), runtime: Runtime::Connect, options });
+        let deployment = Deployment::default();
+        self.connectors.push(Connector { name, file: file.to_owned(), runtime: Runtime::Connect, options, deployment });
     }
 }
 
@@ -205,11 +256,9 @@ fn pairs(members: &serde_json::Map<String, Value>) -> Result<OptionMap, String> 
 
 /// Converts Debezium Server's properties into a connector, as `DebeziumServer.java` does: connector options lose their
 /// prefix, and each format becomes a converter.
-fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
-    // A packaged Quarkus application runs with the profile `prod`.
-    let production = pairs.take_prefixed("%prod.");
-    pairs.extend(production);
-    let mut pairs = variables::normalized(&pairs, true);
+fn server_connector(server: Instance) -> Connector {
+    let Instance { file, options, deployment } = server;
+    let mut pairs = variables::normalized(&options, true);
     let mut options = OptionMap::default();
     for (name, value) in pairs.take_prefixed("debezium.source.") {
         let is_store = name.starts_with("offset.");
@@ -249,7 +298,7 @@ fn server_connector(file: &str, mut pairs: OptionMap) -> Connector {
         }
     }
     options.extend(pairs);
-    Connector { name: "kafka".to_owned(), file: file.to_owned(), runtime: Runtime::Server, options }
+    Connector { name: "kafka".to_owned(), file, runtime: Runtime::Server, options, deployment }
 }
 
 /// Returns the converter class for a Debezium Server format.

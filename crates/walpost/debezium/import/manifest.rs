@@ -13,9 +13,10 @@ pub(super) enum Part<'a> {
     File(&'a str),
 }
 
-/// Returns whether a document is a Kubernetes resource or a list of them.
+/// Returns whether a document is a Kubernetes resource, a list of them, or a Compose file.
 pub(super) fn is_resource(document: &Value) -> bool {
-    document.get("apiVersion").is_some() && document.get("kind").is_some()
+    let is_compose = document.get("services").is_some_and(|services| services.get("connector.class").is_none());
+    is_compose || (document.get("apiVersion").is_some() && document.get("kind").is_some())
 }
 
 /// Adds the configurations in a document to `parts`. Other content is ignored.
@@ -39,10 +40,16 @@ pub(super) fn collect<'a>(node: &'a Value, key: &str, parts: &mut Vec<Part<'a>>)
 }
 
 fn is_embedded_file(key: &str, text: &str) -> bool {
+    // An environment variable of Debezium Server may have the name of a property.
+    if ["environment", "name", "key"].contains(&key) && text.starts_with("debezium.") {
+        return false;
+    }
     let has_line = |start: &str| text.lines().any(|line| line.trim_start().starts_with(start));
     let is_connector = text.contains("connector.class\"") || text.contains("connector.class\\\"");
     let is_worker = key.ends_with(".properties") && has_line("offset.storage.");
-    is_connector || is_worker || has_line("connector.class") || has_line("debezium.source.connector.class")
+    let is_server =
+        has_line("debezium.source.connector.class") || (key.ends_with(".properties") && has_line("debezium."));
+    is_connector || is_worker || is_server || has_line("connector.class")
 }
 
 /// Returns the connector or worker that this node itself describes, without searching its children.

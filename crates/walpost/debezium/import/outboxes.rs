@@ -36,6 +36,11 @@ impl Predicate {
         }
     }
 
+    /// Returns whether logical messages may pass. Their topic is the prefix followed by `message`.
+    pub(super) fn may_pass_messages(&self) -> bool {
+        !matches!(self, Self::Table(_)) && !self.select(&["message".to_owned()]).is_empty()
+    }
+
     fn select(&self, captured: &[String]) -> Vec<String> {
         match self {
             Self::All | Self::Unknown => captured.to_vec(),
@@ -98,6 +103,16 @@ impl Plan {
         plan
     }
 
+    /// Adds a placeholder if no router receives a table.
+    pub(super) fn require_table(&mut self) {
+        if self.tables.iter().all(Vec::is_empty)
+            && let Some(first) = self.tables.first_mut()
+        {
+            first.push("public.outbox".to_owned());
+            self.questions.push("No outbox table is named; public.outbox is a placeholder for yours.".to_owned());
+        }
+    }
+
     fn is_routed(&self, table: &str) -> bool {
         self.tables.iter().flatten().any(|routed| routed.eq_ignore_ascii_case(table))
     }
@@ -114,12 +129,6 @@ impl Plan {
         if !self.unrouted.is_empty() {
             let tables = self.unrouted.join(", ");
             self.questions.push(format!("The connector also publishes the changes of {tables}, and walpost does not."));
-        }
-        if self.tables.iter().all(Vec::is_empty)
-            && let Some(first) = self.tables.first_mut()
-        {
-            first.push("public.outbox".to_owned());
-            self.questions.push("No outbox table is named; public.outbox is a placeholder for yours.".to_owned());
         }
     }
 }

@@ -4,6 +4,7 @@
 use walpost_core::router::{FormerName, Options};
 
 use super::draft::{Draft, Heading};
+use super::messages;
 use super::option_map::OptionMap;
 use super::outboxes::Predicate;
 use super::section::Section;
@@ -23,6 +24,8 @@ pub(super) struct Routing {
     pub(super) rename: Option<Section>,
     /// The column with the trace context, if any `tracing.*` option shows that the connector traces.
     pub(super) trace_column: Option<String>,
+    /// Whether decoded logical messages reach this router.
+    pub(super) reads_messages: bool,
 }
 
 /// A parsed transformation chain.
@@ -42,11 +45,21 @@ pub(super) fn chain(options: &mut OptionMap, prefix: &str, version: Version, dra
     let delimiter = options.get("topic.delimiter").unwrap_or(".").to_owned();
     options.take("predicates");
     let mut chain = Chain::default();
+    let mut has_messages = false;
     for alias in aliases.split(',').map(str::trim).filter(|alias| !alias.is_empty()) {
         let mut own = options.take_prefixed(&format!("transforms.{alias}."));
         let class = own.take("type").unwrap_or_default();
         if class.trim() == EVENT_ROUTER {
-            chain.routings.push(routing(alias, own, (&predicates, &mut used), (prefix, &delimiter), version, draft));
+            let mut routing = routing(alias, own, (&predicates, &mut used), (prefix, &delimiter), version, draft);
+            routing.reads_messages = has_messages && routing.predicate.may_pass_messages();
+            has_messages &= !routing.reads_messages;
+            chain.routings.push(routing);
+        } else if class.trim() == messages::DECODER
+            && chain.routings.is_empty()
+            && passes_messages(&own, &predicates, prefix, &delimiter)
+        {
+            has_messages = true;
+            messages::omit_options(alias, &own, draft);
         } else if let Some(rename) = rename(alias, (&class, &own), &chain.routings, draft) {
             chain.routings.iter_mut().for_each(|routing| routing.rename = Some(rename.clone()));
         } else {
@@ -58,6 +71,15 @@ pub(super) fn chain(options: &mut OptionMap, prefix: &str, version: Version, dra
         draft.omit(Heading::Needless, &format!("predicates.{name}"), value, why);
     }
     chain
+}
+
+/// Returns whether a transformation certainly receives the logical messages.
+fn passes_messages(own: &OptionMap, predicates: &OptionMap, prefix: &str, delimiter: &str) -> bool {
+    let Some(name) = own.get("predicate") else { return true };
+    let option = |option: &str| predicates.get(&format!("{name}.{option}")).unwrap_or_default();
+    let is_negated = own.get("negate").is_some_and(|negate| negate.eq_ignore_ascii_case("true"));
+    let predicate = Predicate::new(option("type"), option("pattern"), is_negated, prefix, delimiter);
+    !matches!(predicate, Predicate::Unknown) && predicate.may_pass_messages()
 }
 
 /// Imports a `RegexRouter`, if it is the first one after these routers and applies to every record.
@@ -112,7 +134,7 @@ fn routing(
     });
     let trace_column = trace_column(&own);
     import_options(alias, own, version, &mut section, draft);
-    Routing { section, predicate, rename: None, trace_column }
+    Routing { section, predicate, rename: None, trace_column, reads_messages: false }
 }
 
 /// Returns the column that `tracing.*` options select, if there are any such options.

@@ -35,7 +35,8 @@ pub(super) fn of_topic(pattern: &str, prefix: &str) -> Option<String> {
     plain(table)
 }
 
-fn split(list: &str) -> Vec<String> {
+/// Splits a list of patterns at its unescaped commas.
+pub(super) fn split(list: &str) -> Vec<String> {
     let mut patterns = vec![String::new()];
     let mut chars = list.chars().peekable();
     while let Some(ch) = chars.next() {

@@ -1,6 +1,7 @@
 //! Imports sample configurations and checks the generated files.
 
 mod cases;
+mod containers;
 mod encoding;
 mod formats;
 

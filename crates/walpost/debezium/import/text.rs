@@ -121,6 +121,11 @@ pub(super) fn contains_password(value: &str) -> bool {
     logins.any(|(user, _)| user.contains(':')) || ["password=", "accesskey="].iter().any(|part| assigned.contains(part))
 }
 
+/// Returns whether a value starts and ends with the same quotation mark.
+pub(crate) fn is_quoted(value: &str) -> bool {
+    value.len() > 1 && ['"', '\''].iter().any(|&quote| value.starts_with(quote) && value.ends_with(quote))
+}
+
 /// Returns whether a name is valid for an environment variable.
 pub(super) fn is_variable_name(name: &str) -> bool {
     name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')

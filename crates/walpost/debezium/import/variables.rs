@@ -29,6 +29,11 @@ pub(super) fn normalized(options: &OptionMap, is_server: bool) -> OptionMap {
     }))
 }
 
+/// Rewrites the variables of a shell or of Compose in one value.
+pub(super) fn from_shell(option: &str, value: &str) -> String {
+    Context { options: &OptionMap::default(), is_server: false }.rewrite(option, value, false)
+}
+
 /// Undoes the escapes that protect `${routedByValue}` and `$1` from a host. With the escape left in, the replacement
 /// is invalid or gives an illegal topic name, so this is safe for every host.
 fn unescaped_groups(replacement: &str) -> String {
@@ -84,7 +89,11 @@ impl Context<'_> {
             return None;
         }
         if !self.is_server {
-            return shell_variable(option, name, default);
+            // The colon of a modifier is optional, as in `${NAME-x}`.
+            return match name.find(['-', '?']) {
+                Some(end) => shell_variable(option, inner.get(..end)?, inner.get(end..)),
+                None => shell_variable(option, name, default),
+            };
         }
         if let Some(value) = self.options.get(name) {
             let would_leak = is_secret(name) && !is_secret(option);

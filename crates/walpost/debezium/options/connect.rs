@@ -198,7 +198,7 @@ pub(super) const TRANSFORMS: Group = Group {
         "io.debezium.transforms.tracing.ActivateTracingSpan", "", "1.4" .. "", Cannot:
             "set `trace_column` in `[[outbox]]` instead.";
         "io.debezium.connector.postgresql.transforms.DecodeLogicalDecodingMessageContent", "", "3.0" .. "", Decide:
-            "replace `table` with `message_prefix` in `[[outbox]]`, which reads the same messages.";
+            "becomes `message_prefix` in `[[outbox]]` if it comes before the router and receives all messages.";
         "io.debezium.connector.postgresql.transforms.timescaledb.TimescaleDb", "", "2.4" .. "", Cannot:
             "walpost does not publish hypertables.";
         "com.redhat.insights.expandjsonsmt.ExpandJSON$*", "", "" .. "", Decide: "use table.expand.json.payload.";

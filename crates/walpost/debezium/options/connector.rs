@@ -95,7 +95,8 @@ pub(super) const SLOT: Group = Group {
         "internal.create.slot.command.timeout", "90", "3.0" .. "", Needless: "the slot already exists.";
         "xmin.fetch.interval.ms", "0", "0.9" .. "", Needless: "records do not contain the slot's xmin.";
         "message.prefix.include.list", "", "1.8" .. "", Better:
-            "add an `[[outbox]]` with `message_prefix` for each prefix that carries outbox events.";
+            "becomes an `[[outbox]]` with `message_prefix` for each prefix, if the connector decodes messages for the \
+             router.";
         "message.prefix.exclude.list", "", "1.8" .. "", Needless:
             "walpost only publishes the messages that a `message_prefix` names.";
         "read.only", "false", "2.7" .. "", Needless:
