@@ -29,6 +29,9 @@ use crate::config::settings::{Settings, Sink};
 use crate::exit::{CommandError, Exit};
 use crate::operations::setup::SetupError;
 
+/// The header in which walpost writes the event ID.
+pub(crate) const ID_HEADER: &str = "id";
+
 /// Differs between two runs of the same relay.
 const RUN_ID_HEADER: &str = "__debezium.context.runId";
 
@@ -70,8 +73,14 @@ pub(crate) struct Fingerprint {
 
 impl Fingerprint {
     pub(crate) fn expected(record: &Record) -> Self {
+        Self::expected_by(record, ID_HEADER)
+    }
+
+    /// Like [`Self::expected`], to match a relay that writes the ID to `id_header`.
+    pub(crate) fn expected_by(record: &Record, id_header: &str) -> Self {
+        let id = own_id(&headers_of(record), id_header).map(|(_, value)| value);
         Self {
-            identity: identity((&*record.topic, id_of(&headers_of(record)))),
+            identity: identity((&*record.topic, id)),
             hashes: hashes(record.key.as_deref(), record.value.as_deref(), &headers_of(record)),
             timestamp_ms: record.is_dated_by_row.then_some(record.timestamp_ms),
             partition: record.partition,
@@ -79,7 +88,12 @@ impl Fingerprint {
     }
 
     pub(crate) fn found(topic: &str, record: &Consumed<'_>) -> Self {
-        let id = id_of(&record.headers);
+        Self::found_by(topic, record, ID_HEADER)
+    }
+
+    /// Like [`Self::found`], for a relay that writes the ID to `id_header`.
+    pub(crate) fn found_by(topic: &str, record: &Consumed<'_>, id_header: &str) -> Self {
+        let id = header(&record.headers, id_header).map(|(_, value)| value);
         Self {
             // A record without the header matches no event.
             identity: if id.is_some() {
@@ -117,15 +131,30 @@ pub(crate) fn headers_of(record: &Record) -> Vec<Header<'_>> {
     record.headers.iter().map(|header| (&*header.name, header.value.as_deref())).collect()
 }
 
-/// Returns the value of the `id` header, if there is such a header.
-#[allow(clippy::option_option, reason = "a header may be missing, or have a null value")]
-fn id_of<'a>(headers: &[Header<'a>]) -> Option<Option<&'a [u8]>> {
-    headers.iter().find(|(name, _)| *name == "id").map(|(_, value)| *value)
+/// Returns the header with the event's ID. walpost writes that to `id`, unless it also writes the header `name`.
+fn own_id<'a>(headers: &[Header<'a>], name: &str) -> Option<Header<'a>> {
+    header(headers, name).or_else(|| header(headers, ID_HEADER))
+}
+
+pub(crate) fn header<'a>(headers: &[Header<'a>], wanted: &str) -> Option<Header<'a>> {
+    headers.iter().find(|(name, _)| *name == wanted).copied()
 }
 
 /// Returns the `id` header for a report.
 pub(crate) fn event_id(headers: &[Header<'_>]) -> String {
-    label(id_of(headers).flatten().unwrap_or_default())
+    event_id_by(headers, ID_HEADER)
+}
+
+/// Like [`event_id`], for a relay that writes the ID to the header `name`.
+pub(crate) fn event_id_by(headers: &[Header<'_>], name: &str) -> String {
+    label(own_id(headers, name).and_then(|(_, value)| value).unwrap_or_default())
+}
+
+/// Returns the hash that a record's headers would have without `id`.
+pub(crate) fn hash_without_id(headers: &[Header<'_>]) -> u64 {
+    let mut headers = comparable(headers);
+    headers.retain(|(name, _)| *name != ID_HEADER);
+    hash(headers)
 }
 
 /// Truncates an ID as a dead letter does.

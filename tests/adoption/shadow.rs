@@ -1,12 +1,13 @@
 //! `walpost shadow`, beside a scripted producer and beside a real Debezium.
 
+use walpost_kafka::internal::key_hash;
 use walpost_testkit::consumer::Received;
 use walpost_testkit::producer::produce;
 use walpost_testkit::relay::{Ended, Relay};
 use walpost_testkit::servers::{Debezium, Task, shared_kafka};
 
 use super::{assert_no_temporary_slot, counts, events_rig, insert, records};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
 fn begin(rig: &Rig, arguments: &[&str]) -> Relay {
     let shadow = rig.walpost.begin(&[&["shadow"], arguments].concat()).unwrap();
@@ -19,7 +20,7 @@ fn reports_each_kind_of_difference_and_leaves_nothing_behind() {
     let (rig, topic) = events_rig("shadow");
     rig.call(&["shadow"]).assert_said(4, &["[publication_missing]"]);
     rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
-    let shadow = begin(&rig, &["--events", "5", "--wait", "3s", "--json"]);
+    let shadow = begin(&rig, &["--events", "5", "--wait", "3s", "--ignore", "partition", "--json"]);
     insert(&rig, "a", 6, "0");
     let record = |id: u32, value: &str| Received {
         topic: topic.clone(),
@@ -40,6 +41,53 @@ fn reports_each_kind_of_difference_and_leaves_nothing_behind() {
     rig.call(&["shadow", "--duration", "0s"]).assert_said(5, &["nothing was compared"]);
     begin(&rig, &[]).kill9().unwrap();
     assert_no_temporary_slot(&rig);
+}
+
+/// Runs `shadow` while the other relay publishes 12 keys with this header and partitioner.
+fn compare_with(rig: &Rig, topic: &str, header: &str, partitioner: &str, arguments: &[&str]) -> Ended {
+    let shadow = begin(rig, &[&["--events", "12"], arguments].concat());
+    let rows = rig.sql(
+        "WITH new AS (INSERT INTO events (aggregateid, payload) SELECT 'order-' || n, 'x' \
+         FROM generate_series(1, 12) AS n RETURNING id, aggregateid) SELECT * FROM new",
+    );
+    let record = |row: &Vec<String>| Received {
+        topic: topic.to_owned(),
+        partition: (key_hash(partitioner, row[1].as_bytes()).unwrap() % u32::try_from(PARTITIONS).unwrap())
+            .cast_signed(),
+        offset: 0,
+        key: Some(row[1].clone().into_bytes()),
+        value: Some(b"x".to_vec()),
+        headers: vec![(header.to_owned(), Some(row[0].clone().into_bytes()))],
+        timestamp_ms: None,
+    };
+    produce(shared_kafka().bootstrap(), &rows.iter().map(record).collect::<Vec<_>>()).unwrap();
+    shadow.wait(LIMIT).unwrap()
+}
+
+#[test]
+fn names_the_partitioner_that_keeps_the_keys_in_place() {
+    let (mut rig, topic) = events_rig("shadow_partitioner");
+    rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
+    let ended = compare_with(&rig, &topic, "id", "consistent_random", &[]);
+    ended.assert_said(5, &["different partition", r#""partitioner" = "consistent_random""#]);
+    rig.configure(|config| config.set("sink.kafka", "partitioner", r#""consistent_random""#));
+    compare_with(&rig, &topic, "id", "consistent_random", &[]).assert_said(0, &["the same records"]);
+}
+
+#[test]
+fn says_why_nothing_matches_and_matches_on_another_header() {
+    let (mut rig, topic) = events_rig("shadow_header");
+    rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));
+    let compare = |rig: &Rig, arguments: &[&str]| compare_with(rig, &topic, "message_id", "murmur2", arguments);
+    compare(&rig, &["--wait", "3s"]).assert_said(5, &["no record matches", "--id-header message_id"]);
+    // The consumers would lose the header.
+    compare(&rig, &["--id-header", "message_id"]).assert_said(5, &["different headers"]);
+    let router = [("route.topic.replacement", &*topic), ("table.fields.additional.placement", "id:header:message_id")];
+    rig.configure(|config| config.outbox("public.events", &router));
+    compare(&rig, &["--id-header", "message_id"]).assert_said(0, &["the same records"]);
+    let absent = rig.topic("absent");
+    rig.configure(|config| config.outbox("public.events", &[("route.topic.replacement", &absent)]));
+    compare(&rig, &["--wait", "0s"]).assert_said(5, &[&format!("{absent} does not exist")]);
 }
 
 #[test]

@@ -35,6 +35,7 @@ enum Ignore {
     Value,
     Headers,
     Timestamp,
+    Partition,
 }
 
 impl Comparison {
@@ -49,6 +50,7 @@ impl Comparison {
                 Ignore::Value => ignored.parts.push(Part::Value),
                 Ignore::Headers => ignored.parts.push(Part::Headers),
                 Ignore::Timestamp => ignored.parts.push(Part::Timestamp),
+                Ignore::Partition => ignored.parts.push(Part::Partition),
             }
         }
         ignored
@@ -103,15 +105,18 @@ pub(super) struct Shadow {
     /// How long the other relay may take to publish the last event
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     wait: Duration,
+    /// The header in which the other relay writes the event ID
+    #[arg(long, value_name = "NAME", default_value = "id")]
+    id_header: String,
     #[command(flatten)]
     comparison: Comparison,
 }
 
 impl Shadow {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Shadow) {
-        let Self { duration, events, wait, comparison } = self;
+        let Self { duration, events, wait, id_header, comparison } = self;
         let ignored = comparison.ignored();
         let Comparison { config, topic: topics, json: is_json, .. } = comparison;
-        (config, commands::Shadow { duration, events, wait, topics, ignored, is_json })
+        (config, commands::Shadow { duration, events, wait, id_header, topics, ignored, is_json })
     }
 }

@@ -4,7 +4,9 @@
 //! behind however it ends.
 
 mod excerpt;
+mod partitions;
 mod tally;
+mod unmatched;
 
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout};
 use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
+use walpost_kafka::internal::{partition_count, partitioner_name};
 use walpost_postgres::admin::{inspect, preflight, repair};
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
@@ -21,6 +24,7 @@ use super::counted;
 use crate::backends::factory;
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
+use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::coverage;
 use crate::operations::setup::SetupError;
@@ -37,6 +41,8 @@ pub(crate) struct Shadow {
     pub(crate) events: u64,
     /// How long the other relay may take to publish the last event.
     pub(crate) wait: Duration,
+    /// The header in which the other relay writes the event ID.
+    pub(crate) id_header: String,
     pub(crate) topics: Vec<String>,
     pub(crate) ignored: Ignored,
     pub(crate) is_json: bool,
@@ -79,8 +85,12 @@ async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>
     let spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
     let slot = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), None).await?;
     drop(spinner);
-    let tally =
-        Tally::new(repair::now(&sql).await?, compare::known_topics(settings, &options.topics), &options.ignored);
+    let partitioner = match settings.sink() {
+        Sink::Kafka(kafka) => partitioner_name(kafka),
+        _ => "",
+    };
+    let topics = compare::known_topics(settings, &options.topics);
+    let tally = Tally::new(repair::now(&sql).await?, topics, options, partitioner);
     let preview = Preview::new(settings.all_outboxes().clone());
     let mut watcher = Watcher { sql, slot, preview, reader, tally, limit: options.events };
     let mut stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
@@ -137,6 +147,11 @@ impl Watcher<'_> {
 
     fn read_topics(&mut self) -> Result<(), CommandError> {
         for (topic, since_ms) in self.tally.topics() {
+            let count = partition_count(&self.reader, &topic).map_err(|error| compare::read_error(&error))?;
+            self.tally.set_partition_count(&topic, count);
+            if count == 0 {
+                continue;
+            }
             let read = self.reader.read(&topic, since_ms, |record| self.tally.find(&topic, record));
             read.map_err(|error| compare::read_error(&error))?;
         }

@@ -41,7 +41,7 @@ section! {
     KAFKA_AUTO_CREATE_TOPICS = "kafka_auto_create_topics":
         "`allow.auto.create.topics` is on, so a wrong route creates a topic. Remove it.";
     KAFKA_PARTITIONER_DIFFERS = "kafka_partitioner_differs":
-        "The partitioner differs from the Java client's. Use `murmur2_random`.";
+        "The partitioner differs from the Java client's. Keep it only if the topic's earlier producer used it.";
     KAFKA_TLS_UNVERIFIED = "kafka_tls_unverified":
         "Verification of the brokers' certificates is off. Set `ssl.ca.location` instead.";
     KAFKA_TLS_FILES_UNUSABLE = "kafka_tls_files_unusable":

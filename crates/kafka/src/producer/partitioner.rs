@@ -67,6 +67,19 @@ impl Partitioner {
     }
 }
 
+/// Returns the value of the `partitioner` property.
+#[must_use]
+pub fn partitioner_name(settings: &Settings) -> &str {
+    settings.partitioner()
+}
+
+/// Returns the number whose remainder by the partition count is the key's partition, or `None` if the named
+/// partitioner ignores this key.
+#[must_use]
+pub fn key_hash(partitioner: &str, key: &[u8]) -> Option<u32> {
+    Partitioner::named(partitioner).hash(Some(key))
+}
+
 /// The hash of Kafka's Java client (`org.apache.kafka.common.utils.Utils.murmur2`).
 fn murmur2(bytes: &[u8]) -> u32 {
     const M: u32 = 0x5bd1_e995;

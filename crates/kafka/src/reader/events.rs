@@ -122,6 +122,17 @@ pub fn topic_exists(reader: &TopicReader, topic: &str) -> Result<bool, ReadError
     }
 }
 
+/// Returns the number of a topic's partitions, or 0 if it does not exist.
+///
+/// # Errors
+/// The brokers are unreachable or deny access.
+pub fn partition_count(reader: &TopicReader, topic: &str) -> Result<usize, ReadError> {
+    match partition_ids(&reader.uncommitted, topic, |_| true) {
+        Err(ReadError::Missing { .. }) => Ok(0),
+        partitions => partitions.map(|partitions| partitions.len()),
+    }
+}
+
 /// The records that Kafka may have removed from a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Removals {

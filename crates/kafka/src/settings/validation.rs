@@ -248,7 +248,8 @@ pub(super) fn warnings(properties: &BTreeMap<String, String>) -> Vec<String> {
     if is_set("partitioner", |value| !value.starts_with("murmur2")) {
         warnings.push(
             "[kafka_partitioner_differs] partitioner hashes keys differently from Kafka's Java client: a key may go to \
-             a different partition than it did with Debezium or other producers; use the default, murmur2_random"
+             a different partition than it did with Debezium or other producers; use the default, murmur2_random, \
+             unless the topic's earlier producer used this partitioner"
                 .to_owned(),
         );
     }

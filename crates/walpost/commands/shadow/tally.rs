@@ -8,8 +8,10 @@ use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_kafka::Consumed;
 
-use super::excerpt;
-use crate::compare::{self, Difference, Fingerprint, Ignored, Kind, Report};
+use super::partitions::{KeyHashes, Partitions};
+use super::unmatched::{Expectation, Samples};
+use super::{Shadow, excerpt};
+use crate::compare::{self, Difference, Fingerprint, ID_HEADER, Ignored, Kind, Part, Report};
 
 const KINDS: [Kind; 7] =
     [Kind::Matching, Kind::Missing, Kind::Duplicated, Kind::Extra, Kind::Altered, Kind::Reordered, Kind::Unpublishable];
@@ -31,6 +33,9 @@ struct Seen {
 struct Expected {
     seen: Seen,
     has_key: bool,
+    key_hashes: Option<KeyHashes>,
+    /// The hash of its headers without `id`.
+    other_headers: u64,
     sample: Option<Box<Record>>,
     /// The partition and offset of its first match.
     found_at: Option<(i32, i64)>,
@@ -43,10 +48,14 @@ struct Found {
     seen: Seen,
     place: (i32, i64),
     is_after_start: bool,
+    has_id_header: bool,
 }
 
 pub(super) struct Tally<'a> {
     ignored: &'a Ignored,
+    id_header: &'a str,
+    partitions: Partitions,
+    samples: Samples,
     start_ms: i64,
     /// The time from which each topic is read.
     topics: BTreeMap<Arc<str>, i64>,
@@ -63,10 +72,14 @@ pub(super) struct Tally<'a> {
 }
 
 impl<'a> Tally<'a> {
-    pub(super) fn new(start: Timestamp, topics: Vec<String>, ignored: &'a Ignored) -> Self {
+    pub(super) fn new(start: Timestamp, topics: Vec<String>, options: &'a Shadow, partitioner: &str) -> Self {
         let start_ms = start.unix_millis();
+        let ignored = &options.ignored;
         Self {
             ignored,
+            id_header: &options.id_header,
+            partitions: Partitions::new(partitioner),
+            samples: Samples::default(),
             start_ms,
             topics: topics.into_iter().map(|topic| (topic.into(), start_ms - MARGIN_MS)).collect(),
             expected: Vec::new(),
@@ -86,6 +99,10 @@ impl<'a> Tally<'a> {
         self.topics.clone()
     }
 
+    pub(super) fn set_partition_count(&mut self, topic: &Arc<str>, count: usize) {
+        self.partitions.set_count(topic, count);
+    }
+
     /// Adds an event to compare.
     pub(super) fn expect(&mut self, routed: Result<Record, RowError>) {
         let record = match routed {
@@ -98,29 +115,36 @@ impl<'a> Tally<'a> {
         };
         let since_ms = self.topics.entry(Arc::clone(&record.topic)).or_insert(self.start_ms - MARGIN_MS);
         *since_ms = record.timestamp_ms.min(*since_ms);
-        let (fingerprint, index) = (Fingerprint::expected(&record), self.expected.len());
+        let (fingerprint, index) = (Fingerprint::expected_by(&record, self.id_header), self.expected.len());
         let (_, last) = self.by_identity.entry(fingerprint.identity).or_insert((index, index));
         if let Some(earlier) = self.expected.get_mut(std::mem::replace(last, index)) {
             earlier.next = Some(index);
         }
-        let event_id = compare::event_id(&compare::headers_of(&record)).into();
+        let headers = compare::headers_of(&record);
+        let event_id = compare::event_id_by(&headers, self.id_header).into();
+        let other_headers = compare::hash_without_id(&headers);
+        let key_hashes = self.partitions.hashes(&record);
         let (seen, has_key) = (Seen { fingerprint, topic: Arc::clone(&record.topic), event_id }, record.key.is_some());
         let sample = (self.sample_bytes < SAMPLE_BYTES).then(|| Box::new(record));
         self.sample_bytes += sample.as_ref().map_or(0, |record| record.weight());
-        self.expected.push(Expected { seen, has_key, sample, found_at: None, next: None });
+        self.expected.push(Expected { seen, has_key, key_hashes, other_headers, sample, found_at: None, next: None });
     }
 
     /// Adds an event whose record is not compared.
     pub(super) fn exclude(&mut self, record: &Record) {
-        self.excluded.insert(Fingerprint::expected(record).identity);
+        self.excluded.insert(Fingerprint::expected_by(record, self.id_header).identity);
     }
 
     /// Adds a record of the other relay.
     pub(super) fn find(&mut self, topic: &Arc<str>, record: &Consumed<'_>) {
-        let (fingerprint, event_id) = (Fingerprint::found(topic, record), compare::event_id(&record.headers).into());
+        let fingerprint = Fingerprint::found_by(topic, record, self.id_header);
+        let event_id = compare::event_id_by(&record.headers, self.id_header).into();
         let seen = Seen { fingerprint, topic: Arc::clone(topic), event_id };
         let place = (record.partition, record.offset);
-        self.settle(Found { seen, place, is_after_start: record.timestamp_ms >= self.start_ms }, Some(record));
+        let is_after_start = record.timestamp_ms >= self.start_ms;
+        let has_id_header = compare::header(&record.headers, ID_HEADER).is_some();
+        self.samples.add(topic, record, is_after_start);
+        self.settle(Found { seen, place, is_after_start, has_id_header }, Some(record));
     }
 
     fn settle(&mut self, found: Found, record: Option<&Consumed<'_>>) {
@@ -131,7 +155,22 @@ impl<'a> Tally<'a> {
             *index = next;
         }
         let expected = &mut self.expected[*index];
-        let parts = expected.seen.fingerprint.differences(&found.seen.fingerprint, self.ignored);
+        let mut fingerprint = expected.seen.fingerprint;
+        // walpost always writes `id`, so it is no difference that a relay with another ID header does not.
+        if !found.has_id_header {
+            fingerprint.hashes[2] = expected.other_headers;
+        }
+        let mut parts = fingerprint.differences(&found.seen.fingerprint, self.ignored);
+        // Another key already explains another partition.
+        let is_compared = !parts.contains(&Part::Key) && !self.ignored.parts.contains(&Part::Partition);
+        if let Some(hashes) = expected.key_hashes.filter(|_| is_compared)
+            && let Some(own) = self.partitions.compare(&found.seen.topic, hashes, found.place.0)
+        {
+            parts.push(Part::Partition);
+            if let Some(sample) = &mut expected.sample {
+                sample.partition = Some(own);
+            }
+        }
         let kind = match expected.found_at {
             _ if !parts.is_empty() => Kind::Altered,
             Some(_) => Kind::Duplicated,
@@ -174,14 +213,27 @@ impl<'a> Tally<'a> {
             }
             *last = offset.max(*last);
         }
-        for Found { seen, place, is_after_start } in &self.unmatched {
+        for Found { seen, place, is_after_start, .. } in &self.unmatched {
             // A relay that lags publishes events from before the start, and all of them before any later one.
             if first_in_partition.get(&(&seen.topic, place.0)).map_or(*is_after_start, |first| place.1 > *first) {
                 self.report.add(Kind::Extra, || seen.difference(Some(*place)));
             }
         }
         self.report.topics = self.topics.keys().map(ToString::to_string).collect();
+        self.report.notes.extend(self.partitions.note());
+        if !self.expected.is_empty() && self.expected.iter().all(|expected| expected.found_at.is_none()) {
+            let note = self.samples.explain(&self.expectation());
+            self.report.notes.push(note);
+        }
         self.report
+    }
+
+    fn expectation(&self) -> Expectation<'_> {
+        let events = self.expected.iter().map(|expected| (&*expected.seen.event_id, &*expected.seen.topic));
+        let topics = self.expected.iter().map(|expected| &*expected.seen.topic);
+        let mut missing_topics: Vec<&str> = topics.filter(|topic| self.partitions.count(topic) == 0).collect();
+        missing_topics.dedup();
+        Expectation { id_header: self.id_header, events: events.collect(), missing_topics }
     }
 }
 
