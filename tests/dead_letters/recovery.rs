@@ -44,6 +44,32 @@ fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
 }
 
 #[test]
+fn replay_changed_reads_the_columns_that_the_table_has_now() {
+    for keep in ["row", "reference"] {
+        let mut rig = Rig::empty(&format!("added_{keep}"));
+        rig.sql("CREATE TABLE outbox (id serial PRIMARY KEY, old int, aggregatetype text, aggregateid text, payload text, kind text)");
+        let router = [("table.fields.additional.placement", "kind:header")];
+        rig.configure(|config| {
+            config.stdout().outbox("public.outbox", &router).set("dead_letter", "keep", &format!("{keep:?}"))
+        });
+        rig.init();
+        let relay = rig.start_streaming();
+        let insert = "INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES ('o', 'k', 'x')";
+        rig.sql(insert);
+        relay.wait_for_output(1, LIMIT).unwrap();
+        rig.sql(&format!("ALTER TABLE outbox DROP kind; {insert}"));
+        wait_for_count(&rig, "true", 1);
+        rig.sql(&format!("ALTER TABLE outbox DROP old, ADD kind text DEFAULT 'added'; {insert}"));
+        wait_for_count(&rig, "true", 2);
+        rig.call(&["dlq", "replay", "--all", "--changed", "--yes"]).assert_success();
+        wait_for_count(&rig, "state = 'sent'", 2);
+        let records = relay.wait_for_output(3, LIMIT).unwrap();
+        assert_eq!(records.iter().map(|record| record.id().unwrap()).collect::<Vec<_>>(), ["1", "2", "3"]);
+        assert_eq!(relay.stop(LIMIT).unwrap().output.matches(r#""added""#).count(), 2);
+    }
+}
+
+#[test]
 fn memory_is_released_after_a_large_row_is_dead_lettered() {
     const ROW_BYTES: u64 = 40 << 20;
     let rig = keyless_outbox("large_dead_letter");

@@ -10,6 +10,7 @@
 //! for a row in the new cluster's WAL.
 
 pub mod admin;
+pub(crate) mod columns;
 mod fetch;
 mod headers;
 pub mod orphaned;

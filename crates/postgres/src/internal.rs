@@ -5,6 +5,11 @@ pub mod destination {
     pub use crate::destination::*;
 }
 
+/// The current columns of a dead letter's row.
+pub mod dlq {
+    pub use crate::dlq::columns::with_current_columns;
+}
+
 /// The events that nothing may publish.
 pub mod erased {
     pub use crate::erased::*;

@@ -13,6 +13,7 @@ use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
 use walpost_postgres::client::error::Class;
 use walpost_postgres::dlq;
 use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
+use walpost_postgres::internal::dlq::with_current_columns;
 
 use crate::backends::sink::AnySink;
 use crate::config::settings::{self, Settings};
@@ -228,21 +229,33 @@ impl AnyDlq {
                 break;
             }
             let Some(entry) = marked.get_mut(index).filter(|entry| entry.request != Request::Drop) else { continue };
-            if entry.letter.row.reference.is_some() {
+            if entry.request == Request::ReplayChanged && entry.fetched.is_none() {
+                self.fetch_changed(entry).await?;
+                bytes += entry.fetched.iter().flatten().map(bytes::Bytes::len).sum::<usize>();
+            } else if entry.letter.row.reference.is_some() {
                 let fetched = self.rows.fetch(&entry.letter).await?;
                 bytes += fetched.as_ref().map_or(0, bytes::Bytes::len);
                 entry.fetched = Some(reject_if_changed(entry, fetched));
-            } else if entry.request == Request::ReplayChanged && entry.fetched.is_none() {
-                entry.fetched = self.fetch_current(entry).await?;
-                bytes += entry.fetched.iter().flatten().map(bytes::Bytes::len).sum::<usize>();
             }
         }
         Ok(marked)
     }
 
-    /// Reads the row again for `dlq replay --changed`. `None` means that the stored copy is sent.
-    async fn fetch_current(&mut self, marked: &Marked) -> Result<Option<Fetched>, Error> {
-        let Marked { id, letter: entry, .. } = marked;
+    /// Reads the row for `dlq replay --changed`, with the columns that its table has now.
+    async fn fetch_changed(&mut self, marked: &mut Marked) -> Result<(), Error> {
+        let current = with_current_columns(&mut self.rows, &marked.letter).await?;
+        marked.fetched = match current.row.reference {
+            Some(_) => Some(self.rows.fetch(&current).await?),
+            None => self.fetch_current(marked.id.0, &current).await?,
+        };
+        if matches!(marked.fetched, Some(Ok(_))) {
+            marked.letter.row.relation = current.row.relation;
+        }
+        Ok(())
+    }
+
+    /// Reads a row of which the dead letter has a copy. `None` means that the stored copy is sent.
+    async fn fetch_current(&mut self, id: i64, entry: &DeadLetter) -> Result<Option<Fetched>, Error> {
         let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(&entry.table.schema, &entry.table.table));
         let outbox = self.outboxes.iter().find(|outbox| outbox.table == entry.table).or_else(by_pattern);
         let id_column = outbox.map_or("id", |outbox| &outbox.router.options().table_field_event_id);
@@ -255,8 +268,7 @@ impl AnyDlq {
         };
         Ok(Some(Err(format!(
             "[dlq_source_row_unreadable] --changed cannot read the current row: {cause}; to send the stored copy, \
-             run: walpost dlq replay --id {}",
-            id.0
+             run: walpost dlq replay --id {id}"
         ))))
     }
 }

@@ -95,7 +95,7 @@ impl RowReader {
     }
 
     /// Retries once if an idle connection turns out to be closed.
-    async fn rows_with_retry(&mut self, statement: &str) -> Result<Vec<Bytes>, SqlError> {
+    pub(super) async fn rows_with_retry(&mut self, statement: &str) -> Result<Vec<Bytes>, SqlError> {
         let was_open = self.session.is_some();
         match self.rows(statement).await {
             Err(SqlError::Connection { .. } | SqlError::Ended) if was_open => self.rows(statement).await,
