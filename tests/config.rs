@@ -78,3 +78,9 @@ fn reference_example_is_valid() {
     assert_eq!(loaded.warnings, []);
     assert_eq!(loaded.settings.outboxes().len(), 1);
 }
+
+#[test]
+fn config_inbox_prints_the_schema_of_the_library() {
+    let output = std::process::Command::new(&*crate::rig::WALPOST).args(["config", "inbox"]).output().unwrap();
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), walpost_inbox::SCHEMA);
+}

@@ -83,6 +83,8 @@ DECLARE
     is_unknown boolean := known_versions IS NOT NULL AND array_position(known_versions, schema_version) IS NULL;
     is_stale boolean := false;
     is_gap boolean := false;
+    is_duplicate boolean := false;
+    has_position boolean;
     previous bigint;
 BEGIN
     IF problem IS NOT NULL THEN
@@ -92,7 +94,8 @@ BEGIN
     -- Lock the aggregate before the ID. In the other order, two transactions with overlapping events would deadlock.
     IF sequence IS NOT NULL THEN
         INSERT INTO walpost_inbox.aggregate VALUES (consumer, aggregate_type, aggregate_id) ON CONFLICT DO NOTHING;
-        SELECT coalesce(a.last_sequence, coalesce(first_sequence, sequence) - 1) INTO STRICT previous
+        SELECT coalesce(a.last_sequence, coalesce(first_sequence, sequence) - 1), a.last_sequence IS NOT NULL
+        INTO STRICT previous, has_position
         FROM walpost_inbox.aggregate AS a
         WHERE (a.consumer, a.aggregate_type, a.aggregate_id) = (consumer, aggregate_type, aggregate_id)
         FOR UPDATE;
@@ -103,11 +106,14 @@ BEGIN
     IF NOT (is_stale OR is_gap OR is_unknown) THEN
         -- Waits for a concurrent transaction with the same ID, and inserts only if that transaction rolls back.
         INSERT INTO walpost_inbox.message VALUES (consumer, id) ON CONFLICT DO NOTHING;
-        IF NOT FOUND THEN
+        is_duplicate := NOT FOUND;
+    ELSIF EXISTS (SELECT FROM walpost_inbox.message AS m WHERE (m.consumer, m.message_id) = (consumer, id)) THEN
+        -- A duplicate above the position was processed without the sequence check. It gives an aggregate its first
+        -- position, but does not pass over later events that are still missing.
+        IF is_stale OR (is_gap AND has_position) THEN
             RETURN 'duplicate';
         END IF;
-    ELSIF EXISTS (SELECT FROM walpost_inbox.message AS m WHERE (m.consumer, m.message_id) = (consumer, id)) THEN
-        RETURN 'duplicate';
+        is_duplicate := true;
     ELSIF is_stale THEN
         RETURN 'stale';
     ELSIF is_gap THEN
@@ -122,12 +128,12 @@ BEGIN
             consumer, id, schema_version, known_versions);
     END IF;
 
-    -- A skipped event also advances the sequence, because the next event would otherwise be a gap.
+    -- A skipped event or a duplicate also advances the sequence, because the next event would otherwise be a gap.
     IF sequence IS NOT NULL THEN
         UPDATE walpost_inbox.aggregate AS a SET last_sequence = sequence
         WHERE (a.consumer, a.aggregate_type, a.aggregate_id) = (consumer, aggregate_type, aggregate_id);
     END IF;
-    RETURN CASE WHEN is_unknown THEN 'skipped' ELSE 'first' END;
+    RETURN CASE WHEN is_duplicate THEN 'duplicate' WHEN is_unknown THEN 'skipped' ELSE 'first' END;
 END
 $receive$;
 

@@ -311,6 +311,9 @@ enum Config {
     Metrics,
     /// Print the table of supported Debezium options as Markdown
     Debezium,
+    /// Print the SQL that installs the inbox in a consumer's database
+    #[command(after_long_help = "Example:\n  walpost config inbox | psql -v ON_ERROR_STOP=1 shipping")]
+    Inbox,
 }
 
 /// Parses the arguments and runs the command.
@@ -396,6 +399,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Cli) => print(&reference::render(Cli::command())),
         Command::Config(Config::Codes) => print(&codes::render()),
         Command::Config(Config::Metrics) => print(&telemetry::reference::render()),
+        Command::Config(Config::Inbox) => print(include_str!("../inbox/inbox.sql")),
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(import::Import::Debezium(options)) => import::run(options),
     }

@@ -33,7 +33,9 @@ fn archive_is_complete_and_relays_events() {
     output_of(
         Command::new("tar").args(["--strip-components=1", "-xf"]).arg(artifact(".tar.gz")).current_dir(directory),
     );
-    for file in ["man/walpost-run.1", "completions/_walpost", "migrations/0002_outbox.sql", "sbom.cdx.json"] {
+    for file in
+        ["man/walpost-run.1", "completions/_walpost", "migrations/0002_outbox.sql", "inbox.sql", "sbom.cdx.json"]
+    {
         assert!(directory.join(file).is_file(), "{file}");
     }
     assert_links_resolve(directory);

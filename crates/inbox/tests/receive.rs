@@ -45,6 +45,34 @@ async fn gap_records_nothing_even_if_the_consumer_commits() {
 }
 
 #[tokio::test]
+async fn duplicate_from_before_the_sequence_check_advances_the_sequence() {
+    let (_database, url) = installed();
+    for driver in DRIVERS {
+        for id in ["a-1", "a-2", "b-5", "c-1", "c-3"] {
+            assert_eq!(driver.receive(&url, &driver.inbox(), &message(id)).await, Ok(First));
+        }
+        let steps = [
+            (event("a", 1), Ok(Duplicate)),
+            (event("a", 2), Ok(Duplicate)),
+            (event("a", 1), Ok(Duplicate)),
+            (event("a", 3), Ok(First)),
+            (event("b", 5), Ok(Duplicate)),
+            (event("b", 6), Ok(First)),
+            // The second event is missing, and the third does not hide that.
+            (event("c", 1), Ok(Duplicate)),
+            (event("c", 3), Ok(Duplicate)),
+            (event("c", 4), Err(SequenceGap)),
+            (event("c", 2), Ok(First)),
+            (event("c", 3), Ok(Duplicate)),
+            (event("c", 4), Ok(First)),
+        ];
+        for (event, expected) in steps {
+            assert_eq!(driver.receive(&url, &driver.inbox(), &event).await, expected, "{driver:?} {event:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn accepted_gap_makes_the_missing_events_stale() {
     let (_database, url) = installed();
     for driver in DRIVERS {

@@ -44,6 +44,7 @@ pub(super) fn stage(program: &Path, components: &[Component], staged: &Path) -> 
     for document in DOCUMENTS {
         copy(&workspace().join(document), &staged.join(document))?;
     }
+    copy(&workspace().join("crates/inbox/inbox.sql"), &staged.join("inbox.sql"))?;
     write(&staged.join("NOTICES"), notices::render(components)?)?;
     write(&staged.join(SBOM), format!("{:#}\n", sbom::render(components)?))
 }

@@ -12,7 +12,7 @@ section! {
     INBOX_VERSION_UNKNOWN = "inbox_version_unknown":
         "The consumer does not know the event's schema version. Upgrade it, or skip such events.";
     INBOX_CONFLICT = "inbox_conflict": "A serialization failure or a deadlock occurred. Retry the transaction.";
-    INBOX_NOT_INSTALLED = "inbox_not_installed": "The database has no inbox. Run `crates/inbox/inbox.sql`.";
+    INBOX_NOT_INSTALLED = "inbox_not_installed": "The database has no inbox. Run the SQL that `walpost config inbox` prints.";
     INBOX_FORMAT_NEWER = "inbox_format_newer":
         "A newer version installed the inbox. Upgrade the crate or the SQL file.";
     INBOX_KEY_INVALID = "inbox_key_invalid": "A key file cannot be read, or does not hold 32 bytes as base64 or hex.";
