@@ -96,3 +96,27 @@ fn refuses_partition_whose_parent_is_in_another_publication() {
     rig.call(&["check"]).assert_said(5, &["public.parent"]);
     rig.call(&["run"]).assert_said(4, &["outbox_published_as_ancestor", "public.parent"]);
 }
+
+#[test]
+fn warns_that_an_update_of_the_partition_key_publishes_the_row_again() {
+    let rig = printing("moving");
+    rig.sql(&format!(
+        "CREATE TABLE outbox ({COLUMNS}, flag boolean) PARTITION BY LIST (id);
+         CREATE TABLE leaf PARTITION OF outbox FOR VALUES IN (1)"
+    ));
+    rig.init();
+    rig.call(&["check"]).assert_said(0, &["note … [outbox_update_moves_row] … \"id\""]);
+    rig.sql("CREATE TABLE middle PARTITION OF outbox FOR VALUES IN (2) PARTITION BY LIST ((NOT flag))");
+    for command in ["init", "check"] {
+        rig.call(&[command]).assert_said(0, &["warning … [outbox_update_moves_row] … \"flag\""]);
+    }
+    rig.start_streaming().wait_for_log("outbox_update_moves_row", LIMIT).unwrap();
+}
+
+#[test]
+fn suggests_a_table_name_with_its_quotes() {
+    let rig = printing("quoted");
+    rig.sql(&format!("CREATE TABLE \"Outbox\" ({COLUMNS})"));
+    rig.call(&["check"]).assert_said(5, &["public.\"Outbox\""]);
+    rig.call(&["init"]).assert_said(4, &["public.\"Outbox\""]);
+}

@@ -70,6 +70,8 @@ section! {
         "A table was renamed to an outbox's name after the relay had skipped some of its rows. If they are events, \
          insert them again.";
     OUTBOX_UPDATED = "outbox_updated": "Outbox rows were updated; updates are not published.";
+    OUTBOX_UPDATE_MOVES_ROW = "outbox_update_moves_row":
+        "An update that moves a row to another partition publishes it again. Do not update the partition key.";
     OUTBOX_DELETES_PUBLISHED = "outbox_deletes_published": "The publication sends deletes, which the relay ignores.";
     OUTBOX_SELECT_DENIED = "outbox_select_denied": "The role lacks `SELECT` on the outbox.";
     OUTBOX_KEY_MISSING = "outbox_key_missing": "`dead_letter.keep = \"reference\"` needs a replica identity key.";

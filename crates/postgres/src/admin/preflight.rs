@@ -5,6 +5,7 @@
 
 mod bypass;
 mod coverage;
+mod row_movement;
 mod tables;
 
 pub use bypass::{Bypass, bypasses};

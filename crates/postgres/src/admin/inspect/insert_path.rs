@@ -62,10 +62,15 @@ pub(crate) struct Target {
     pub(crate) rules: Vec<String>,
     /// Enabled `BEFORE INSERT` row triggers that may return NULL, which skips the insert.
     pub(crate) triggers: Vec<String>,
+    /// The columns of its partition key, including those in expressions.
+    pub(crate) partition_key: Vec<String>,
+    /// Those of them that are booleans, enums, or times that start as NULL.
+    pub(crate) state_columns: Vec<String>,
 }
 
 // The low bits of tgtype are ROW (1), BEFORE (2) and INSERT (4). A trigger is known to keep its row only if it is
 // written in PL/pgSQL and every RETURN is RETURN NEW. Partitions hold copies of their parent's triggers (tgparentid).
+// Each column of a partition key has an internal dependency on its own table (StorePartitionKey in PostgreSQL).
 const TARGETS: &str = r"
 WITH RECURSIVE outbox AS (
     SELECT c.oid, wanted.place FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted(schema, name, place)
@@ -82,6 +87,14 @@ WITH RECURSIVE outbox AS (
                WHERE d.classid = 'pg_rewrite'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass
            ) AS is_replacing
     FROM pg_rewrite r WHERE r.ev_type = '3' AND r.is_instead AND r.ev_enabled IN ('O', 'A')
+), key_column AS (
+    SELECT a.attrelid, a.attname::text AS name,
+           y.typcategory IN ('B', 'E') OR (y.typcategory = 'D' AND NOT a.attnotnull AND NOT a.atthasdef) AS is_state
+    FROM pg_partitioned_table p
+    JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = p.partrelid AND d.deptype = 'i'
+                    AND d.refclassid = d.classid AND d.refobjid = d.objid
+    JOIN pg_attribute a ON a.attrelid = d.objid AND a.attnum = d.objsubid JOIN pg_type y ON y.oid = a.atttypid
+    WHERE p.partrelid IN (SELECT oid FROM target)
 )
 SELECT t.place, n.nspname::text AS schema, c.relname::text AS name, t.is_outbox, c.relispartition AS is_partition,
        c.relkind::text AS kind, c.relpersistence <> 'p' AS is_unlogged, t.is_detaching,
@@ -94,7 +107,9 @@ SELECT t.place, n.nspname::text AS schema, c.relname::text AS name, t.is_outbox,
              WHERE g.tgrelid = c.oid AND g.tgtype & 7 = 7 AND g.tgenabled IN ('O', 'A')
                AND (t.is_outbox OR g.tgparentid = 0)
                AND (l.lanname <> 'plpgsql' OR p.prosrc ~* E'\\mreturn\\M(?!\\s+new\\s*;)|\\mnew\\s*:?=\\s*null\\M')
-             ORDER BY 1) AS triggers
+             ORDER BY 1) AS triggers,
+       ARRAY(SELECT name FROM key_column WHERE attrelid = c.oid) AS partition_key,
+       ARRAY(SELECT name FROM key_column WHERE attrelid = c.oid AND is_state) AS state_columns
 FROM target t JOIN pg_class c ON c.oid = t.oid JOIN pg_namespace n ON n.oid = c.relnamespace
 ORDER BY t.place, t.is_outbox DESC, 2, 3";
 
@@ -150,5 +165,7 @@ fn target(row: &Row) -> Result<Target, Error> {
         replacing_rules: field(row, "replacing_rules")?,
         rules: field(row, "rules")?,
         triggers: field(row, "triggers")?,
+        partition_key: field(row, "partition_key")?,
+        state_columns: field(row, "state_columns")?,
     })
 }

@@ -1,12 +1,14 @@
 //! Reads the outbox tables and walpost's own tables from the catalog.
 
+use std::collections::BTreeMap;
+
 use tokio_postgres::Row;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::table::TableName;
 use walpost_core::table::description::Description;
 use walpost_core::util::nearest::nearest;
 
-use super::{OutboxSubject, names};
+use super::OutboxSubject;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
@@ -19,7 +21,7 @@ pub struct InspectedTable {
     pub subject: OutboxSubject,
     /// The table, if it exists.
     pub found: Option<Table>,
-    /// The most similar table name, if the table does not exist.
+    /// The most similar table name in SQL syntax, if the table does not exist.
     pub nearest: Option<String>,
 }
 
@@ -107,7 +109,7 @@ WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnam
                   WHERE n.nspname = wanted.schema AND c.relname = wanted.name)";
 
 const TABLE_NAMES: &str = "
-SELECT n.nspname::text || '.' || c.relname::text AS name
+SELECT n.nspname::text AS schema, c.relname::text AS name
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast') LIMIT 10000";
 
@@ -222,8 +224,14 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
 }
 
 async fn nearest_table(session: &Session, name: &str) -> Result<Option<String>, Error> {
-    let names = names(session, TABLE_NAMES).await?;
-    Ok(nearest(name, names.iter().map(String::as_str)).map(str::to_owned))
+    // Quotes would count as differences, so the names are compared without them.
+    let mut tables = BTreeMap::new();
+    for row in session.query(TABLE_NAMES, &[]).await? {
+        let table = TableName { schema: field(&row, "schema")?, table: field(&row, "name")? };
+        tables.insert(format!("{}.{}", table.schema, table.table), table);
+    }
+    let found = nearest(name, tables.keys().map(String::as_str));
+    Ok(found.and_then(|name| tables.get(name)).map(TableName::to_string))
 }
 
 /// Returns the role's privileges on the checkpoint table, or `None` if it does not exist.

@@ -5,6 +5,7 @@
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::table::TableName;
 
+use super::row_movement;
 use crate::admin::inspect::{InsertPath, Link, Publication, Target};
 use crate::client::identifier::{quote_identifier, quote_table};
 
@@ -43,7 +44,8 @@ const UNLOGGED: &str = "outbox_unlogged";
 const PUBLISHED_AS_ANCESTOR: &str = "outbox_published_as_ancestor";
 const CHILD: &str = "outbox_inheritance_child";
 
-/// Lists every bypass of these outboxes. `publications` are the relay's publications that exist.
+/// Lists every bypass of these outboxes, and the updates that reach the stream as inserts. `publications` are the
+/// relay's publications that exist.
 #[must_use]
 pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypass> {
     let is_outbox = |name: &TableName| paths.iter().any(|path| path.outbox == *name);
@@ -72,6 +74,7 @@ pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypas
                 }
             }
         }
+        found.extend(row_movement::finding(path).map(|finding| Bypass { code: row_movement::CODE, finding }));
     }
     found
 }
