@@ -7,6 +7,7 @@
 //!
 //! This module opens no connections. `walpost check` runs the checks that need a server.
 
+mod characters;
 pub(crate) mod contract_files;
 pub mod environment;
 mod field;
@@ -133,6 +134,7 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
     if is_public {
         warn_about_secrets(&file, &mut findings);
     }
+    characters::check_credentials(&file, &mut findings);
     let settings = settings::from_file(&file, purpose, env, &mut findings);
     let has_errors = findings.has_errors();
     let (errors, warnings) = findings.into_sorted();
@@ -140,7 +142,7 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
         Some(settings) if !has_errors => {
             Ok(Loaded { settings, warnings: [overrides.locate(warnings), overrides.ignored].concat() })
         }
-        _ => Err([overrides.locate(errors), overrides.ignored].concat()),
+        _ => Err([overrides.locate(characters::explain(text, errors)), overrides.ignored].concat()),
     }
 }
 
@@ -161,7 +163,7 @@ fn syntax_findings(text: &str, syntax_errors: &[toml::de::Error]) -> Vec<Finding
         };
         findings.error(key, place, format!("[config_syntax] invalid TOML: {}{hint}", error.message()));
     }
-    findings.into_sorted().0
+    characters::explain(text, findings.into_sorted().0)
 }
 
 /// Returns the text at `span` if it is a key. Never returns a value, because a value may be a password.

@@ -325,6 +325,11 @@ impl Placements {
                     trace::add_headers(text, &mut self.headers);
                 }
             }
+            Placed::Baggage(index) => {
+                if let Some(Cell::Text(text)) = event.cells.get(*index) {
+                    trace::add_baggage(text, &mut self.headers);
+                }
+            }
             Placed::Partition(slot) => self.partition = present(slot)?.partition(event)?,
             Placed::Envelope(slot) => self.fields.push(present(slot)?.value(event)?),
         }

@@ -12,6 +12,7 @@ use crate::util::json_object::members;
 /// The name of the header that holds a [`TraceParent`].
 pub const TRACEPARENT: &str = "traceparent";
 const TRACESTATE: &str = "tracestate";
+const BAGGAGE: &str = "baggage";
 
 /// The header names that the router uses for a trace column. `Arc::ptr_eq` with these statics distinguishes those
 /// headers from others with the same name, which walpost must not change.
@@ -25,6 +26,9 @@ const MAX_COLUMN_BYTES: usize = 16 << 10;
 /// The maximum size of a `tracestate`; a longer one is omitted. The standard allows 32 members, each with a key and a
 /// value of 256 characters, but that would exceed [`MAX_COLUMN_BYTES`].
 const MAX_STATE_BYTES: usize = 4096;
+
+/// The size up to which <https://www.w3.org/TR/baggage/> requires baggage to be passed on.
+const MAX_BAGGAGE_BYTES: usize = 8192;
 
 /// The length of a `traceparent` of version 0.
 const LENGTH: usize = 55;
@@ -126,6 +130,30 @@ pub(crate) fn add_headers(text: &[u8], headers: &mut Headers) {
         insert(&STATE_NAME, state.into());
     }
     insert(&PARENT_NAME, parent.to_string().into());
+}
+
+/// Puts the baggage in a trace column's text before the `id` header, in place of any other. Baggage needs no trace.
+#[inline(never)]
+pub(crate) fn add_baggage(text: &[u8], headers: &mut Headers) {
+    let Some(baggage) = parse_baggage(text) else { return };
+    headers.retain(|header| &*header.name != BAGGAGE);
+    let position = headers.iter().position(|header| &*header.name == "id").unwrap_or_default();
+    headers.insert(position, Header { name: BAGGAGE.into(), value: Some(baggage.into()) });
+}
+
+fn parse_baggage(text: &[u8]) -> Option<Vec<u8>> {
+    let text = text.trim_ascii();
+    if text.len() > MAX_COLUMN_BYTES {
+        return None;
+    }
+    let unquoted = json_string(text);
+    let text = unquoted.as_ref().map_or(text, |unquoted| unquoted.as_bytes().trim_ascii());
+    let pairs = if text.starts_with(b"{") { members(text)? } else { properties(text) };
+    let (_, value) = pairs.iter().rfind(|(name, _)| name.eq_ignore_ascii_case(BAGGAGE))?;
+    let baggage = value.as_deref()?.trim_ascii();
+    // The standard excludes quotes, which also rules out a nested JSON object.
+    let is_allowed = baggage.iter().all(|byte| matches!(byte, b' '..=b'~') && *byte != b'"');
+    (is_allowed && baggage.len() <= MAX_BAGGAGE_BYTES && baggage.contains(&b'=')).then(|| baggage.to_vec())
 }
 
 /// Reads a bare `traceparent`, a JSON object, or the Java properties that Debezium's writers store.

@@ -239,6 +239,8 @@ section! {
         /// `tracestate`, or Debezium's properties text. They become headers. NULL and malformed values add none. See
         /// `docs/tracing.md`.
         trace_column: Option<Text> = None, "\"trace_context\"" | "\"tracingspancontext\"";
+        /// Whether the W3C `baggage` in `trace_column` becomes a header too. Baggage may hold personal data.
+        trace_baggage: bool = false, "true" | "false";
         /// The name of a header that holds the name of the table's schema. Use it with `table_pattern`.
         schema_header: Option<Text> = None, "\"tenant\"" | "\"schema\"";
         /// The timestamp column that holds a row's insert time, for pruning and reconciliation. Defaults to the

@@ -1,5 +1,6 @@
 //! Tests of whole configuration files: defaults, precedence, references and secrets.
 
+mod characters;
 mod errors;
 mod keys;
 mod outboxes;

@@ -40,6 +40,8 @@ section! {
     CONFIG_TOO_MANY_ERRORS = "config_too_many_errors": "Validation stopped after 100 errors.";
     CONFIG_SECRET_EXPOSED = "config_secret_exposed":
         "Other users can read a file that holds a password. Run `chmod 600`.";
+    CONFIG_CREDENTIAL_PADDED = "config_credential_padded":
+        "A password or token has spaces or quotes around it. Remove them unless they are part of it.";
     CONFIG_SCHEMA_ASSUMED = "config_schema_assumed": "A table name has no schema, so `public` is assumed.";
     CONFIG_NO_EFFECT = "config_no_effect": "The key has no effect with these settings.";
     CONFIG_WARNING = "config_warning": "A router, converter or Kafka option is probably a mistake.";

@@ -71,6 +71,8 @@ pub(super) enum Placed {
     Constant(Header),
     /// The index of the column with a trace context.
     Trace(usize),
+    /// The index of the trace column, if its baggage is passed on.
+    Baggage(usize),
     Partition(Slot<Column>),
     Envelope(Slot<EnvelopeField>),
 }
@@ -88,7 +90,9 @@ impl Binding {
         }));
         // No row fails because of its trace context, so only the startup checks report a missing column.
         let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
-        placed.extend(relation.columns.iter().position(|column| is_trace(column.name)).map(Placed::Trace));
+        let trace = relation.columns.iter().position(|column| is_trace(column.name));
+        placed.extend(trace.map(Placed::Trace));
+        placed.extend(trace.filter(|_| extensions.trace_baggage).map(Placed::Baggage));
         let fields = placed.iter().filter_map(|placed| match placed {
             Placed::Envelope(Ok(field)) => Some(field),
             _ => None,
@@ -144,7 +148,7 @@ impl Placed {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
             Self::Headers(slot) | Self::Partition(slot) => slot.as_ref().err(),
-            Self::Constant(_) | Self::Trace(_) => None,
+            Self::Constant(_) | Self::Trace(_) | Self::Baggage(_) => None,
             Self::Envelope(slot) => slot.as_ref().err(),
         }
     }

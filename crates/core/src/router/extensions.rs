@@ -36,4 +36,7 @@ pub struct Extensions {
     /// Unstable. The column with a scheduled row's due time, which replaces an earlier record timestamp.
     #[doc(hidden)]
     pub due_column: Option<String>,
+    /// Unstable. Whether the W3C baggage in the trace column becomes a header too.
+    #[doc(hidden)]
+    pub trace_baggage: bool,
 }

@@ -19,6 +19,7 @@ pub(crate) use source::password_of;
 
 use super::adapters::{Issue, Validation};
 use super::{Http, HttpToken, KafkaSettings, Log, Retry, Settings, Sink, adapters, files};
+use crate::config::characters;
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
@@ -270,7 +271,12 @@ impl Conversion<'_> {
             Err(errors) => {
                 for issue in errors {
                     let (key, place) = locate(&issue);
-                    self.findings.error(key, place, issue.reason);
+                    let property = properties.iter().find(|property| Some(&property.name) == issue.key.as_ref());
+                    let reason = match property.and_then(|property| characters::surroundings(&property.value)) {
+                        Some(cause) => format!("{}; note that the value {cause}", issue.reason),
+                        None => issue.reason,
+                    };
+                    self.findings.error(key, place, reason);
                 }
                 None
             }

@@ -11,7 +11,7 @@ use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
 use crate::config::value::{Properties, Property};
-use crate::config::{interpolate, raw};
+use crate::config::{characters, interpolate, raw};
 
 /// Records an error for each unreadable PostgreSQL TLS file. The error points at the file's own key, or at `url` if the
 /// path came from the URL or an environment variable.
@@ -62,7 +62,10 @@ pub(super) fn read_secret(path: &Field<String>, env: &dyn Environment, findings:
             findings.error(&path.key, path.place, format!("{file} is empty; put the secret in it"));
             None
         }
-        Ok(secret) => Some(secret),
+        Ok(secret) => {
+            characters::check_credential(&format!("password in {file}"), &secret, path, findings);
+            Some(secret)
+        }
         Err(cause) => {
             // A value without a directory may be the secret itself.
             let file = if file.contains('/') { crate::input::shown(Path::new(file)) } else { "the file".to_owned() };

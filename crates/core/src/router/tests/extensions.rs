@@ -41,6 +41,23 @@ fn fixed_topic_needs_no_route_column() {
 }
 
 #[test]
+fn baggage_is_passed_on_only_on_request() {
+    let baggage = |trace_baggage: bool, text: &str| {
+        let extensions = Extensions { trace_column: Some("trace".to_owned()), trace_baggage, ..Extensions::default() };
+        let record = extended(&[], extensions, &order_with(&[("trace", TEXT, Some(text))])).unwrap();
+        headers(&record).iter().find(|(name, _)| *name == "baggage").and_then(|(_, value)| value.map(str::to_owned))
+    };
+    for text in [r#"{"baggage": "a=b,c=d"}"#, "#now\nbaggage=a\\=b,c\\=d\n", r#""baggage=a=b,c=d""#] {
+        assert_eq!(baggage(true, text).as_deref(), Some("a=b,c=d"), "{text}");
+        assert_eq!(baggage(false, text), None, "{text}");
+    }
+    let long = format!("baggage=a={}", "b".repeat(8192));
+    for text in [r#"{"baggage": {"a": "="}}"#, r#"{"baggage": "a=\n1"}"#, r#"{"baggage": null}"#, "", &long] {
+        assert_eq!(baggage(true, text), None, "{text}");
+    }
+}
+
+#[test]
 fn schema_reaches_the_topic_and_a_header() {
     let options = [("route.topic.replacement", "${schema}.${routedByValue}")];
     let extensions = Extensions { schema_header: Some("tenant".to_owned()), ..Extensions::default() };

@@ -118,6 +118,12 @@ impl Conversion<'_> {
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.trace_column = self.column(&section.trace_column);
+        extensions.trace_baggage = section.trace_baggage.value;
+        if extensions.trace_baggage && extensions.trace_column.is_none() {
+            let reason = "[config_no_effect] the baggage comes from trace_column, which is not set; set it, or remove \
+                          this key";
+            self.findings.warn(&section.trace_baggage.key, section.trace_baggage.place, reason);
+        }
         extensions.time_zone = self.time_zone(&section.time_zone);
         if file.source.mode.value == Mode::Poll {
             extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());

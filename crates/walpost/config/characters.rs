@@ -1,0 +1,88 @@
+//! Names the characters that are hard to see: those that copying from a web page adds, and the spaces and quotes that
+//! become part of a value by mistake.
+
+use walpost_postgres::ConnectionSettings;
+
+use super::field::Field;
+use super::finding::{Finding, Findings};
+use super::{is_secret, overrides, raw};
+
+/// Adds the likely cause to each error whose line has an invisible character, or a typographic quote outside a string.
+pub(super) fn explain(text: &str, mut errors: Vec<Finding>) -> Vec<Finding> {
+    for error in errors.iter_mut().filter(|error| !overrides::is_variable(error.place)) {
+        let line = error.place.and_then(|place| text.lines().nth(place.line.saturating_sub(1)));
+        error.reason.extend(line.and_then(hint));
+    }
+    errors
+}
+
+fn hint(line: &str) -> Option<String> {
+    let mut quote = None;
+    for (column, ch) in (1..).zip(line.chars()) {
+        let (name, remedy) = match ch {
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with a plain space, or delete it"),
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "delete it"),
+            _ if ch.is_whitespace() && !ch.is_ascii() => ("an unusual space", "replace it with a plain space"),
+            '\u{2018}'..='\u{201f}' if quote.is_none() => ("a typographic quote", "replace it with \""),
+            '#' if quote.is_none() => return None,
+            '"' | '\'' if quote.is_none_or(|open| open == ch) => {
+                quote = quote.xor(Some(ch));
+                continue;
+            }
+            _ => continue,
+        };
+        return Some(format!("; column {column} has {name} (U+{:04X}), so {remedy}", u32::from(ch)));
+    }
+    None
+}
+
+/// Describes the spaces or quotes around a value, without showing the value.
+pub(super) fn surroundings(value: &str) -> Option<&'static str> {
+    let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
+    if value.contains('\n') {
+        // A PEM key may end with a line break.
+        None
+    } else if value.ends_with(char::is_whitespace) {
+        Some("ends with a space")
+    } else if value.starts_with(char::is_whitespace) {
+        Some("starts with a space")
+    } else if is_quoted('"') || is_quoted('\'') {
+        Some("has quotes around it")
+    } else {
+        None
+    }
+}
+
+/// Warns about spaces or quotes around a credential. They are kept, because they can be part of a password.
+pub(super) fn check_credential<T>(noun: &str, value: &str, field: &Field<T>, findings: &mut Findings) {
+    if let Some(reason) = credential_warning(noun, value) {
+        findings.warn(&field.key, field.place, reason);
+    }
+}
+
+fn credential_warning(noun: &str, value: &str) -> Option<String> {
+    Some(format!(
+        "[config_credential_padded] the {noun} {}, and walpost sends it unchanged; if the login fails, correct the value",
+        surroundings(value)?
+    ))
+}
+
+/// Checks the credentials in the configuration's own values, which may come from variables or files.
+pub(super) fn check_credentials(file: &raw::File, findings: &mut Findings) {
+    let url = &file.source.url;
+    let password = url.value.as_ref().and_then(|url| ConnectionSettings::parameter_in(&url.value, "password"));
+    check_credential("password", &password.unwrap_or_default(), url, findings);
+    for registry in file.steps.iter().filter_map(|steps| steps.registry.as_ref()) {
+        for (noun, field) in [("password", &registry.password), ("token", &registry.token)] {
+            check_credential(noun, field.value.as_ref().map_or("", |text| &text.value), field, findings);
+        }
+    }
+    let kafka = &file.sink.kafka;
+    for property in &kafka.value.0 {
+        if (is_secret(&property.name) || property.name == "sasl.username")
+            && let Some(reason) = credential_warning("value", &property.value)
+        {
+            findings.warn(format!("{}.\"{}\"", kafka.key, property.name), property.place, reason);
+        }
+    }
+}

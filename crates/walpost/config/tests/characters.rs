@@ -1,0 +1,41 @@
+//! Messages name the characters that are hard to see.
+
+use super::*;
+
+const KAFKA: &str = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"k:9092\"\n";
+
+#[test]
+fn errors_name_invisible_characters_and_quotes() {
+    for (text, named) in [
+        (with("slot\u{a0}= \"a\"", ""), "column 5 has a no-break space"),
+        (with("slot =\u{a0}\"a\"", ""), "no-break space"),
+        (with("\u{a0}", ""), "no-break space"),
+        (with("slot = \"a\u{a0}\"", ""), "no-break space"),
+        (with("slot\u{200b} = \"a\"", ""), "U+200B"),
+        (with("slot = \u{201c}a\u{201d}", ""), "typographic quote"),
+        (with("", &format!("{KAFKA}\"compression.type\" = '\"lz4\"'")), "quotes around it"),
+    ] {
+        let errors = parse_fake(&text).unwrap_err();
+        assert!(errors[0].reason.contains(named), "{text}: {errors:?}");
+    }
+    let errors = parse_fake(&with("slot = 1 #\u{a0}comment", "")).unwrap_err();
+    assert!(!errors[0].reason.contains("U+"), "{errors:?}");
+}
+
+#[test]
+fn padded_passwords_are_kept_with_a_warning() {
+    let sasl = format!(
+        "{KAFKA}\"security.protocol\" = \"sasl_ssl\"\n\"sasl.mechanism\" = \"PLAIN\"\n\"sasl.username\" = \"u\"\n\
+         \"sasl.password\" = \"${{file:/pw}}\""
+    );
+    for text in [with("password_file = \"/pw\"", ""), with("", &sasl)] {
+        for (content, named) in
+            [("hunter2 \n", Some("ends with a space")), ("'hunter2'", Some("quotes")), ("hunter 2\r\n", None)]
+        {
+            let warnings = parse(&text, false, &Fake::default().with_file("/pw", content)).unwrap().warnings;
+            let reasons: String = warnings.iter().map(|warning| warning.reason.as_str()).collect();
+            assert!(named.map_or(reasons.is_empty(), |named| reasons.contains(named)), "{content}: {reasons}");
+            assert!(!reasons.contains("hunter"), "{reasons}");
+        }
+    }
+}
