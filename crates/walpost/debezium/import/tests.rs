@@ -295,6 +295,8 @@ fn unsupported_transformation_is_listed_with_its_note() {
                  "table.include.list":"public.outbox","database.hostname":"db","database.user":"u","database.dbname":"app",
                  "transforms.o.type":"io.debezium.transforms.outbox.EventRouter"}}"#
         );
+        // The decoder is unsupported only after the router.
+        let text = if class == super::messages::DECODER { text.replace("t,o", "o,t") } else { text };
         let mut everything = InputFiles::default();
         everything.read("f", &text).unwrap();
         let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
