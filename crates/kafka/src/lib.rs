@@ -41,5 +41,6 @@ pub use transaction::Transactional;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::check::{TopicLookup, max_record_bytes};
-    pub use crate::reader::events::{Removals, removals, topic_exists};
+    pub use crate::producer::partitioner::{key_hash, partitioner_name};
+    pub use crate::reader::events::{Removals, partition_count, removals, topic_exists};
 }

@@ -45,4 +45,7 @@ pub struct Extensions {
     /// Unstable. The name of the outbox's function in the schema `walpost`, unless it is `enqueue`.
     #[doc(hidden)]
     pub enqueue_function: Option<String>,
+    /// Unstable. Whether the W3C baggage in the trace column becomes a header too.
+    #[doc(hidden)]
+    pub trace_baggage: bool,
 }

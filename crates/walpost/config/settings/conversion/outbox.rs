@@ -128,6 +128,12 @@ impl Conversion<'_> {
         extensions.json_fields = self.json_fields(section);
         extensions.is_keyless = !section.has_key.value;
         extensions.enqueue_function = self.enqueue_function(&section.enqueue_function);
+        extensions.trace_baggage = section.trace_baggage.value;
+        if extensions.trace_baggage && extensions.trace_column.is_none() {
+            let reason = "[config_no_effect] the baggage comes from trace_column, which is not set; set it, or remove \
+                          this key";
+            self.findings.warn(&section.trace_baggage.key, section.trace_baggage.place, reason);
+        }
         extensions.time_zone = self.time_zone(&section.time_zone);
         if file.source.mode.value == Mode::Poll {
             extensions.due_column = file.poll.due_column.value.as_ref().map(|name| name.value.clone());
