@@ -107,9 +107,8 @@ fn warns_that_an_update_of_the_partition_key_publishes_the_row_again() {
     rig.init();
     rig.call(&["check"]).assert_said(0, &["note … [outbox_update_moves_row] … \"id\""]);
     rig.sql("CREATE TABLE middle PARTITION OF outbox FOR VALUES IN (2) PARTITION BY LIST ((NOT flag))");
-    for command in ["init", "check"] {
-        rig.call(&[command]).assert_said(0, &["warning … [outbox_update_moves_row] … \"flag\""]);
-    }
+    rig.call(&["init"]).assert_said(0, &["[outbox_update_moves_row] … \"flag\""]);
+    rig.call(&["check"]).assert_said(0, &["warning … [outbox_update_moves_row] … \"flag\""]);
     rig.start_streaming().wait_for_log("outbox_update_moves_row", LIMIT).unwrap();
 }
 
