@@ -51,7 +51,7 @@ pub(crate) fn lock_cpus() -> MutexGuard<'static, ()> {
 /// Runs `work` while another session holds a lock. `lock` is the statement that takes it, such as `LOCK TABLE x`.
 pub(crate) fn while_locked<T>(database: &Database, lock: &str, work: impl FnOnce() -> T) -> T {
     const HOLDERS: &str = "FROM pg_stat_activity \
-        WHERE datname = current_database() AND query = 'SELECT pg_sleep(600)' AND wait_event = 'PgSleep'";
+        WHERE datname = current_database() AND query LIKE '%pg_sleep(600)%' AND wait_event = 'PgSleep'";
     struct Release<'a>(&'a Database);
     impl Drop for Release<'_> {
         fn drop(&mut self) {

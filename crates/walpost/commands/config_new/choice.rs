@@ -38,11 +38,7 @@ pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<(Tabl
     if let Some(table) = inspected.found {
         return Ok((name, table));
     }
-    let is_nearest = |other: &&Listed| {
-        let plain = format!("{}.{}", other.name.schema, other.name.table);
-        inspected.nearest.as_ref() == Some(&plain)
-    };
-    let nearest = all.iter().find(is_nearest).map(argument).or_else(|| inspected.nearest.clone());
+    let nearest = inspected.nearest.as_deref().map(hint::quoted);
     let hint = nearest.map_or("correct --table".to_owned(), |nearest| format!("did you mean {nearest}?"));
     Err(usage(format!("[outbox_table_missing] the table {name} does not exist; {hint}")).into())
 }
