@@ -9,6 +9,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Stream, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName};
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::shared_kafka;
 
 use crate::rig::{LIMIT, Rig};
@@ -17,9 +18,11 @@ use crate::security::{guarded_postgres, set_source_url};
 #[test]
 fn engines_resume_from_each_other_over_tls_and_reconnect() {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), shared_kafka(), "engines", &["public.outbox"]);
-    let url = format!("{}?sslmode=require", rig.database.url());
-    set_source_url(&mut rig, &url);
-    for (round, engine) in (0..).zip(["native", "library", "native"]) {
+    let rounds = [("native", "require"), ("library", "require"), ("library", "disable"), ("native", "require")];
+    for (round, (engine, sslmode)) in (0..).zip(rounds) {
+        let url = format!("{}?sslmode={sslmode}", rig.database.url());
+        set_source_url(&mut rig, &url);
+        let falls_back = (engine, sslmode) == ("library", "require") && !cfg!(feature = "library-tls");
         rig.configure(|config| config.set("source", "engine", &format!("{engine:?}")));
         let relay = rig.start_streaming();
         rig.insert("key", round * 4_000, 2_000);
@@ -28,9 +31,10 @@ fn engines_resume_from_each_other_over_tls_and_reconnect() {
         let command = rig.value(&format!("SELECT query FROM pg_stat_activity WHERE pid = {walsender}"));
         assert_eq!(
             command.contains("SLOT \""),
-            engine == "native",
+            engine == "native" || falls_back,
             "only the native engine quotes the slot name: {command}"
         );
+        assert_eq!(relay.log().says("[library_engine_without_tls]"), falls_back);
         rig.sql(&format!("SELECT pg_terminate_backend({walsender})"));
         rig.insert("key", round * 4_000 + 2_000, 2_000);
         rig.assert_delivered(Repeats::Forbidden);

@@ -94,7 +94,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "MAJOR")]
         postgres: Vec<u32>,
     },
-    /// Build with the optional features msk-iam and kerberos, and run their tests
+    /// Build with the optional features msk-iam, kerberos and library-tls, and run their tests
     Features,
     /// Stream one transaction of five million rows
     Soak {

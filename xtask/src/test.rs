@@ -49,7 +49,7 @@ const SHARED_BROKER_JVM: &[&str] =
 
 /// The tests that depend on the optional features. TLS is among them, because the AWS SDK brings another TLS provider.
 const WITH_FEATURES: &[&str] =
-    &["kafka_features::", "sslmode", "oauth::", "settings::security::", "debezium::import::"];
+    &["kafka_features::", "engines_resume", "security::libpq::", "security::rotation::", "sslmode", "oauth::", "settings::security::", "debezium::import::"];
 
 /// Runs the tests whose names contain one of `filters`, slow tests included. With `versions`, runs only the integration
 /// tests, on each of those PostgreSQL versions. With neither, runs the checks and the default or the full suite.
@@ -90,7 +90,7 @@ pub(crate) fn features() -> Result<()> {
 
 fn test_features(kafka: &Kafka) -> Result<()> {
     install(&[Need::Kerberos])?;
-    let features = ["--features", "msk-iam,kerberos"];
+    let features = ["--features", "msk-iam,kerberos,library-tls"];
     clippy(&[&["--all-targets"][..], &features].concat())?;
     test(kafka, Target::default(), &[TESTS, &features].concat(), WITH_FEATURES)
 }

@@ -60,6 +60,8 @@ section! {
     LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored": "A libpq environment variable is ignored.";
     LIBRARY_ENGINE_WEAKER = "library_engine_weaker":
         "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
+    LIBRARY_ENGINE_WITHOUT_TLS = "library_engine_without_tls":
+        "This build lacks the feature `library-tls`, so the relay uses the native engine for a TLS connection.";
     TLS_FALLBACK = "tls_fallback": "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";
     TLS_UNVERIFIED = "tls_unverified": "The server's certificate is not verified. Use `verify-full`.";
     TLS_PARTIAL_CHAIN = "tls_partial_chain": "A trusted certificate is not a root CA.";

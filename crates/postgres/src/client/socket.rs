@@ -34,12 +34,13 @@ pub(crate) struct Connected {
     pub(crate) certificate_hash: Option<CertificateHash>,
     /// A name in the server's certificate, if the certificate does not match the host.
     pub(crate) certificate_name: Option<String>,
+    pub(crate) is_encrypted: bool,
     pub(crate) is_loopback: bool,
 }
 
 impl Connected {
     fn unencrypted(socket: Box<dyn Socket>, is_loopback: bool) -> Self {
-        Self { socket, certificate_hash: None, certificate_name: None, is_loopback }
+        Self { socket, certificate_hash: None, certificate_name: None, is_encrypted: false, is_loopback }
     }
 }
 
@@ -77,7 +78,7 @@ pub(crate) async fn connect(
         attempt.record_tls_offer();
         let stream = tls::handshake(socket, host, settings).await?;
         let (certificate_hash, certificate_name) = (stream.certificate_hash(), stream.other_name(host));
-        return Ok(Connected { socket: Box::new(stream), certificate_hash, certificate_name, is_loopback });
+        return Ok(Connected { socket: Box::new(stream), certificate_hash, certificate_name, is_encrypted: true, is_loopback });
     }
     match settings.tls().mode {
         TlsMode::Disable | TlsMode::Prefer => Ok(Connected::unencrypted(socket, is_loopback)),

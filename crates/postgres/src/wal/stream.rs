@@ -118,14 +118,12 @@ impl Stream {
         endpoint: &Endpoint,
         settings: &StreamSettings,
     ) -> Result<Self, Error> {
-        Ok(Self(match settings.engine {
-            Engine::Native => {
-                EngineStream::Native(native::Stream::connect(connection, endpoint, settings).await?.into())
-            }
-            Engine::Library => {
-                EngineStream::Library(library::Stream::connect(connection, endpoint, settings).await?.into())
-            }
-        }))
+        if settings.engine == Engine::Library && library::can_connect(connection, endpoint) {
+            let stream = library::Stream::connect(connection, endpoint, settings).await?;
+            return Ok(Self(EngineStream::Library(stream.into())));
+        }
+        let stream = native::Stream::connect(connection, endpoint, settings).await?;
+        Ok(Self(EngineStream::Native(stream.into())))
     }
 
     /// Closes the stream cleanly, after waiting until the server has processed the last confirmation.

@@ -28,7 +28,7 @@ pub(super) async fn log_in(
     mut config: Config,
     attempt: Attempt,
 ) -> Result<(Client, Connection<Transport, Transport>, Endpoint), Error> {
-    let Connected { socket, certificate_hash, certificate_name, .. } =
+    let Connected { socket, certificate_hash, certificate_name, is_encrypted, .. } =
         socket::connect(settings, endpoint, &attempt, None).await?;
     if let Some(password) = attempt.password() {
         config.password(password);
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
         Transport { socket, certificate_hash, require_auth: settings.require_auth.clone(), head: Vec::new() };
     let (client, connection) =
         config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
-    let skips_tls = !attempt.requests_tls && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
+    let skips_tls = !is_encrypted && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
     Ok((client, connection, Endpoint { certificate_name, skips_tls, ..endpoint.clone() }))
 }
 

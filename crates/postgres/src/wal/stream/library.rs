@@ -27,6 +27,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub(super) use config::can_connect;
 use config::{BUFFERED_EVENTS, config};
 use pace::Pace;
 use pgwire_replication::client::ReplicationMetrics;
@@ -71,6 +72,7 @@ impl Stream {
         let failed = |error| Error::from_replication(error, Phase::Starting);
         // rustls panics without a default provider if two are compiled in, as they are with the AWS SDK. The call fails
         // only if there is a default already.
+        #[cfg(feature = "library-tls")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = ReplicationClient::connect(config).await.map_err(failed)?;
         let after = connection.connect_timeout();

@@ -20,6 +20,19 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum number of events that the library buffers.
 pub(super) const BUFFERED_EVENTS: usize = 64;
 
+/// Returns whether this build of the library can connect to the endpoint, and warns if it cannot.
+pub(in super::super) fn can_connect(settings: &ConnectionSettings, endpoint: &Endpoint) -> bool {
+    if cfg!(feature = "library-tls") || tls(settings, endpoint).mode == SslMode::Disable {
+        return true;
+    }
+    warn_once(
+        "library_engine_without_tls",
+        "the relay uses the native engine, because source.engine = \"library\" has no TLS in this build; use the release \
+         archive, or build with --features library-tls",
+    );
+    false
+}
+
 pub(super) fn config(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
