@@ -21,9 +21,7 @@ DECLARE
     message uuid;
     number bigint;
 BEGIN
-    IF kind = 'IllegalTopic' THEN
-        aggregate := 'not a topic';
-    ELSIF kind IN ('TooLargeForTopic', 'Unfixable') THEN
+    IF kind IN ('TooLargeForTopic', 'Unfixable') THEN
         -- 896,000 hexadecimal digits exceed the topic's limit even after compression.
         SELECT jsonb_build_object('padding', string_agg(md5(n::text), '')) INTO padding
             FROM generate_series(1, 28000) n;
@@ -32,6 +30,11 @@ BEGIN
         padding := jsonb_build_object('padding', repeat('x', 1100000));
     END IF;
     message := walpost.enqueue(aggregate, key, kind, payload || padding, not_before => not_before, lock_key => true);
+    IF kind = 'IllegalTopic' THEN
+        -- walpost.enqueue would reject this type.
+        aggregate := 'not a topic';
+        UPDATE outbox SET aggregate_type = aggregate WHERE message_id = message;
+    END IF;
     -- The counter's row lock makes the sequence follow commit order. It is taken after the row has its id, so that only
     -- lock_key keeps the ids in the same order.
     INSERT INTO counter VALUES (aggregate, key, 1)

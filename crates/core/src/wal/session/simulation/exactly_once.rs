@@ -9,6 +9,7 @@
 //! may return stale marks.
 
 mod broker;
+mod coverage;
 mod failures;
 mod idle;
 
@@ -17,6 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use broker::{Broker, Transaction};
+use coverage::Coverage;
 use failures::{FailureHistory, Published};
 
 use super::dlq_store::{DlqStore, event_of};
@@ -41,94 +43,6 @@ const STEPS: u64 = 250;
 const SEEDS: u64 = 2000;
 /// All events go to one partition, so the oracle checks WAL order across all of them.
 const PARTITION: usize = 0;
-
-/// Counts the cases that a run covered.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-struct Coverage {
-    commits: u64,
-    idle_commits: u64,
-    large_commits: u64,
-    applied_but_failed: u64,
-    aborted: u64,
-    bad_rows: u64,
-    kills: u64,
-    age_warnings: u64,
-    dead_lettered: u64,
-    parked: u64,
-    replayed: u64,
-    returned: u64,
-    dropped: u64,
-    /// Commits that did not advance the checkpoint, and so contained only DLQ changes.
-    dlq_only_commits: u64,
-    /// Kafka transactions that were aborted because a row was held.
-    aborted_holds: u64,
-    /// Times that a row was held while no Kafka transaction was open.
-    held_between: u64,
-    /// Marks that the store returned for dead letters that were already sent or dropped.
-    stale_marks: u64,
-    promotions: u64,
-    /// Times that an operator moved the checkpoint back.
-    moved_back: u64,
-    /// Dead-lettered rows that the store already had.
-    known_dead_letters: u64,
-    /// Suspensions of the relay. The next field counts those that lasted at least a day.
-    jumps: u64,
-    day_long_jumps: u64,
-    /// Times that the server's clock was set forward. The next field counts the times that it was set back.
-    clock_forward: u64,
-    clock_back: u64,
-}
-
-impl Coverage {
-    fn counts(&mut self) -> [&mut u64; 24] {
-        let Self {
-            commits,
-            idle_commits,
-            large_commits,
-            applied_but_failed,
-            aborted,
-            bad_rows,
-            kills,
-            age_warnings,
-            ..
-        } = self;
-        let Self { dead_lettered, parked, replayed, returned, dropped, dlq_only_commits, .. } = self;
-        let Self { aborted_holds, held_between, stale_marks, promotions, moved_back, known_dead_letters, .. } = self;
-        let Self { jumps, day_long_jumps, clock_forward, clock_back, .. } = self;
-        [
-            commits,
-            idle_commits,
-            large_commits,
-            applied_but_failed,
-            aborted,
-            bad_rows,
-            kills,
-            age_warnings,
-            dead_lettered,
-            parked,
-            replayed,
-            returned,
-            dropped,
-            dlq_only_commits,
-            aborted_holds,
-            held_between,
-            stale_marks,
-            promotions,
-            moved_back,
-            known_dead_letters,
-            jumps,
-            day_long_jumps,
-            clock_forward,
-            clock_back,
-        ]
-    }
-
-    fn add(&mut self, mut other: Self) {
-        for (sum, count) in self.counts().into_iter().zip(other.counts()) {
-            *sum += *count;
-        }
-    }
-}
 
 #[derive(Debug)]
 struct World {
