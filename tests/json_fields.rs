@@ -68,3 +68,15 @@ fn path_that_overlaps_a_redaction_rule_is_refused() {
         rig.call(&["config", "check"]).assert_said(3, &["[json_field_syntax]"]);
     }
 }
+
+#[test]
+fn object_as_id_or_key_is_shown_nowhere() {
+    let rig = rig("json_object");
+    rig.init();
+    let relay = rig.start_streaming();
+    rig.sql(r#"INSERT INTO outbox (content) VALUES ('{"Headers": {"msg-id": ["secret"]}, "Value": {"order": ["secret"]}}')"#);
+    wait_for_open(&rig, 1);
+    let listed = rig.call(&["dlq", "list", "--json"]);
+    listed.assert_said(0, &["json_field_invalid"]);
+    assert!(!listed.output.says("secret") && !relay.log().says("secret"));
+}

@@ -17,6 +17,7 @@ mod scheduled;
 mod states;
 mod switching;
 mod tables;
+mod triggers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};

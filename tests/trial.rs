@@ -63,7 +63,7 @@ fn samples_the_last_pages_without_an_index_and_passes_without_select() {
         rig.configure(Config::stdout);
         insert(&rig, "not valid", 30_000);
         insert(&rig, "order", 400);
-        rig.call(&["init"]).assert_said(0, &["[rows_tried] … 200 of the newest 200"]);
+        rig.call(&["init"]).assert_said(0, &["[rows_tried] … 200 of the 200 rows in the last pages"]);
         let role = rig.database.name().to_owned();
         rig.sql(&format!("CREATE ROLE {role} LOGIN REPLICATION"));
         rig.call(&["init", "--grant-to", &role]).assert_success();
@@ -80,4 +80,14 @@ fn payload_in_a_large_object_is_an_error() {
     rig.configure(Config::stdout);
     rig.call(&["init"]).assert_said(0, &["[payload_large_object]"]);
     rig.call(&["check"]).assert_said(5, &["[payload_large_object]"]);
+}
+
+#[test]
+fn small_table_without_an_index_is_sorted_by_its_time() {
+    let mut rig = rig("trial_sorted", &table("serial, created_at timestamptz DEFAULT now()", ""));
+    rig.configure(Config::stdout);
+    insert(&rig, "order", 300);
+    insert(&rig, "not valid", 200);
+    rig.sql("UPDATE outbox SET meta = NULL WHERE aggregatetype = 'order'");
+    rig.call(&["init"]).assert_said(0, &["[rows_would_fail] … 200 of the newest 200"]);
 }

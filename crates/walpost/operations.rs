@@ -13,6 +13,7 @@ pub(crate) mod prune;
 pub(crate) mod schema_check;
 pub(crate) mod setup;
 pub(crate) mod slot_copy;
+pub(crate) mod status_words;
 pub(crate) mod support;
 pub(crate) mod tables;
 pub(crate) mod trial;

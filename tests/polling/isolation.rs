@@ -137,3 +137,28 @@ fn published_table_without_a_replica_identity_is_refused() {
     rig.sql("ALTER PUBLICATION everything SET (publish = 'insert')");
     rig.call(&["check"]).assert_success();
 }
+
+#[test]
+fn status_distinguishes_a_stuck_row_from_a_rate_limit() {
+    let mut rig = Polling::ready("poll_limited");
+    rig.set("limits", "events_per_second", "16");
+    rig.write(1, 20_000, 100);
+    let relay = while_locked(&rig.database, "SELECT FROM outbox WHERE id = 1 FOR UPDATE", || {
+        let relay = rig.start_polling();
+        relay.wait_for_log("[poll_row_locked]", LIMIT).unwrap();
+        rig.status_of(&relay, &[]).assert_said(10, &["[poll_rows_stuck] … row 1 "]);
+        relay
+    });
+    eventually("a healthy status", || rig.status_of(&relay, &[]).code() == Some(0));
+}
+
+#[test]
+fn status_fails_if_every_row_dies_although_sent_rows_are_deleted() {
+    let mut rig = Polling::ready("poll_all_dead");
+    rig.set("poll", "after_publish", r#""delete""#);
+    rig.write(1, 3, 3);
+    rig.sql("UPDATE outbox SET headers = '1'");
+    let relay = rig.start_polling();
+    rig.wait_for_count("status = 'dead'", 3);
+    rig.status_of(&relay, &[]).assert_said(10, &["[poll_newest_rows_dead]"]);
+}

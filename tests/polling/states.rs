@@ -98,3 +98,20 @@ fn check_warns_of_everything_that_breaks_the_order_of_ids() {
         rig.call(&["check"]).assert_said(0, &[&format!("[poll_id_order] … {problem}")]);
     }
 }
+
+#[test]
+fn new_status_among_known_ones_fails_check_and_status_until_it_is_ignored() {
+    let mut rig = with_table("poll_new_status", "id serial PRIMARY KEY, status char(20) NOT NULL");
+    rig.sql("INSERT INTO outbox (payload, status) VALUES (1, 'sent'), (2, 'QUEUED'), (3, 'sent'), (4, 'cancelled')");
+    let finding = r#"[poll_status_unlisted] … 2 of the newest 4 rows … "QUEUED""#;
+    rig.call(&["init"]).assert_said(0, &[finding]);
+    let relay = rig.start_polling();
+    rig.call(&["check"]).assert_said(5, &[finding]);
+    rig.status_of(&relay, &[]).assert_said(10, &[finding]);
+    rig.set("poll", "ignored_statuses", r#"["QUEUED"]"#);
+    rig.call(&["check"]).assert_said(0, &[r#"[poll_status_unlisted] … 1 of the newest 4 rows … "cancelled""#]);
+    rig.sql(r#"INSERT INTO outbox (payload, status) VALUES (5, '{"a": "secret"}')"#);
+    let checked = rig.call(&["check"]);
+    checked.assert_said(5, &["[poll_status_unlisted]"]);
+    assert!(!checked.output.says("secret"));
+}

@@ -40,7 +40,8 @@ fn build(harness: &str, is_release: bool, needs_walpost: bool) -> Result<()> {
     let build = ["build", "--quiet", "--locked"];
     if !is_release {
         // With the integration tests, cargo selects the features of `cargo xtask test`, and so reuses that build.
-        let targets = ["--profile", "test", "--workspace", "--test", "integration", "--bin", "walpost", "--bin", harness];
+        let targets =
+            ["--profile", "test", "--workspace", "--test", "integration", "--bin", "walpost", "--bin", harness];
         return run_cargo(&[&build[..], &targets].concat(), &[]);
     }
     if needs_walpost {

@@ -48,8 +48,16 @@ const SHARED_BROKER_JVM: &[&str] =
     &["-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-XX:+UseTransparentHugePages", "-XX:TieredStopAtLevel=1"];
 
 /// The tests that depend on the optional features. TLS is among them, because the AWS SDK brings another TLS provider.
-const WITH_FEATURES: &[&str] =
-    &["kafka_features::", "engines_resume", "security::libpq::", "security::rotation::", "sslmode", "oauth::", "settings::security::", "debezium::import::"];
+const WITH_FEATURES: &[&str] = &[
+    "kafka_features::",
+    "engines_resume",
+    "security::libpq::",
+    "security::rotation::",
+    "sslmode",
+    "oauth::",
+    "settings::security::",
+    "debezium::import::",
+];
 
 /// Runs the tests whose names contain one of `filters`, slow tests included. With `versions`, runs only the integration
 /// tests, on each of those PostgreSQL versions. With neither, runs the checks and the default or the full suite.

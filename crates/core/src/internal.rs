@@ -2,6 +2,7 @@
 
 pub use crate::diagnostic::Diagnostic;
 pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
+pub use crate::util::quotable::is_quotable;
 
 /// The table of all error and log codes.
 pub mod codes {

@@ -4,6 +4,7 @@ pub mod backoff;
 pub(crate) mod json_object;
 pub mod nearest;
 pub mod options;
+pub(crate) mod quotable;
 #[cfg(test)]
 pub(crate) mod random;
 pub(crate) mod slab;

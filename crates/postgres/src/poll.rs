@@ -29,6 +29,7 @@ mod lease;
 mod progress;
 mod prune;
 mod read;
+mod rejected;
 pub mod setup;
 mod sql;
 mod sweep;
@@ -103,6 +104,9 @@ pub struct Options {
     /// Unstable. The column by which a setup numbers existing rows, if it adds the ID.
     #[doc(hidden)]
     pub order_column: Option<String>,
+    /// Unstable. The statuses of rows that are not meant to be published.
+    #[doc(hidden)]
+    pub ignored_statuses: Vec<String>,
 }
 
 impl Options {
@@ -154,6 +158,7 @@ impl Default for Options {
             due_column: None,
             sent_flag: None,
             order_column: None,
+            ignored_statuses: Vec::new(),
         }
     }
 }

@@ -20,6 +20,9 @@ const MAX_TEXT_BYTES: usize = 32 << 20;
 /// The numbers of last pages to read. The larger one gets past pages whose rows were deleted.
 const LAST_PAGES: [i64; 2] = [128, 8192];
 
+/// A table with at most this many pages is sorted if it has no index.
+const MAX_SORTED_PAGES: i64 = 8192;
+
 /// The number of partitions to try, from the newest that has pages.
 const MAX_PARTITIONS: usize = 4;
 
@@ -27,6 +30,28 @@ const TIME_LIMITS: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_ti
 
 /// The text of each requested column, or `None` for NULL.
 pub type SampledRow = Vec<Option<String>>;
+
+/// The rows that were read.
+#[derive(Debug, Clone, Default)]
+pub struct Sampled {
+    /// The rows, the newest or last one first.
+    pub rows: Vec<SampledRow>,
+    /// Whether they are only those of the last pages. After a vacuum, newer rows can be in earlier pages.
+    pub is_physical: bool,
+}
+
+impl Sampled {
+    /// Describes the rows for a message.
+    #[must_use]
+    pub fn description(&self) -> String {
+        let count = self.rows.len();
+        if self.is_physical {
+            format!("the {count} rows in the last pages")
+        } else {
+            format!("the newest {count} rows")
+        }
+    }
+}
 
 /// Why no rows were read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +64,7 @@ pub enum Unsampled {
 
 /// Returns some columns of the newest rows that match `filter`, the newest first.
 ///
-/// An index on an integer primary key or on `order_by` finds them. Without one, they are those of the last pages.
+/// An index on an integer primary key or on `order_by` finds them. A large table without one gives its last pages.
 ///
 /// # Errors
 /// The session has ended.
@@ -50,7 +75,7 @@ pub async fn newest_rows(
     columns: &[&str],
     order_by: Option<&str>,
     filter: Option<&str>,
-) -> Result<Result<Vec<SampledRow>, Unsampled>, Error> {
+) -> Result<Result<Sampled, Unsampled>, Error> {
     let sampler = Sampler { session, name, columns, filter: filter.unwrap_or("true") };
     match sampler.read(shape, order_by).await {
         Ok(rows) => Ok(Ok(rows)),
@@ -68,20 +93,30 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    async fn read(&self, shape: &Table, order_by: Option<&str>) -> Result<Vec<SampledRow>, Error> {
+    async fn read(&self, shape: &Table, order_by: Option<&str>) -> Result<Sampled, Error> {
         let serial = match shape.identity.as_slice() {
             [only] if shape.kind_of(only).is_some_and(Kind::is_integer) => Some(only.as_str()),
             _ => None,
         };
         let indexed = self.indexed_columns().await?;
-        if let Some(column) = serial.into_iter().chain(order_by).find(|name| indexed.iter().any(|first| first == name))
-        {
+        let tables = self.tables_with_pages().await?;
+        let pages: i64 = tables.iter().map(|(_, pages)| pages).sum();
+        let is_small = tables.len() < MAX_PARTITIONS && pages <= MAX_SORTED_PAGES;
+        let is_cheap = |name: &&str| is_small || indexed.iter().any(|first| first == name);
+        if let Some(column) = serial.into_iter().chain(order_by).find(is_cheap) {
             let only = if shape.kind == 'p' { "" } else { "ONLY " };
             let column = quote_identifier(column);
             let table = format!("{only}{}", quote_table(self.name));
-            return self.select(&table, &format!("{column} IS NOT NULL"), &column).await;
+            let rows = self.select(&table, &format!("{column} IS NOT NULL"), &column).await?;
+            if !rows.is_empty() {
+                return Ok(Sampled { rows, is_physical: false });
+            }
         }
-        for (table, pages) in self.tables_with_pages().await? {
+        Ok(Sampled { rows: self.last_pages(tables).await?, is_physical: true })
+    }
+
+    async fn last_pages(&self, tables: Vec<(String, i64)>) -> Result<Vec<SampledRow>, Error> {
+        for (table, pages) in tables {
             for count in LAST_PAGES {
                 let first = (pages - count).max(0);
                 let rows = self.select(&format!("ONLY {table}"), &format!("ctid >= '({first},0)'"), "ctid").await?;

@@ -4,6 +4,7 @@
 //! the [`mapping`] of the columns; otherwise [`guess`] does. [`file`] then writes the sections.
 
 mod backfill;
+mod candidates;
 mod choice;
 mod draft;
 mod facts;

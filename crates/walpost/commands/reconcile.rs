@@ -281,7 +281,7 @@ impl<'a> Collector<'a> {
                 let cell = |index: &usize| insert.new.cells.get(*index).copied().unwrap_or(Cell::Null);
                 let polled = polled.as_ref().map(|columns| columns.read(&insert.new.cells));
                 let key = polled.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
-                let event_id = id.as_ref().map(cell).and_then(|id| id_source.value(id.bytes()?));
+                let event_id = id.as_ref().map(cell).and_then(|id| id_source.scalar(id.bytes()?));
                 let label = compare::label(&event_id.unwrap_or_default());
                 let entry = match routed {
                     Ok(record) => {

@@ -113,7 +113,9 @@ impl TableTrial<'_> {
         let order_by = newest_first_by(settings, outbox, shape);
         let filter = tables::row_filter(outbox, publications);
         let rows = newest_rows(sql, &outbox.table, shape, &columns, order_by, filter.as_deref()).await?;
-        Ok(rows.map(|rows| Some(Sample { outbox, shape, columns, rows })))
+        Ok(rows.map(|sampled| {
+            Some(Sample { outbox, shape, columns, description: sampled.description(), rows: sampled.rows })
+        }))
     }
 
     fn not_tried(&self, unsampled: &Unsampled) -> Finding {
@@ -150,19 +152,19 @@ impl TableTrial<'_> {
                 Err(RouteError::Pending(pending)) => waiting = Some(pending),
             }
         }
-        let total = sample.rows.len();
+        let rows = &sample.description;
         let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
         for (count, reason) in failures.into_values().take(MAX_LISTED) {
-            let message = format!("[rows_would_fail] {count} of the newest {total} rows would fail: {reason}");
+            let message = format!("[rows_would_fail] {count} of {rows} would fail: {reason}");
             trial.findings.push(Finding::new(severity, &self.subject, message, ""));
         }
         if let Some(pending) = waiting {
-            let message = format!("[rows_would_wait] some of the newest rows would wait: {}", pending.reason);
+            let message = format!("[rows_would_wait] some of {rows} would wait: {}", pending.reason);
             let severity = if pending.is_missing { severity } else { Severity::Warning };
             trial.findings.push(Finding::new(severity, &self.subject, message, ""));
         }
         if passed > 0 {
-            let message = format!("[rows_tried] {passed} of the newest {total} rows would go to {}", listed(&topics));
+            let message = format!("[rows_tried] {passed} of {rows} would go to {}", listed(&topics));
             trial.findings.push(Finding::note(&self.subject, message, ""));
         }
         trial.topics.extend(topics);
@@ -182,14 +184,22 @@ impl TableTrial<'_> {
         }
     }
 
-    /// Warns about each JSON field that no row has, because a missing key or header fails no row.
+    /// Warns about each JSON field that no row has, and a key that some rows lack, because neither fails a row.
     fn unmatched_fields(&self, sample: &Sample<'_>) -> Vec<Finding> {
+        let router = &self.outbox.router;
+        let rows = &sample.description;
         let mut findings = Vec::new();
-        for field in &self.outbox.router.extensions().json_fields {
-            if sample.values(Source::Json(field)).is_empty() {
-                let message = format!("[json_field_unmatched] none of the newest rows has the field {:?}", field.name);
-                findings.push(Finding::warning(&self.subject, message, "check its path in [outbox.json_fields]"));
-            }
+        for field in &router.extensions().json_fields {
+            let name = &field.name;
+            let missing = sample.rows.len() - sample.values(Source::Json(field)).len();
+            let message = if missing == sample.rows.len() {
+                format!("[json_field_unmatched] none of {rows} has the field {name:?}")
+            } else if missing > 0 && *name == router.options().table_field_event_key {
+                format!("[json_field_unmatched] {missing} of {rows} lack the key {name:?}, and so have no order")
+            } else {
+                continue;
+            };
+            findings.push(Finding::warning(&self.subject, message, "check its path in [outbox.json_fields]"));
         }
         findings
     }
@@ -205,7 +215,8 @@ impl TableTrial<'_> {
         let headers: Vec<&str> = headers.map(|header| &*header.name).collect();
         let payloads = sample.values(router.source(&router.options().table_field_event_payload));
         let warning = |rule| {
-            let message = format!("[redaction_unmatched] the rule for {rule} matches nothing in the newest rows");
+            let message =
+                format!("[redaction_unmatched] the rule for {rule} matches nothing in {}", sample.description);
             Finding::warning(&self.subject, message, "check its spelling, unless only other events have that value")
         };
         redactor.unmatched_rules(&payloads, &headers).into_iter().map(warning).collect()

@@ -141,3 +141,30 @@ fn poll_mode_is_chosen_without_logical_wal() {
     generated.init(&rig);
     assert_eq!(values(&polled(&rig, 1)), ["2"]);
 }
+
+#[test]
+fn columns_that_disagree_about_the_published_rows_need_a_decision() {
+    let rig = Rig::empty("new_rivals");
+    for (columns, rows, proposed) in [
+        ("status text, published boolean", &["'COMPLETED', false", "'PENDING', true"][..], "published"),
+        ("status text, published boolean", &["'COMPLETED', true", "'PENDING', false"], "published"),
+        ("status text CHECK (status IN ('NEW', 'DONE', 'FAILED')), published boolean", &[], "published"),
+        ("status text, published_at timestamptz", &["'DELIVERED', NULL", "'NEW', now()"], "published_at"),
+        ("status text, sent_at timestamptz", &["'CANCELLED', NULL", "'PENDING', NULL"], "status"),
+        ("status text, sent_at timestamptz", &["'COMPLETED', NULL", "'PENDING', NULL"], "status"),
+        ("completed boolean, published_at timestamptz", &["true, NULL"], "completed"),
+    ] {
+        create(&rig, columns, rows);
+        let generated = generate(&rig, &["--poll"]);
+        generated.assert_decisions(&rig, &["status"]);
+        generated.assert_has(&[&format!("status = \"{proposed}\"")]);
+        generate(&rig, &["--backfill"]).assert_decisions(&rig, &["where"]);
+    }
+    for (columns, rows) in [
+        ("status text, sent_at timestamptz", ["'SENT', now()", "'PENDING', NULL"]),
+        ("published boolean, published_at timestamptz", ["true, now()", "false, NULL"]),
+    ] {
+        create(&rig, columns, &rows);
+        generate(&rig, &["--poll"]).assert_decisions(&rig, &[]);
+    }
+}

@@ -15,7 +15,7 @@ section! {
     REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the newest rows. Check its spelling.";
     PAYLOAD_LARGE_OBJECT = "payload_large_object":
         "The payload column refers to a large object, which walpost cannot read. Store the payload in the row.";
-    JSON_FIELD_UNMATCHED = "json_field_unmatched": "None of the newest rows has a JSON field. Check its path.";
+    JSON_FIELD_UNMATCHED = "json_field_unmatched": "No tried row has a JSON field, or some lack the key. Check its path.";
     JSON_FIELD_SYNTAX = "json_field_syntax": "A JSON field is not written as `column:$.path`, or selects several values.";
     JSON_FIELD_REDACTED = "json_field_redacted": "A JSON field would publish a value that a rule redacts.";
     JSON_FUNCTION_MISSING = "json_function_missing": "`walpost.json_text` does not exist. Run `walpost init`.";

@@ -20,16 +20,19 @@ section! {
     POLL_STATUS_DEFAULT = "poll_status_default":
         "New rows get a status that the relay does not read. Set `pending` under `[poll.statuses]`.";
     POLL_STATUS_UNLISTED = "poll_status_unlisted":
-        "Rows have a status that the relay ignores. List the table's values under `[poll.statuses]`.";
+        "Rows have a status that the relay ignores. List it under `[poll.statuses]` or `poll.ignored_statuses`.";
     POLL_INDEX_UNUSED = "poll_index_unused":
         "The indexes were built for other settings. Drop them, and run `walpost init`.";
     POLL_ID_ORDER = "poll_id_order": "The IDs may not grow in insertion order. Fill them from one plain sequence.";
     POLL_ROWS_UNORDERED = "poll_rows_unordered":
-        "`init` numbers the existing rows in physical order. Set `outbox.time_column` first.";
+        "`init` cannot know the order of existing rows that have no time, or the same time. Let the old relay publish \
+         them first.";
     POLL_REPLICA_IDENTITY = "poll_replica_identity":
         "A published table cannot be updated without a replica identity. Add a primary key.";
     POLL_ROW_LOCKED = "poll_row_locked":
         "Another transaction has locked unsent rows. The relay stores their outcomes once they are free.";
+    POLL_ROW_REJECTED = "poll_row_rejected":
+        "A trigger or constraint keeps the relay from claiming or releasing a row. Correct it; the other rows go on.";
     POLL_ROWS_STUCK = "poll_rows_stuck": "A due row is not moving. Check the relays' logs and `pg_locks`.";
     POLL_ROWS_RETRYING = "poll_rows_retrying":
         "Rows wait for their topic, or it has reached `dead_letter.flood_limit`. Run `walpost dlq list`.";

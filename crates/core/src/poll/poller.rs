@@ -1,6 +1,7 @@
 //! Schedules the reads, writes and lease requests of one instance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,9 @@ const FIRST_READ_ROWS: usize = 16;
 
 /// A write takes no further bucket beyond this many rows, so that the first buckets can be read again meanwhile.
 const WRITE_ROWS: usize = 2000;
+
+/// Under a rate limit, all batches together take about this long, so that every bucket keeps moving.
+const RATE_LIMITED_SECONDS: usize = 2;
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -393,9 +397,15 @@ impl Poller {
 
     fn bucket_limit(&self) -> Window {
         let share = |limit: usize| (limit / usize::from(BUCKETS)).max(1);
-        let Settings { limits, batch_rows, batch_growth, .. } = self.settings;
+        let Settings { limits, batch_rows, batch_growth, rate_limit, .. } = self.settings;
         let growth = usize::from(BUCKETS).checked_div(self.backlogged.len()).unwrap_or(1).min(batch_growth).max(1);
-        Window { records: share(limits.records).min(batch_rows.saturating_mul(growth)), bytes: share(limits.bytes) }
+        let rate_share = |rate: Option<NonZeroU64>| {
+            let rate = rate.and_then(|rate| usize::try_from(rate.get()).ok());
+            rate.map_or(usize::MAX, |rate| share(rate.saturating_mul(RATE_LIMITED_SECONDS * growth)))
+        };
+        let by_rate = Window { records: rate_share(rate_limit.events), bytes: rate_share(rate_limit.bytes) };
+        let records = share(limits.records).min(batch_rows.saturating_mul(growth));
+        Window { records, bytes: share(limits.bytes) }.within(by_rate)
     }
 
     /// Asks for as many rows next time as fit the byte limit, because the server sends the excess rows in vain.

@@ -73,11 +73,13 @@ impl Router {
         let found = column.text(event)?.map_or(Ok(Found::Nothing), |text| field.read(text));
         // A missing payload would otherwise become a tombstone, which deletes its key from a compacted topic.
         let is_required = [&self.options.table_field_event_payload, &self.options.table_field_event_id].contains(&name);
+        let is_key = *name == self.options.table_field_event_key;
         let problem = match found {
             Ok(Found::Scalar(value)) => return Ok(Some(value)),
             Ok(Found::Container(value)) if self.reads_as_document(name) => return Ok(Some(value)),
-            Ok(Found::Nothing) if is_required => "[json_field_missing] has no value",
-            Ok(Found::Nothing | Found::Null) => return Ok(None),
+            Ok(Found::Blank | Found::Nothing) if is_required => "[json_field_missing] has no value",
+            Ok(Found::Blank) if is_key => "[json_field_invalid] is blank, so it has no value",
+            Ok(Found::Blank | Found::Nothing | Found::Null) => return Ok(None),
             Ok(Found::Container(_)) => "[json_field_invalid] has an object or an array instead of a single value",
             Err(_) => "[json_field_invalid] is not valid JSON, so it has no value",
         };

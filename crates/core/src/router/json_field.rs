@@ -56,6 +56,17 @@ impl<'a> Source<'a> {
             Self::Null => None,
         }
     }
+
+    /// Like [`value`](Self::value), for an ID, a key or a route. An object or an array there has no value, because it
+    /// may contain redacted fields.
+    #[must_use]
+    pub fn scalar(self, text: &[u8]) -> Option<Cow<'_, [u8]>> {
+        let Self::Json(field) = self else { return self.value(text) };
+        match field.read(text) {
+            Ok(Found::Scalar(value)) => Some(value),
+            _ => None,
+        }
+    }
 }
 
 /// Shows a column as its name, so that stored descriptions of a configuration without JSON fields stay the same.
@@ -72,6 +83,8 @@ impl fmt::Display for Source<'_> {
 /// What a document has at a path.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Found<'a> {
+    /// The column holds no document, but at most spaces.
+    Blank,
     Nothing,
     Null,
     /// An unescaped string, or the text of a number or a boolean.
@@ -92,6 +105,7 @@ impl JsonField {
         }
         let document = parse_bytea(text).map_err(|_| Malformed)?;
         Ok(match self.read_document(&document)? {
+            Found::Blank => Found::Blank,
             Found::Nothing => Found::Nothing,
             Found::Null => Found::Null,
             Found::Scalar(value) => Found::Scalar(value.into_owned().into()),
@@ -101,7 +115,7 @@ impl JsonField {
 
     fn read_document<'a>(&self, document: &'a [u8]) -> Result<Found<'a>, Malformed> {
         if document.trim_ascii().is_empty() {
-            return Ok(Found::Nothing);
+            return Ok(Found::Blank);
         }
         let mut value: &RawValue = serde_json::from_slice(document).map_err(|_| Malformed)?;
         for step in &self.steps {
@@ -189,7 +203,10 @@ mod tests {
     #[test]
     fn distinguishes_null_from_a_missing_value() {
         assert_eq!(read(&["a"], r#"{"a": null}"#), Ok(Found::Null));
-        for document in ["{}", "[]", "[1]", "7", "null", "", " ", r#""a""#] {
+        for document in ["", " ", r"\x"] {
+            assert_eq!(read(&["a"], document), Ok(Found::Blank), "{document}");
+        }
+        for document in ["{}", "[]", "[1]", "7", "null", r#""a""#] {
             assert_eq!(read(&["a"], document), Ok(Found::Nothing), "{document}");
         }
         assert_eq!(read(&["3"], "[1]"), Ok(Found::Nothing));

@@ -64,7 +64,7 @@ impl RowFields {
         let Some(outbox) = self.outbox(row) else { return Some(text) };
         match outbox.router.source(option(outbox.router.options())) {
             Source::Column(_) => Some(text),
-            source => source.value(&text).map(|value| value.into_owned().into()),
+            source => source.scalar(&text).map(|value| value.into_owned().into()),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::options::{DEFAULT_REGEX, Options};
 use crate::connect::java_regex::{Pattern, RegexError, Replacement, StepLimit};
 use crate::util::options::OptionError;
+use crate::util::quotable::is_quotable;
 use crate::util::topic_name;
 
 /// The reference to the table's schema in `route.topic.replacement`.
@@ -160,10 +161,7 @@ impl Routes {
         let topic = renamed(self.rename.as_deref(), self.name(text)?)?;
         match topic_name::broken_rule(&topic) {
             None => Ok(cache.insert(value, topic)),
-            Some(rule) => Err(format!(
-                "[topic_name_invalid] routes the row to the invalid topic \"{}\": {rule}",
-                for_display(&topic)
-            )),
+            Some(rule) => Err(format!("[topic_name_invalid] routes the row to {}: {rule}", invalid_topic(&topic))),
         }
     }
 }
@@ -188,11 +186,13 @@ fn has_line_terminator(value: &str) -> bool {
     value.contains(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'])
 }
 
-/// Escapes and truncates a topic name for an error message.
-fn for_display(topic: &str) -> String {
-    let mut characters = topic.chars();
-    let start: String = characters.by_ref().take(topic_name::MAX_LENGTH).flat_map(char::escape_debug).collect();
-    if characters.next().is_some() { start + "…" } else { start }
+/// Describes an invalid topic for an error message.
+fn invalid_topic(topic: &str) -> String {
+    if is_quotable(topic) {
+        format!("the invalid topic \"{}\"", topic.escape_debug())
+    } else {
+        "an invalid topic, which is not shown because it may hold event data".to_owned()
+    }
 }
 
 /// Topics by route value.

@@ -78,7 +78,13 @@ pub(crate) async fn connect(
         attempt.record_tls_offer();
         let stream = tls::handshake(socket, host, settings).await?;
         let (certificate_hash, certificate_name) = (stream.certificate_hash(), stream.other_name(host));
-        return Ok(Connected { socket: Box::new(stream), certificate_hash, certificate_name, is_encrypted: true, is_loopback });
+        return Ok(Connected {
+            socket: Box::new(stream),
+            certificate_hash,
+            certificate_name,
+            is_encrypted: true,
+            is_loopback,
+        });
     }
     match settings.tls().mode {
         TlsMode::Disable | TlsMode::Prefer => Ok(Connected::unencrypted(socket, is_loopback)),

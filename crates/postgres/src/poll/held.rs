@@ -7,17 +7,14 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::Outcomes;
 
 use super::PolledTable;
+use super::rejected::{LONG_WAIT, MAX_REJECTED, SHORT_WAIT, is_row_error};
 use super::sql::{Sql, array};
 use super::write::{Unstored, Written, all_rows, arrays, parked_rows, sent_rows};
 use crate::client::error::Error;
 use crate::client::sql::Session;
 
-/// With more rows than these, the cause is not in single rows, and the whole write fails.
+/// With more locked rows than this, the cause is not in single rows, and the whole write fails.
 const MAX_LOCKED: usize = 10_000;
-const MAX_REJECTED: usize = 16;
-
-/// The SQLSTATE classes of errors that a row's values or a trigger can cause.
-const ROW_ERROR_CLASSES: [&str; 7] = ["09", "22", "23", "27", "38", "44", "P0"];
 
 const MARK_SKIPPED: &str = "[poll_mark_skipped] published rows stay unsent although the relay marked or deleted them; \
                             correct the trigger or rule on the outbox that skips the change";
@@ -79,14 +76,24 @@ impl HeldOutcomes {
         outcomes: &[Outcomes],
     ) -> Result<Written, WriteError> {
         let mut written = Written::default();
-        if self.attempt(table, session, outcomes, &mut written).await?.is_none() {
-            return Ok(written);
+        if self.attempt(table, session, outcomes, LONG_WAIT, &mut written).await?.is_some() {
+            let rows: Vec<Outcomes> = outcomes.iter().flat_map(split).collect();
+            self.bisect(table, session, &rows, &mut written).await?;
         }
-        // Halve the rows until the rejected ones are alone.
-        let rows: Vec<Outcomes> = outcomes.iter().flat_map(split).collect();
-        let mut parts = vec![rows.as_slice()];
-        while let Some(part) = parts.pop() {
-            let Some(reason) = self.attempt(table, session, part, &mut written).await? else { continue };
+        Ok(written)
+    }
+
+    /// Stores the outcomes of single rows, and halves them until the rejected ones are alone.
+    async fn bisect(
+        &mut self,
+        table: &PolledTable,
+        session: &Session,
+        rows: &[Outcomes],
+        written: &mut Written,
+    ) -> Result<(), WriteError> {
+        let mut parts = vec![rows];
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            let Some(reason) = self.attempt(table, session, part, SHORT_WAIT, written).await? else { continue };
             match part {
                 [_] if self.rejected.len() == MAX_REJECTED => return Err(WriteError::TooManyRows(reason)),
                 [row] => self.rejected.push((row.clone(), reason)),
@@ -96,7 +103,7 @@ impl HeldOutcomes {
                 }
             }
         }
-        Ok(written)
+        Ok(())
     }
 
     /// Tries again to store all outcomes, and returns those that still wait.
@@ -106,12 +113,10 @@ impl HeldOutcomes {
     pub async fn retry(&self, table: &PolledTable, session: &Session) -> Result<(Self, Written), WriteError> {
         let mut remaining = Self::default();
         let mut written = Written::default();
-        let rejected: Vec<Outcomes> = self.rejected.iter().map(|(outcome, _)| outcome.clone()).collect();
-        for outcomes in [&rejected, &self.locked].into_iter().filter(|outcomes| !outcomes.is_empty()) {
-            let more = remaining.write(table, session, outcomes).await?;
-            written.fenced.extend(more.fenced);
-            written.changed.extend(more.changed);
+        for (row, _) in &self.rejected {
+            remaining.bisect(table, session, std::slice::from_ref(row), &mut written).await?;
         }
+        remaining.bisect(table, session, &self.locked, &mut written).await?;
         Ok((remaining, written))
     }
 
@@ -121,13 +126,13 @@ impl HeldOutcomes {
         table: &PolledTable,
         session: &Session,
         outcomes: &[Outcomes],
+        lock_timeout: &str,
         written: &mut Written,
     ) -> Result<Option<String>, WriteError> {
-        let is_row_error = |state: &str| ROW_ERROR_CLASSES.iter().any(|class| state.starts_with(class));
-        let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty()).await {
+        let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty(), lock_timeout).await {
             Ok(result) => result,
             Err(Unstored::Skipped) => return Ok(Some(MARK_SKIPPED.to_owned())),
-            Err(Unstored::Failed(error)) if error.sqlstate().is_some_and(is_row_error) => {
+            Err(Unstored::Failed(error)) if is_row_error(&error, &table.sql, session, &table.mark()).await => {
                 return Ok(Some(chain(&error)));
             }
             Err(Unstored::Failed(error)) => return Err(WriteError::Statement(error)),

@@ -17,13 +17,13 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Cell, Column, Relation};
 use walpost_core::record::Record;
 use walpost_core::router::event::Event;
-use walpost_core::router::internal::Source;
 use walpost_core::router::{Binding, Routed};
 use walpost_core::table::description::{ColumnDescription, Description, TypeKind};
 use walpost_core::time::Timestamp;
 
 use super::PolledTable;
 use super::held::HeldOutcomes;
+use super::rejected::RejectedRows;
 use crate::client::error::Error;
 use crate::client::sql::{Session, TextRow};
 
@@ -63,6 +63,8 @@ pub struct Reader {
     table_oid: Option<u32>,
     /// The conditions that leave out the rows whose outcomes are held.
     exclusions: String,
+    /// The rows that cannot be claimed or made ready.
+    rejected: RejectedRows,
 }
 
 /// The rows of one bucket that have arrived so far.
@@ -104,6 +106,7 @@ impl Reader {
             hold_reason: None,
             table_oid: None,
             exclusions: String::new(),
+            rejected: RejectedRows::default(),
             table,
         }
     }
@@ -115,12 +118,14 @@ impl Reader {
     /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
         self.hold_reason = None;
-        let select = match self.table.options.settings.is_ordered {
-            true => self.statement(read),
-            false => match self.table.sql.change_rows(session, &self.claim(read)).await?.pop() {
+        let select = if self.table.options.settings.is_ordered {
+            self.statement(read)
+        } else {
+            let claim = |exclusion: &str| statements::claim(&self.table, read, exclusion);
+            match self.rejected.run(&self.table.sql, session, claim).await?.pop() {
                 Some(claim) => self.claimed_rows(read, &claim)?,
                 None => return Ok(Some(Vec::new())),
-            },
+            }
         };
         // The table stays locked against ALTER TABLE until the last statement has run.
         let statements = format!("{NO_HIDDEN_ROWS}; {select}; {}", self.shape_query());
@@ -141,7 +146,8 @@ impl Reader {
         // The index of timed rows has no ID order, so a part of them may lack a key's first row. Making them ready puts
         // them in order, at the cost of another write.
         for Partial { rows, .. } in partials.iter_mut().filter(|partial| partial.timed > read.limit.records) {
-            self.table.sql.change_rows(session, &self.promote(rows.bucket)).await?;
+            let promote = |exclusion: &str| statements::promote(&self.table.sql, rows.bucket, exclusion);
+            self.rejected.run(&self.table.sql, session, promote).await?;
             *rows = Rows::new(rows.bucket);
             rows.has_more = true;
         }
@@ -245,15 +251,13 @@ impl Reader {
     fn value<'r>(&self, row: &'r TextRow, name: &str) -> Option<Cow<'r, [u8]>> {
         let source = self.table.outbox.router.source(name);
         let index = self.columns.iter().position(|column| source.column() == Some(column))?;
-        source.value(row.text(FIELDS + index)?.as_bytes())
+        source.scalar(row.text(FIELDS + index)?.as_bytes())
     }
 
-    /// Returns whether the router finds a key in the JSON of a row for which the database has found none.
+    /// Returns whether the router finds a key in a row whose JSON the database could not read.
     fn has_key_unknown_to_sql(&self, row: &TextRow) -> bool {
-        let router = &self.table.outbox.router;
-        let name = &router.options().table_field_event_key;
-        let is_json = matches!(router.source(name), Source::Json(_));
-        is_json && self.table.options.settings.is_ordered && self.value(row, name).is_some()
+        let name = &self.table.outbox.router.options().table_field_event_key;
+        row.text(KEY).is_none() && self.table.options.settings.is_ordered && self.value(row, name).is_some()
     }
 
     fn route(&mut self, row: &TextRow, id: i64, bytes: usize, now: Timestamp) -> Result<Record, RouteError> {
@@ -270,9 +274,9 @@ impl Reader {
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: id.cast_unsigned() };
         let event = Event { identity, commit_time: now, cells: &cells, frame: &frame };
         let Routed::Record(record) = self.table.outbox.router.try_route(&mut self.binding, &event)?;
-        if row.text(KEY).is_none() && self.has_key_unknown_to_sql(row) {
-            let reason = "[json_field_invalid] PostgreSQL cannot read the JSON that holds the key, so the row has no \
-                          order; remove escapes such as \\u0000 from it";
+        if self.has_key_unknown_to_sql(row) {
+            let reason = "[json_field_invalid] PostgreSQL cannot read the JSON that holds the key or the route, so the \
+                          row has no order; remove deep nesting, and characters that the database's encoding lacks";
             return Err(RowError::new(reason).into());
         }
         self.lossy.extend(self.binding.lossy_columns(&event).cloned());

@@ -95,6 +95,8 @@ impl Sql {
         let is_json = matches!(router.source(route), Source::Json(_));
         let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
         let seed = match router.only_topic().is_none() && is_immutable {
+            // An unreadable route makes the key NULL, and the reader then rejects the row.
+            true if is_json => format!("hashtext({})", value(route)),
             true => format!("hashtext(coalesce({}::text, ''))", value(route)),
             false => "0".to_owned(),
         };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::rejected::{RejectedRows, Update};
 use super::sql::Sql;
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
@@ -40,36 +41,20 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn sweep(&self, session: &Session) -> Result<Sweep, Error> {
-        let sql @ Sql { table, key, may_block, is_parked, is_timed, is_dead, columns, .. } = &self.sql;
-        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
-        let Columns { id, next_attempt_at, .. } = columns;
-        let head = |condition: &str| {
-            format!(
-                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
-                sql.blocking_rows(condition)
-            )
-        };
-        let (first, next) = (head(&format!("{key} IS NOT NULL")), head(&format!("{key} > head.walpost_key")));
-        let parked = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked}"));
-        let statement = format!(
-            "WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next),
-             released AS (
-                 UPDATE {table} SET {next_attempt_at} = NULL WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY(
-                     SELECT walpost_id FROM head,
-                         LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS}
-                             FOR UPDATE SKIP LOCKED) AS parked
-                     WHERE walpost_is_parked
-                         AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first FOR UPDATE SKIP LOCKED)
-                     LIMIT {RELEASED_ROWS}))
-                 RETURNING 1)
-             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {is_dead}),
-                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
-                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
-             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
-            sql.oldest_ready_age(self.time.as_ref())
-        );
-        let row = session.text_row(&format!("{}; {statement}", sql.prepare_triggers)).await?;
-        let (dead, parked, all): (u64, u64, u64) = (row.number(1)?, row.number(2)?, row.number(3)?);
+        self.sweep_except(session, &mut RejectedRows::default()).await
+    }
+
+    /// Unstable. Like [`sweep`](Self::sweep), but remembers the rows that cannot be released.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
+        let mut rows = rejected.run(&self.sql, session, |exclusion| self.release(exclusion)).await?;
+        let row = rows.pop().ok_or_else(|| Error::Unexpected { what: "a row count", value: "0".to_owned() })?;
+        let dead: u64 = row.number(1)?;
+        let parked: u64 = row.number(2)?;
+        let all: u64 = row.number(3)?;
         let age = |index| row.number(index).ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
         Ok(Sweep {
             released: row.number(0)?,
@@ -80,5 +65,41 @@ impl PolledTable {
             oldest_ready: age(5),
             oldest_retrying: age(6),
         })
+    }
+
+    fn release(&self, exclusion: &str) -> Update {
+        let sql @ Sql { table, key, may_block, is_parked, is_timed, is_dead, columns, .. } = &self.sql;
+        let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
+        let Columns { id, next_attempt_at, .. } = columns;
+        let head = |condition: &str| {
+            format!(
+                "SELECT {key} AS walpost_key, {id} AS walpost_first, {is_parked} AS walpost_is_parked {} LIMIT 1",
+                sql.blocking_rows(condition)
+            )
+        };
+        let first = head(&format!("{key} IS NOT NULL"));
+        let next = head(&format!("{key} > head.walpost_key"));
+        let heads =
+            format!("WITH RECURSIVE head AS (({first}) UNION ALL SELECT next.* FROM head, LATERAL ({next}) AS next)");
+        let parked =
+            sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked} {exclusion}"));
+        let releasable = format!(
+            "SELECT walpost_id FROM head,
+                 LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
+             WHERE walpost_is_parked
+                 AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first {exclusion} FOR UPDATE SKIP LOCKED)
+             LIMIT {RELEASED_ROWS}"
+        );
+        let change = format!("UPDATE {table} SET {next_attempt_at} = NULL");
+        let statement = format!(
+            "{heads},
+             released AS ({change} WHERE ({is_parked}) IS TRUE AND {id} = ANY (ARRAY({releasable})) RETURNING 1)
+             SELECT (SELECT count(*) FROM released), count(*) FILTER (WHERE {is_dead}),
+                 count(*) FILTER (WHERE {is_parked}), count(*), (SELECT count(*) FROM head), {},
+                 extract(epoch FROM now() - min({time}) FILTER (WHERE {is_timed} AND isfinite({time})))
+             FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
+            sql.oldest_ready_age(self.time.as_ref())
+        );
+        Update { statement, selection: format!("{heads} {releasable}"), change }
     }
 }

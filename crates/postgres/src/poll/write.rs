@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
+use super::rejected::{LONG_WAIT, SHORT_WAIT};
 use super::sql::{LOCK_NOT_AVAILABLE, Sql, array};
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
@@ -54,7 +55,7 @@ impl PolledTable {
     /// # Errors
     /// The statement failed.
     pub async fn write(&self, session: &Session, outcomes: &[Outcomes]) -> Result<Option<Vec<u8>>, Error> {
-        match self.store(session, outcomes, false).await {
+        match self.store(session, outcomes, false, LONG_WAIT).await {
             Ok((written, locked)) => Ok(locked.is_empty().then_some(written.fenced)),
             Err(Unstored::Skipped) => Ok(None),
             Err(Unstored::Failed(error)) => Err(error),
@@ -69,10 +70,11 @@ impl PolledTable {
         session: &Session,
         outcomes: &[Outcomes],
         expects_locks: bool,
+        lock_timeout: &str,
     ) -> Result<(Written, Vec<i64>), Unstored> {
         let mut result = None;
         if !expects_locks {
-            let statements = self.sql.changing(&self.write_statement(outcomes, false), "100ms");
+            let statements = self.sql.changing(&self.write_statement(outcomes, false), SHORT_WAIT);
             let attempt = session.text_rows(&statements).await;
             let has_met_lock = attempt.as_ref().is_err_and(|error| error.sqlstate() == Some(LOCK_NOT_AVAILABLE));
             result = (!has_met_lock).then_some(attempt);
@@ -80,7 +82,7 @@ impl PolledTable {
         let skips_locked = result.is_none();
         let rows = match result {
             Some(result) => result?,
-            None => self.sql.change_rows(session, &self.write_statement(outcomes, true)).await?,
+            None => session.text_rows(&self.sql.changing(&self.write_statement(outcomes, true), lock_timeout)).await?,
         };
         let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
         let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
@@ -140,8 +142,17 @@ impl PolledTable {
         }
     }
 
+    /// Returns the statement for a published row, without its condition.
+    pub(super) fn mark(&self) -> String {
+        let Sql { table, set_sent, .. } = &self.sql;
+        match self.options.deletes {
+            true => format!("DELETE FROM {table}"),
+            false => format!("UPDATE {table} SET {set_sent}{}", self.sql.keep_due_time()),
+        }
+    }
+
     fn write_statement(&self, outcomes: &[Outcomes], skips_locked: bool) -> String {
-        let Sql { table, name, columns, set_sent, statuses: Statuses { pending, dead, .. }, .. } = &self.sql;
+        let Sql { table, name, columns, statuses: Statuses { pending, dead, .. }, .. } = &self.sql;
         let Columns { id, status, attempt_count, next_attempt_at: next, last_error, .. } = columns;
         let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
         // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
@@ -152,10 +163,7 @@ impl PolledTable {
             false => format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
         };
         let keep_due_time = self.sql.keep_due_time();
-        let mark = match self.options.deletes {
-            true => format!("DELETE FROM {table} WHERE"),
-            false => format!("UPDATE {table} SET {set_sent}{keep_due_time} WHERE"),
-        };
+        let mark = format!("{} WHERE", self.mark());
         let mut changes = self.change("marked", &mark, outcomes, skips_locked, sent_rows);
         let park = format!("UPDATE {table} SET {next} = 'infinity'{keep_due_time} WHERE");
         changes += &self.change("parked", &park, outcomes, skips_locked, parked_rows);

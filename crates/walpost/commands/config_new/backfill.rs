@@ -38,15 +38,17 @@ fn keys(draft: &mut Draft, outbox: &Outbox<'_>, doubt: fn(&mut Draft, &str, &str
         }
     }
     let set_where = |reason: &str| format!("{reason} Make `where` select the rows that are not published yet.");
-    let (column, marking) = match &outbox.state {
-        State::Column(column, marking) => (column, marking),
+    let (column, marking, column_doubt) = match &outbox.state {
+        State::Column { column, marking, doubt } => (column, marking, doubt),
         State::Deleted => return,
         State::Unmarked => {
             return draft.check("no column marks the published rows, so the backfill publishes all rows.");
         }
         State::Unknown(reason) => return doubt(draft, "where", &set_where(reason)),
     };
-    if let Marking::Values(statuses) = marking {
+    if let Some(reason) = column_doubt {
+        doubt(draft, "where", &set_where(reason));
+    } else if let Marking::Values(statuses) = marking {
         let failed = statuses.with(&[Meaning::Dead]);
         if let Some(reason) = statuses.doubt(column) {
             doubt(draft, "where", &set_where(&reason));

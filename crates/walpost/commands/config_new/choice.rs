@@ -28,10 +28,9 @@ pub(super) fn sql_name(name: &TableName) -> String {
 
 /// Inspects the named table, or the only one that looks like an outbox.
 pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<(TableName, Table), SetupError> {
-    let all = discovery::tables(sql).await?;
     let name = match name {
         Some(name) => name,
-        None => choose(&all)?,
+        None => choose(&discovery::tables(sql).await?)?,
     };
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let inspected = inspect::inspect_table(sql, &subject).await?;

@@ -39,7 +39,7 @@ impl Facts {
         let serial = discovery::serial_column(sql, &name).await?;
         let columns: Vec<&str> = stored_columns(&table).collect();
         let order_by = serial.as_deref().or(usual_time_column(&table));
-        let rows = newest_rows(sql, &name, &table, &columns, order_by, None).await?.unwrap_or_default();
+        let rows = newest_rows(sql, &name, &table, &columns, order_by, None).await?.unwrap_or_default().rows;
         let mut sample: BTreeMap<String, Vec<Option<String>>> = BTreeMap::new();
         for row in rows {
             for (column, value) in columns.iter().zip(row) {
@@ -104,7 +104,8 @@ impl Facts {
         self.has_nulls(column) && self.values(column).is_empty()
     }
 
-    fn cells(&self, column: &str) -> &[Option<String>] {
+    /// Returns the value of a column in each sampled row.
+    pub(super) fn cells(&self, column: &str) -> &[Option<String>] {
         self.sample.get(column).map_or(&[], Vec::as_slice)
     }
 }

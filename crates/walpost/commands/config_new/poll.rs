@@ -37,6 +37,8 @@ pub(super) fn write_columns(draft: &mut Draft, outbox: &Outbox<'_>) {
     // Beside a new status column, an existing time would make published rows look pending.
     let sent_at = match existing {
         Some((column, Marking::Time)) => Some(column),
+        // The time may belong to the application.
+        Some(_) if matches!(outbox.state, State::Column { doubt: Some(_), .. }) => None,
         Some(_) => of_library.or(state::sent_time(facts)).filter(|column| is_time(column)),
         None => None,
     };
@@ -86,11 +88,17 @@ fn existing_status<'a>(draft: &mut Draft, outbox: &'a Outbox<'_>) -> Option<(&'a
     const ALL_PENDING: &str = "A new status column makes all existing rows pending.";
     let is_shared = outbox.library.and_then(|library| library.state.as_ref()).is_some_and(|state| state.is_shared);
     match &outbox.state {
-        State::Column(..) if is_shared => {}
-        State::Column(column, marking @ (Marking::Flag | Marking::Time | Marking::Values(_))) => {
+        State::Column { .. } if is_shared => {}
+        State::Column { column, marking: marking @ (Marking::Flag | Marking::Time | Marking::Values(_)), doubt } => {
+            let effect = format!("The relay overwrites \"{column}\", and prunes the rows that it marks as published.");
+            match doubt {
+                Some(doubt) => draft.decide("status", &format!("{doubt} {effect} Confirm or correct the column.")),
+                None if outbox.library.is_none() => draft.check(&format!("only a relay may set the status. {effect}")),
+                None => {}
+            }
             return Some((column, marking));
         }
-        State::Column(column, marking) => {
+        State::Column { column, marking, .. } => {
             let condition = unpublished(outbox.facts, column, marking).unwrap_or_default();
             let text = format!(
                 "poll mode cannot keep its status in \"{column}\". {ALL_PENDING} After `walpost init`, set it to \

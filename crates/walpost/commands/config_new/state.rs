@@ -3,11 +3,12 @@
 use walpost_core::connect::postgres_text::Kind;
 use walpost_postgres::admin::inspect::Table;
 
+use super::candidates::{self, Candidate};
 use super::draft::listed;
 use super::facts::{Facts, normalized};
 use super::library::{Library, LibraryState};
 use super::mapping::Mapping;
-use super::status::{Meaning, Statuses};
+use super::status::Statuses;
 use crate::operations::tables::is_timestamp;
 
 /// The names of a status column, in order of preference.
@@ -36,7 +37,8 @@ const TIME_SUFFIXES: [&str; 7] = ["at", "on", "datetime", "date", "timestamp", "
 /// How a table shows whether a row is published.
 #[derive(Debug)]
 pub(super) enum State {
-    Column(String, Marking),
+    /// By this column. `doubt` says why another one may be meant.
+    Column { column: String, marking: Marking, doubt: Option<String> },
     /// It does not, and the previous relay deletes published rows.
     Deleted,
     /// It probably does not.
@@ -95,17 +97,10 @@ pub(super) fn find(facts: &Facts, mapping: &Mapping, library: Option<&Library>) 
         return state;
     }
     let status = facts.find(STATUSES, |column| may_hold_values(&facts.table, column));
-    let status = status.map(|column| (column, Statuses::read(facts, column, false)));
-    let marks = marks(facts);
-    // A flag or a time is the better evidence, unless the status has a value that means sent.
-    let is_clear = |(column, statuses): &(&str, Statuses)| {
-        statuses.doubt(column).is_none() && !statuses.with(&[Meaning::Sent]).is_empty()
-    };
-    if let Some((column, statuses)) = status.filter(|status| marks.is_empty() || is_clear(status)) {
-        return State::Column(column.to_owned(), Marking::Values(statuses));
-    }
-    if let Some((column, marking)) = marks.into_iter().next() {
-        return State::Column(column.to_owned(), marking);
+    let status =
+        status.map(|column| Candidate { column, marking: Marking::Values(Statuses::read(facts, column, false)) });
+    if let Some(state) = candidates::choose(facts, status, marks(facts)) {
+        return state;
     }
     if let Some(reason) = library.and_then(|library| library.unknown_state.clone()) {
         return State::Unknown(reason);
@@ -131,11 +126,11 @@ fn of_library(facts: &Facts, state: &LibraryState) -> Option<State> {
         }
         Marking::Values(statuses)
     };
-    Some(State::Column(column.to_owned(), marking))
+    Some(State::Column { column: column.to_owned(), marking, doubt: None })
 }
 
 /// Returns the columns with names such as `published` and `sent_at`, the most likely first.
-fn marks(facts: &Facts) -> Vec<(&str, Marking)> {
+fn marks(facts: &Facts) -> Vec<Candidate<'_>> {
     let mut marks = Vec::new();
     for column in facts.columns() {
         let is_boolean = facts.kind(column) == Some(Kind::Boolean);
@@ -160,12 +155,12 @@ fn marks(facts: &Facts) -> Vec<(&str, Marking)> {
     }
     // Beside a flag, a time such as `published_at` may be that of the insert.
     marks.sort_by_key(|(rank, _, marking)| (matches!(marking, Marking::Time | Marking::OtherTime), *rank));
-    marks.into_iter().map(|(_, column, marking)| (column, marking)).collect()
+    marks.into_iter().map(|(_, column, marking)| Candidate { column, marking }).collect()
 }
 
 /// Returns the timestamp column that records when a row was published.
 pub(super) fn sent_time(facts: &Facts) -> Option<&str> {
-    marks(facts).into_iter().find(|(_, marking)| matches!(marking, Marking::Time)).map(|(column, _)| column)
+    marks(facts).into_iter().find(|mark| matches!(mark.marking, Marking::Time)).map(|mark| mark.column)
 }
 
 /// Returns whether a new row has NULL in this column, unless its writer sets it.

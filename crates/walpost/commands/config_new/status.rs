@@ -1,48 +1,12 @@
 //! The values of a status column, and what each means.
 
-use serde::Deserialize;
+use walpost_core::internal::is_quotable;
 use walpost_core::table::description::TypeKind;
 
 use super::draft::listed;
 use super::facts::Facts;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Meaning {
-    Pending,
-    Processing,
-    Sent,
-    Dead,
-    /// The application does not want the row published.
-    Skipped,
-    Unknown,
-}
-
-/// The usual values, in lower case and without separators.
-const WORDS: [(Meaning, &str); 5] = [
-    (
-        Meaning::Pending,
-        "pending new created ready waiting unpublished notpublished unsent notsent unprocessed notprocessed init \
-         initial started todo open scheduled readytosend readytopublish",
-    ),
-    (
-        Meaning::Processing,
-        "processing inprogress inflight sending publishing dispatching claimed locked retry retrying",
-    ),
-    (
-        Meaning::Sent,
-        "sent published processed completed complete done delivered dispatched succeeded success successful relayed \
-         acked acknowledged finished sendsuccess",
-    ),
-    (
-        Meaning::Dead,
-        "dead failed failure error errored deadletter deadlettered dlq publishedfailed sendfail sendfailed",
-    ),
-    (Meaning::Skipped, "cancelled canceled skipped ignored discarded expired"),
-];
-
-/// The values of a column with a name such as `published`.
-const FLAG_WORDS: [(Meaning, &str); 2] = [(Meaning::Pending, "0 n no f false"), (Meaning::Sent, "1 y yes t true")];
+pub(super) use crate::operations::status_words::Meaning;
+use crate::operations::status_words::meaning_of;
 
 #[derive(Debug, Clone)]
 pub(super) struct Status {
@@ -94,6 +58,11 @@ impl Statuses {
         }
     }
 
+    pub(super) fn meaning(&self, value: &str) -> Meaning {
+        let found = self.all.iter().find(|status| status.value == value.trim_end_matches(' '));
+        found.map_or(Meaning::Unknown, |status| status.meaning)
+    }
+
     /// Returns the values that have one of these meanings.
     pub(super) fn with(&self, meanings: &[Meaning]) -> Vec<&str> {
         let matching = self.all.iter().filter(|status| meanings.contains(&status.meaning));
@@ -105,21 +74,14 @@ impl Statuses {
         let unknown = self.with(&[Meaning::Unknown]);
         if self.all.is_empty() {
             Some(format!("the values of \"{column}\" are unknown, because no row shows them."))
+        } else if !unknown.iter().all(|value| is_quotable(value)) {
+            Some(format!("some values of \"{column}\" look like event data, and not like a status."))
         } else if !unknown.is_empty() {
             Some(format!("walpost does not know what these values of \"{column}\" mean: {}.", listed(unknown)))
         } else {
             None
         }
     }
-}
-
-fn meaning_of(value: &str, is_flag: bool) -> Meaning {
-    let word = value.replace(['_', ' '], "").to_lowercase();
-    // A hyphen is a separator, except in a negative number.
-    let word = if word.starts_with('-') { word } else { word.replace('-', "") };
-    let mut lists = WORDS.iter().chain(FLAG_WORDS.iter().filter(|_| is_flag));
-    let found = lists.find(|(_, words)| words.split(' ').any(|known| known == word));
-    found.map_or(Meaning::Unknown, |(meaning, _)| *meaning)
 }
 
 fn enum_labels(facts: &Facts, column: &str) -> Vec<String> {
@@ -169,13 +131,5 @@ mod tests {
         assert_eq!(constant("lower('A'::text)"), None);
         assert_eq!(allowed_values("(status = ANY (ARRAY['a'::text, 'b'::text]))"), ["a", "b"]);
         assert!(allowed_values("(status <> ''::text)").is_empty());
-    }
-
-    #[test]
-    fn a_number_has_a_meaning_only_in_a_flag() {
-        assert_eq!(meaning_of("1", false), Meaning::Unknown);
-        assert_eq!(meaning_of("1", true), Meaning::Sent);
-        assert_eq!(meaning_of("-1", true), Meaning::Unknown);
-        assert_eq!(meaning_of("IN_PROGRESS", false), Meaning::Processing);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use fancy_regex::Regex;
-use walpost_core::internal::topic_name;
+use walpost_core::internal::{is_quotable, topic_name};
 
 use super::draft::listed;
 use super::facts::Facts;
@@ -34,8 +34,7 @@ pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
         }
     }
     if let Some(value) = first_invalid(mapping) {
-        // With an @, the value is probably an email address, or a URL with a password.
-        let example = if value.contains('@') { String::new() } else { format!(", such as {},", listed([value])) };
+        let example = if is_quotable(value) { format!(", such as {},", listed([value])) } else { String::new() };
         let text = format!(
             "some values of \"{column}\"{example} give no valid topic name, so their rows would become dead letters. \
              Set \"route.topic.regex\" and \"route.topic.replacement\" so that topics {}.",

@@ -3,6 +3,7 @@
 mod steps;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::POLL_STATUS_UNLISTED;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
@@ -33,8 +34,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     refuse_errors(&plan.findings)?;
     if let Some(shape) = &plan.table {
-        // The indexes depend on the statuses.
-        refuse_errors(&statuses::findings(&sql, polled, shape).await?)?;
+        refuse_errors(statuses::refusal(&sql, polled, shape).await?.as_slice())?;
     }
     match other_enqueue_target(&sql, polled.outbox).await? {
         Some(conflict) if plan.table.is_none() && !extras.with_enqueue => {
@@ -73,6 +73,10 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     let mut remaining = polled.findings(&sql).await?;
     remaining.extend(crate::operations::support::findings(&sql, polled.settings).await?);
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
+    // The statuses that stop a setup were refused before it.
+    for finding in remaining.iter_mut().filter(|finding| POLL_STATUS_UNLISTED.is_code_of(&finding.sentence)) {
+        finding.severity = Severity::Warning;
+    }
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
         say!("note: {}", finding.without_severity());
     }

@@ -6,7 +6,7 @@ use super::{Key, Section, key_name};
 use crate::config::field::Field;
 use crate::config::finding::Place;
 use crate::config::reader::TomlReader;
-use crate::config::value::{Millis, Properties, Text, Value, choice};
+use crate::config::value::{Millis, Names, Properties, Text, Value, choice};
 
 choice! {
     pub(in crate::config) enum Mode ("`\"wal\"` or `\"poll\"`") {
@@ -74,5 +74,8 @@ section! {
         /// The values of an existing status column: `pending`, `processing`, `sent` and `dead`. Each defaults to its
         /// key. They must differ, except that `processing` may equal `pending`.
         statuses: Properties<true> = Properties::default(), "{ pending = \"NEW\" }" | "{ pending = \"pending\" }";
+        /// Further values of the status column, whose rows are not meant to be published. `walpost check` and `status`
+        /// report any other value.
+        ignored_statuses: Option<Names> = None, "[\"DRAFT\", \"ON_HOLD\"]" | "\"DRAFT\"";
     }
 }

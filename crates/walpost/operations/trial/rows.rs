@@ -29,6 +29,8 @@ pub(super) struct Sample<'a> {
     pub(super) outbox: &'a Outbox,
     pub(super) shape: &'a Table,
     pub(super) columns: Vec<&'a str>,
+    /// Which rows these are, for messages.
+    pub(super) description: String,
     pub(super) rows: Vec<SampledRow>,
 }
 

@@ -10,7 +10,7 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::internal::{HeldOutcomes, WriteError, Written};
+use walpost_postgres::poll::internal::{HeldOutcomes, RejectedRows, WriteError, Written};
 use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
@@ -113,6 +113,7 @@ impl Worker {
     async fn run(mut self, mut requests: UnboundedReceiver<Request>, responses: UnboundedSender<Response>) -> Self {
         let shared = Rc::clone(&self.shared);
         let Shared { table, membership, topics, held, .. } = &*shared;
+        let mut unreleased = RejectedRows::default();
         while let Some(request) = requests.recv().await {
             let response = match request {
                 Request::Lease(released) => {
@@ -150,7 +151,7 @@ impl Worker {
                             held.replace(remaining);
                             let _ = responses.send(Response::Retried(waiting.outcomes(), written));
                         }
-                        Ok(table.sweep(sql).await?)
+                        Ok(table.sweep_except(sql, &mut unreleased).await?)
                     };
                     Response::Swept(self.attempt(work).await)
                 }

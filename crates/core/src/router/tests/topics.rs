@@ -62,3 +62,12 @@ fn invalid_route_fails_the_row_with_a_reason() {
     assert!(row_error(&[], &[("aggregatetype", TEXT, Some(&long))]).contains("249"));
     assert_eq!(published(&[], &[("aggregatetype", TEXT, Some(&long[..236]))]).topic.len(), 249);
 }
+
+#[test]
+fn route_that_looks_like_event_data_is_not_quoted() {
+    let long = "secret/".repeat(20);
+    for value in [r#"{"a": "secret"}"#, "secret@example.com", "a=secret", "this is a secret sentence", &long] {
+        let reason = row_error(&[], &[("aggregatetype", TEXT, Some(value))]);
+        assert!(reason.contains("[topic_name_invalid]") && !reason.contains("secret"), "{reason}");
+    }
+}

@@ -6,8 +6,9 @@ use super::{NO_HIDDEN_ROWS, Reader};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::TextRow;
-use crate::poll::Columns;
+use crate::poll::rejected::Update;
 use crate::poll::sql::{Sql, array, buckets};
+use crate::poll::{Columns, PolledTable};
 
 /// The number of due rows that one statement makes ready in a bucket.
 const PROMOTED_ROWS: usize = 5000;
@@ -20,33 +21,6 @@ impl Reader {
             _ => format!("{} AS walpost_{index}", quote_identifier(name)),
         };
         self.columns.iter().enumerate().map(cell).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Returns the statement that claims rows. Its result is one small row, so it commits even if the instance freezes.
-    pub(super) fn claim(&self, read: &Read) -> String {
-        let sql @ Sql { table, is_open, columns, statuses, .. } = &self.table.sql;
-        let Columns { id, status, next_attempt_at: next, claim_token, .. } = columns;
-        let wanted = buckets(read.buckets.iter().copied());
-        let ready = sql.ready_rows();
-        let due = sql.due_rows();
-        let count = read.limit.records;
-        let processing = &statuses.processing;
-        let expiry = sql.next_attempt_at.after(self.table.options.settings.lease);
-        let keep_due_time = sql.keep_due_time();
-        // A row in another partition may have the same ID.
-        let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
-        format!(
-            "{NO_HIDDEN_ROWS};
-             WITH claimed AS (
-                 UPDATE {table} SET {status} = {processing}, {next} = {expiry},
-                     {claim_token} = pg_current_xact_id()::text::int8{keep_due_time}
-                 WHERE {is_available} AND {id} = ANY (ARRAY(SELECT walpost_id FROM {wanted}, LATERAL (
-                     SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
-                     UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
-                     LIMIT {count}) AS picked))
-                 RETURNING {claim_token}, {next}
-             ) SELECT * FROM claimed LIMIT 1"
-        )
     }
 
     /// Returns the query for the rows of a claim, which all have the same token and expiry.
@@ -88,19 +62,6 @@ impl Reader {
         )
     }
 
-    pub(super) fn promote(&self, bucket: u8) -> String {
-        let sql @ Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = &self.table.sql;
-        let keep_due_time = sql.keep_due_time();
-        let is_due = sql.is_due("clock_timestamp()");
-        format!(
-            "UPDATE {table} SET {next_attempt_at} = NULL{keep_due_time}
-             WHERE ({is_open} AND {is_due}) IS TRUE AND {id} = ANY (ARRAY(SELECT walpost_id FROM {}, LATERAL (
-                 SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE SKIP LOCKED) AS due))",
-            buckets([bucket]),
-            sql.due_rows()
-        )
-    }
-
     /// Returns a query for a text that changes with the name, type or enum labels of any column, and the table's OID.
     pub(super) fn shape_query(&self) -> String {
         format!(
@@ -110,4 +71,51 @@ impl Reader {
             quote_literal(&quote_table(&self.table.outbox.table))
         )
     }
+}
+
+/// Returns the update that claims rows. Its result is one small row, so it commits even if the instance freezes.
+pub(super) fn claim(polled: &PolledTable, read: &Read, exclusion: &str) -> Update {
+    let sql @ Sql { table, is_open, columns, statuses, .. } = &polled.sql;
+    let Columns { id, status, next_attempt_at: next, claim_token, .. } = columns;
+    let wanted = buckets(read.buckets.iter().copied());
+    let ready = sql.ready_rows_where(exclusion);
+    let due = sql.due_rows_where(exclusion);
+    let count = read.limit.records;
+    let selection = format!(
+        "SELECT walpost_id FROM {wanted}, LATERAL (
+             SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+             UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
+             LIMIT {count}) AS picked"
+    );
+    let processing = &statuses.processing;
+    let expiry = sql.next_attempt_at.after(polled.options.settings.lease);
+    let keep_due_time = sql.keep_due_time();
+    let change = format!(
+        "UPDATE {table} SET {status} = {processing}, {next} = {expiry},
+             {claim_token} = pg_current_xact_id()::text::int8{keep_due_time}"
+    );
+    // A row in another partition may have the same ID.
+    let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
+    let statement = format!(
+        "{NO_HIDDEN_ROWS};
+         WITH claimed AS (
+             {change} WHERE {is_available} AND {id} = ANY (ARRAY({selection})) RETURNING {claim_token}, {next}
+         ) SELECT * FROM claimed LIMIT 1"
+    );
+    Update { statement, selection, change }
+}
+
+/// Returns the update that makes the due rows of a bucket ready.
+pub(super) fn promote(sql: &Sql, bucket: u8, exclusion: &str) -> Update {
+    let Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = sql;
+    let selection = format!(
+        "SELECT walpost_id FROM {}, LATERAL (
+             SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE SKIP LOCKED) AS due",
+        buckets([bucket]),
+        sql.due_rows_where(exclusion)
+    );
+    let change = format!("UPDATE {table} SET {next_attempt_at} = NULL{}", sql.keep_due_time());
+    let is_due = sql.is_due("clock_timestamp()");
+    let statement = format!("{change} WHERE ({is_open} AND {is_due}) IS TRUE AND {id} = ANY (ARRAY({selection}))");
+    Update { statement, selection, change }
 }

@@ -21,6 +21,12 @@ pub(super) fn add_id(plan: &mut Plan, outbox: &Outbox, options: &Options, shape:
         plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
         return false;
     };
+    let message = format!(
+        "[poll_rows_unordered] rows with the same value in \"{time}\" are numbered by their last write, so a row that was \
+         updated can follow a later event of its key"
+    );
+    let remedy = "if the old relay has updated unsent rows, let it publish them first";
+    plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
     let table = quote_table(&outbox.table);
     let target = if shape.kind == 'p' { table.clone() } else { format!("ONLY {table}") };
     let id = quote_identifier(&options.columns.id);

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::poll::BUCKETS;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::internal::stuck_row;
@@ -34,15 +36,23 @@ pub(super) async fn problems(
         problems.push(Finding::error(&subject, message, &list));
     }
     let settings = &polled.options.settings;
-    // Under a rate limit, a batch takes as long as the limit requires.
-    let is_limited = settings.rate_limit.events.is_some() || settings.rate_limit.bytes.is_some();
-    let patience = settings.idle_interval + BATCH_TIME;
+    let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
     if !summary.instances.is_empty()
-        && !is_limited
         && let Some(id) = stuck_row(sql, table, patience).await?
     {
         let message = format!("[poll_rows_stuck] row {id} is due, but has not moved for {} s", patience.as_secs());
-        problems.push(Finding::error(&subject, message, "check the relays' logs, and whether a transaction locks it"));
+        let remedy = match settings.rate_limit.bytes {
+            Some(_) => {
+                "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low"
+            }
+            None => "check the relays' logs, and whether a transaction locks it",
+        };
+        problems.push(Finding::error(&subject, message, remedy));
     }
     Ok(problems)
+}
+
+/// Returns how long the rate limit needs for one row of each bucket.
+fn round_time(limit: RateLimit) -> Duration {
+    limit.events.map_or(Duration::ZERO, |rate| Duration::from_secs(u64::from(BUCKETS) / rate))
 }

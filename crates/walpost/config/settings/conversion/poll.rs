@@ -1,7 +1,7 @@
 //! Validates the `[poll]` section, and the keys that poll mode cannot honour.
 
 use walpost_core::port::Window;
-use walpost_postgres::poll::{Columns, Options};
+use walpost_postgres::poll::{Columns, Options, Statuses};
 
 use super::super::{DeadLetter, Limits, Retry};
 use super::Conversion;
@@ -9,7 +9,7 @@ use crate::config::field::Field;
 use crate::config::raw::poll::{AfterPublish, Mode, Ordering};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
 use crate::config::table_name::MAX_NAME_BYTES;
-use crate::config::value::Properties;
+use crate::config::value::{Names, Properties};
 
 const MAX_COUNT: u64 = 10_000;
 
@@ -44,6 +44,7 @@ impl Conversion<'_> {
             ("dead", &mut statuses.dead),
         ];
         self.map_names(&section.statuses, values);
+        options.ignored_statuses = self.ignored_statuses(&section.ignored_statuses, &options.statuses);
         options.due_column = self.due_column(file, &options);
         options.deletes = section.after_publish.value == AfterPublish::Delete;
         let (limits, retry, dead_letter) = shared?;
@@ -65,6 +66,15 @@ impl Conversion<'_> {
         settings.on_bad_row = dead_letter.policy.on_bad_row;
         settings.on_closed_route = dead_letter.policy.on_closed_route;
         Some(options)
+    }
+
+    fn ignored_statuses(&mut self, key: &Field<Option<Names>>, statuses: &Statuses) -> Vec<String> {
+        let Some(Names(ignored)) = &key.value else { return Vec::new() };
+        let Statuses { pending, processing, sent, dead, .. } = statuses;
+        if let Some(value) = ignored.iter().find(|value| [pending, processing, sent, dead].contains(value)) {
+            self.error(key, format!("[config_conflict] {value:?} is one of poll.statuses; remove it here"));
+        }
+        ignored.clone()
     }
 
     fn due_column(&mut self, file: &raw::File, options: &Options) -> Option<String> {
