@@ -82,6 +82,8 @@ fn assert_clean_output(rig: &Rig, relay: &Relay) {
     for path in ["/", "/status.json", "/metrics", "/readyz"] {
         assert_clean(path, &relay.get(path, LIMIT).unwrap().body);
     }
+    let labels = [("outbox", "public.outbox"), ("rule", "$..email")];
+    assert!(crate::telemetry::value(relay, "walpost_redaction_matches_total", &labels) >= 1.0);
     eventually("the status page to list dead letters", || {
         let page = relay.get("/status.json", LIMIT).unwrap().body;
         assert_clean("the status page", &page);

@@ -1,9 +1,10 @@
 //! Trace contexts that pass through the outbox, and the spans that the relay exports.
 
-use std::io::{BufRead as _, BufReader, Lines};
+use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Stdio};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 use walpost_testkit::consumer::Received;
@@ -91,6 +92,34 @@ fn wrong_variable_turns_only_the_export_off() {
     let relay = rig.start_streaming();
     assert_eq!(records(&rig, 1)[0].header("traceparent"), Some(PARENT));
     assert!(relay.log().says("[otlp_invalid]"));
+}
+
+#[test]
+fn export_obeys_retry_after_and_counts_rejected_spans() {
+    let (mut rig, _) = rig("trace_partial");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    rig.walpost.set_variable("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{}", listener.local_addr().unwrap()));
+    rig.walpost.set_variable("OTEL_BSP_SCHEDULE_DELAY", "1");
+    rig.walpost.set_variable("OTEL_BSP_MAX_QUEUE_SIZE", "many");
+    let respond = move |head: &str, body: &str| {
+        let (mut stream, _) = listener.accept().unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        let received_at = Instant::now();
+        write!(stream, "HTTP/1.1 {head}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+        stream.read_to_end(&mut Vec::new()).unwrap();
+        received_at
+    };
+    let receiver = std::thread::spawn(move || {
+        let first = respond("429 Too Many Requests\r\nretry-after: 1", "");
+        // A partial success with one rejected span.
+        respond("200 OK", "\x0a\x02\x08\x01") - first
+    });
+    insert(&rig, &format!("'{PARENT}'"), 1);
+    let relay = rig.start_streaming();
+    relay.wait_for_log("[otlp_export_failed] … 1 of 2", LIMIT).unwrap();
+    let spans = |outcome| value(&relay, "walpost_spans_total", &[("outcome", outcome)]);
+    assert_eq!(["exported", "dropped"].map(spans), [1.0, 1.0]);
+    assert!(receiver.join().unwrap().as_secs() >= 1);
 }
 
 /// The receiver in `traces/receiver.py`.

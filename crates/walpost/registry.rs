@@ -5,7 +5,7 @@
 
 mod client;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The cache is cleared at this size, because rows choose the subjects.
 const MAX_SUBJECTS: usize = 10_000;
+
+/// The most record names of one subject for which a guess is logged.
+const MAX_GUESSES: usize = 100;
 
 /// The registry of one outbox.
 #[derive(Debug)]
@@ -53,6 +56,8 @@ struct Subject {
     failures: u32,
     logged_at: Option<Instant>,
     is_fetching: bool,
+    /// The record names for which a guess was logged.
+    guessed_names: BTreeSet<String>,
 }
 
 impl Registry {
@@ -116,6 +121,21 @@ impl Schemas for Registry {
             _ => Err(RouteError::Pending(subject.unavailable(name))),
         }
     }
+
+    fn guessed(&self, subject: &str, record_name: &str, chosen: &str) {
+        let mut subjects = self.shared.subjects();
+        let Some(Subject { guessed_names, .. }) = subjects.get_mut(subject) else { return };
+        if guessed_names.len() < MAX_GUESSES && guessed_names.insert(record_name.to_owned()) {
+            tracing::warn!(
+                code = "schema_record_guessed",
+                subject,
+                record_name,
+                chosen,
+                "the schema offers several records or messages, and the event names none; check the chosen one, and \
+                 select it with record_name"
+            );
+        }
+    }
 }
 
 impl Subject {
@@ -142,7 +162,8 @@ impl Subject {
                 format!("{} the schema registry has not answered yet for subject {name:?}", codes::REGISTRY_UNAVAILABLE)
             }
         };
-        let is_missing = matches!(self.error, Some(FetchError::Missing(_) | FetchError::Unusable(_)));
+        let is_missing =
+            matches!(self.error, Some(FetchError::Missing(_) | FetchError::Unusable(_) | FetchError::Encrypted(_)));
         PendingSchema { reason, is_missing }
     }
 
@@ -153,8 +174,11 @@ impl Subject {
             Ok(encoder) => {
                 if self.error.is_some() || self.encoder.as_ref().is_none_or(|old| old.id() != encoder.id()) {
                     tracing::info!(code = "schema_loaded", subject, schema_id = encoder.id(), "loaded a schema");
+                    self.guessed_names.clear();
                 }
-                *self = Self { encoder: Some(Arc::new(encoder)), fetched: self.fetched, ..Self::default() };
+                self.encoder = Some(Arc::new(encoder));
+                self.error = None;
+                self.failures = 0;
             }
             Err(error) => {
                 let message = error.to_string();
@@ -165,8 +189,9 @@ impl Subject {
                     tracing::warn!(code, subject, is_cached, reason, "cannot load a schema from the registry");
                     self.logged_at = Some(Instant::now());
                 }
-                // Consumers could not resolve the ID of a deleted schema.
-                if matches!(error, FetchError::Missing(_)) {
+                // Consumers could not resolve the ID of a deleted schema, and an older version would leak what must now
+                // be encrypted.
+                if matches!(error, FetchError::Missing(_) | FetchError::Encrypted(_)) {
                     self.encoder = None;
                 }
                 self.error = Some(error);

@@ -1,5 +1,6 @@
 //! The Kafka protocol binding of CloudEvents 1.0, in its binary and structured content modes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -10,6 +11,14 @@ use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::record::{Header, Record};
 use walpost_core::router::transform::Attributes;
 use walpost_core::time::Timestamp;
+
+use crate::redact::cipher;
+
+/// The start of a header that holds an attribute.
+const PREFIX: &str = "ce_";
+
+/// The members of a structured event that a row's headers cannot replace.
+const OWN_MEMBERS: [&str; 7] = ["id", "source", "specversion", "type", "time", "datacontenttype", "data"];
 
 pub(crate) const CONTENT_TYPE: &str = "content-type";
 pub(crate) const STRUCTURED: &str = "application/cloudevents+json; charset=UTF-8";
@@ -49,62 +58,96 @@ impl CloudEvents {
         encoding: Option<&'static str>,
         record: &mut Record,
     ) -> Result<(), RowError> {
-        let (id, event_type) = (required(event.id, "ID")?, required(event.event_type, "type")?);
+        let id = required(event.id, "ID")?;
+        let event_type = required(event.event_type, "type")?;
         let time = time(record.timestamp_ms);
-        let content_type = record.value.as_deref().map(|value| encoding.unwrap_or_else(|| content_type(value)));
         // The Python SDK cannot read a record that has a null header.
         record.headers.retain(|header| header.value.is_some());
+        // The writer knows the type of its own payload best.
+        let own_type =
+            record.headers.iter().find(|header| is_content_type(&header.name)).filter(|_| encoding.is_none());
+        let own_type = own_type.and_then(|header| header.value.clone());
         if self.is_structured {
-            if let Some((data, content_type)) = record.value.as_deref().zip(content_type) {
-                record.value = Some(self.structured((id, event_type, time.as_deref()), content_type, data).into());
-                // The binding forbids attribute headers in this mode, and SDKs take them for binary mode.
-                record.headers.retain(|header| &*header.name != CONTENT_TYPE && !header.name.starts_with("ce_"));
-                let [.., name] = &self.names;
-                record.headers.push(Header { name: Arc::clone(name), value: Some(STRUCTURED.into()) });
+            let Some(data) = record.value.take() else { return Ok(()) };
+            let mut json = Vec::with_capacity(data.len() + self.source.len() + 256);
+            // The members have Debezium's order.
+            write_member(&mut json, "{\"id\":", id);
+            write_member(&mut json, ",\"source\":", &self.source);
+            write_member(&mut json, ",\"specversion\":\"1.0\",\"type\":", event_type);
+            if let Some(time) = &time {
+                write_member(&mut json, TIME_MEMBER.trim_end_matches('"'), time);
             }
+            write_extensions(&mut json, &record.headers)?;
+            let own_type = own_type.as_deref().map(String::from_utf8_lossy);
+            write_data(&mut json, encoding.or(own_type.as_deref()), &data);
+            json.push(b'}');
+            record.value = Some(json.into());
+            // The binding forbids attribute headers in this mode, and SDKs take them for binary mode.
+            record.headers.retain(|header| !is_content_type(&header.name) && !header.name.starts_with(PREFIX));
+            let [.., name] = &self.names;
+            record.headers.push(Header { name: Arc::clone(name), value: Some(STRUCTURED.into()) });
             return Ok(());
         }
-        // The writer knows the type of its own payload best.
-        let own = record.headers.iter().find(|header| &*header.name == CONTENT_TYPE).filter(|_| encoding.is_none());
-        let content_type = own.and_then(|header| header.value.clone()).or(content_type.map(Bytes::from));
+        let detected = || record.value.as_deref().map(|value| encoding.unwrap_or_else(|| content_type(value)).into());
+        let content_type = own_type.or_else(detected);
         let copy = |text: &str| Some(Bytes::copy_from_slice(text.as_bytes()));
         let values =
             [Some("1.0".into()), copy(id), copy(&self.source), copy(event_type), time.map(Bytes::from), content_type];
-        record.headers.retain(|header| !self.names.contains(&header.name));
+        record.headers.retain(|header| !self.names.contains(&header.name) && !is_content_type(&header.name));
         record.headers.reserve(values.len());
         for (name, value) in self.names.iter().zip(values).filter(|(_, value)| value.is_some()) {
             record.headers.push(Header { name: Arc::clone(name), value });
         }
         Ok(())
     }
+}
 
-    /// Writes the JSON event format, with the members in Debezium's order.
-    fn structured(
-        &self,
-        (id, event_type, time): (&str, &str, Option<&str>),
-        content_type: &str,
-        data: &[u8],
-    ) -> Vec<u8> {
-        let mut json = Vec::with_capacity(data.len() + self.source.len() + 256);
-        let member = |json: &mut Vec<u8>, start: &str, text: &str| {
-            json.extend_from_slice(start.as_bytes());
-            // Writing a string to a vector cannot fail.
-            let _ = serde_json::to_writer(json, text);
-        };
-        member(&mut json, "{\"id\":", id);
-        member(&mut json, ",\"source\":", &self.source);
-        member(&mut json, ",\"specversion\":\"1.0\",\"type\":", event_type);
-        if let Some(time) = time {
-            member(&mut json, TIME_MEMBER.trim_end_matches('"'), time);
+fn is_content_type(header: &str) -> bool {
+    header.eq_ignore_ascii_case(CONTENT_TYPE) || header == "ce_datacontenttype"
+}
+
+/// Writes the text before a member's value, and that value as a string.
+fn write_member(json: &mut Vec<u8>, start: &str, text: &str) {
+    json.extend_from_slice(start.as_bytes());
+    // Writing a string to a vector cannot fail.
+    let _ = serde_json::to_writer(json, text);
+}
+
+/// Writes the attributes that a row has as `ce_` headers. An attribute's name has only lower-case letters and digits.
+fn write_extensions(json: &mut Vec<u8>, headers: &[Header]) -> Result<(), RowError> {
+    let mut attributes = BTreeMap::new();
+    for header in headers {
+        let Some((name, value)) = header.name.strip_prefix(PREFIX).zip(header.value.as_deref()) else { continue };
+        let name = name.to_ascii_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "");
+        if name.is_empty() || OWN_MEMBERS.contains(&name.as_str()) {
+            continue;
         }
-        member(&mut json, ",\"datacontenttype\":", content_type);
-        match content_type {
-            JSON => json.extend([b",\"data\":", data].into_iter().flatten()),
-            TEXT => member(&mut json, ",\"data\":", &String::from_utf8_lossy(data)),
-            _ => member(&mut json, ",\"data_base64\":", &STANDARD.encode(data)),
+        // A consumer would expect JSON in the plaintext.
+        if value.starts_with(cipher::PREFIX.as_bytes()) {
+            return Err(RowError::new(format!(
+                "[redaction_failed] a structured CloudEvent cannot hold the encrypted attribute {name:?}; use another \
+                 action for its header, or binary mode"
+            )));
         }
-        json.push(b'}');
-        json
+        attributes.insert(name, String::from_utf8_lossy(value));
+    }
+    for (name, value) in attributes {
+        write_member(json, &format!(",\"{name}\":"), &value);
+    }
+    Ok(())
+}
+
+/// Writes the content type and the data. A reader takes `data` for JSON if the content type says so.
+fn write_data(json: &mut Vec<u8>, declared: Option<&str>, data: &[u8]) {
+    let detected = content_type(data);
+    let declared = declared.unwrap_or(detected);
+    write_member(json, ",\"datacontenttype\":", declared);
+    let media_type = declared.split(';').next().unwrap_or_default().trim();
+    let declares_json = media_type.rsplit(['/', '+']).next().is_some_and(|suffix| suffix.eq_ignore_ascii_case("json"));
+    match (detected, declares_json) {
+        (JSON, true) => json.extend([b",\"data\":", data].into_iter().flatten()),
+        (JSON | TEXT, false) => write_member(json, ",\"data\":", &String::from_utf8_lossy(data)),
+        _ => write_member(json, ",\"data_base64\":", &STANDARD.encode(data)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod check;
 mod compatibility;
+mod paths;
 mod shape;
 #[cfg(test)]
 mod tests;

@@ -31,7 +31,7 @@ impl Retrieve for Retriever {
         let by_id = self.documents.values().find(|document| id_of(document) == Some(uri));
         let path = uri.strip_prefix(BASE).or_else(|| uri.strip_prefix(self.own_base.as_deref()?)).unwrap_or(uri);
         let found = by_id.or_else(|| self.documents.get(&*percent_decode_str(path).decode_utf8_lossy()));
-        found.cloned().ok_or_else(|| "unknown schema".into())
+        found.or_else(|| self.by_relative_name(uri)).cloned().ok_or_else(|| "unknown schema".into())
     }
 }
 
@@ -43,6 +43,25 @@ impl Retriever {
     fn new(schema: &Value, documents: &Documents) -> Self {
         let own_base = id_of(schema).and_then(|id| id.get(..=id.rfind('/')?)).map(str::to_owned);
         Self { documents: Arc::clone(documents), own_base }
+    }
+
+    /// Finds a registry's reference with a name such as `./address.json`, which is the text of its `$ref`.
+    fn by_relative_name(&self, uri: &str) -> Option<&Value> {
+        let base = referencing::uri::from_str(self.own_base.as_deref().unwrap_or(BASE)).ok()?;
+        let mut by_suffix = Vec::new();
+        for (name, document) in self.documents.iter() {
+            if !["./", "../", "/"].iter().any(|start| name.starts_with(start)) {
+                continue;
+            }
+            if referencing::uri::resolve_against(&base.borrow(), name).is_ok_and(|resolved| resolved.as_str() == uri) {
+                return Some(document);
+            }
+            // The name may be relative to another reference.
+            if uri.ends_with(&format!("/{}", name.trim_start_matches(['.', '/']))) {
+                by_suffix.push(document);
+            }
+        }
+        by_suffix.pop().filter(|_| by_suffix.is_empty())
     }
 }
 
@@ -57,6 +76,23 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
+    /// Compiles a schema of a registry. Without `$schema`, it is draft 7 there, unless it is valid only in 2020-12.
+    pub(crate) fn registered(text: &str, references: &[(String, String)]) -> Result<Self, String> {
+        let parse = |text: &str| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
+        let schema = parse(text)?;
+        let mut documents = BTreeMap::new();
+        for (name, text) in references {
+            documents.entry(name.clone()).or_insert(parse(text)?);
+        }
+        if schema.get("$schema").is_none() {
+            let documents = documents.iter().map(|(name, document)| (name.clone(), as_draft_7(document)));
+            if let Ok(compiled) = Self::compile(&as_draft_7(&schema), &Arc::new(documents.collect())) {
+                return Ok(compiled);
+            }
+        }
+        Self::compile(&schema, &Arc::new(documents))
+    }
+
     pub(crate) fn compile(schema: &Value, documents: &Documents) -> Result<Self, String> {
         let validator = validator(schema, documents).map_err(|error| match error.kind() {
             Rule::Referencing(referencing::Error::Unretrievable { uri, .. }) => {
@@ -100,6 +136,14 @@ impl JsonSchema {
     pub(crate) fn document(&self) -> &Value {
         &self.schema
     }
+}
+
+fn as_draft_7(schema: &Value) -> Value {
+    let mut schema = schema.clone();
+    if let Value::Object(keywords) = &mut schema {
+        keywords.entry("$schema").or_insert("http://json-schema.org/draft-07/schema#".into());
+    }
+    schema
 }
 
 fn validator(schema: &Value, documents: &Documents) -> Result<Validator, ValidationError<'static>> {

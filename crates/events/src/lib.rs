@@ -14,6 +14,7 @@ mod key;
 mod pipeline;
 pub mod redact;
 pub mod registry;
+mod spellings;
 pub mod volatile;
 
 pub use key::Key;
@@ -23,4 +24,5 @@ pub use pipeline::Pipeline;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::freshness::{Commit, Decision, Fetch, Outcome, Policy};
+    pub use crate::redact::matches::Matches;
 }

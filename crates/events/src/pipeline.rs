@@ -8,7 +8,9 @@ use walpost_core::router::transform::{Attributes, Columns, Route, Transform};
 use crate::cloudevents::CloudEvents;
 use crate::contract::Validation;
 use crate::redact::Redactor;
+use crate::registry::attempt::{Attempt, Encoded, unencoded_value};
 use crate::registry::{Encoding, Schemas};
+use crate::spellings::Spellings;
 
 /// The steps of one outbox, in the order in which they run. `S` supplies registered schemas.
 #[derive(Debug, PartialEq)]
@@ -38,6 +40,21 @@ impl<S> Pipeline<S> {
         self.validation.is_none() && self.redactor.is_none() && self.encoding.is_none() && self.cloudevents.is_none()
     }
 
+    /// Builds the record from the redacted payload, and redacts its headers.
+    fn redacted(
+        &self,
+        event: &Attributes<'_>,
+        route: &mut Route<'_>,
+        spellings: &Spellings,
+    ) -> Result<Record, RowError> {
+        let Some(redactor) = &self.redactor else { return route(None) };
+        let mut redaction = redactor.start(spellings);
+        let redacted = event.payload.map(|payload| redaction.payload(payload)).transpose()?.flatten();
+        let mut record = route(redacted.as_deref().map(str::as_bytes))?;
+        redaction.finish(&mut record.headers)?;
+        Ok(record)
+    }
+
     /// A redacted value can fail to fit the schema although the row's own value fits.
     fn with_redaction_hint(&self, mut failure: RouteError) -> RouteError {
         if let RouteError::Rejected(error) = &mut failure
@@ -47,6 +64,26 @@ impl<S> Pipeline<S> {
             error.reason += ". A redacted value is a string, or is missing";
         }
         failure
+    }
+}
+
+impl<S: Schemas> Pipeline<S> {
+    fn encoded(
+        &self,
+        attempt: Attempt<'_, S>,
+        event: &Attributes<'_>,
+        route: &mut Route<'_>,
+    ) -> Result<Encoded, RouteError> {
+        if event.payload.is_some() && self.redactor.as_ref().is_some_and(Redactor::has_paths) {
+            // The rules need the schema's spellings, and the topic selects the schema.
+            let topic = route(Some(b"{}"))?.topic;
+            return attempt.encode(&topic, |spellings| self.redacted(event, route, spellings));
+        }
+        let record = self.redacted(event, route, &Spellings::default())?;
+        if unencoded_value(&record).is_none() {
+            return Ok(Encoded::plain(record));
+        }
+        attempt.encode(&record.topic, |_| Ok(record.clone()))
     }
 }
 
@@ -66,22 +103,16 @@ impl<S: Schemas> Transform for Pipeline<S> {
     }
 
     fn try_apply(&self, event: &Attributes<'_>, route: &mut Route<'_>) -> Result<Record, RouteError> {
+        let attempt = self.encoding.as_ref().map(|encoding| encoding.begin(event)).transpose()?;
         if let Some((validation, payload)) = self.validation.as_ref().zip(event.payload) {
             validation.apply((event.event_type, event.version), payload, self.redactor.is_some())?;
         }
-        let mut record = match self.redactor.as_ref().map(Redactor::start) {
-            Some(mut redaction) => {
-                let redacted = event.payload.map(|payload| redaction.payload(payload)).transpose()?.flatten();
-                let mut record = route(redacted.as_deref().map(str::as_bytes))?;
-                redaction.finish(&mut record.headers)?;
-                record
-            }
-            None => route(None)?,
+        let Encoded { mut record, content_type } = match attempt {
+            Some(attempt) => self.encoded(attempt, event, route).map_err(|error| self.with_redaction_hint(error))?,
+            None => Encoded::plain(self.redacted(event, route, &Spellings::default())?),
         };
-        let encoding = self.encoding.as_ref().map(|encoding| encoding.apply(event, &mut record)).transpose();
-        let encoding = encoding.map_err(|error| self.with_redaction_hint(error))?;
         if let Some(cloudevents) = &self.cloudevents {
-            cloudevents.apply(event, encoding.flatten(), &mut record)?;
+            cloudevents.apply(event, content_type, &mut record)?;
         }
         Ok(record)
     }

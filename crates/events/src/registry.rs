@@ -1,7 +1,9 @@
 //! Encodes JSON payloads with registered schemas, in Confluent's wire format: a zero byte, the schema's ID in four
 //! big-endian bytes, and the data.
 
+pub(crate) mod attempt;
 mod avro;
+mod lenient;
 mod protobuf;
 #[cfg(test)]
 mod tests;
@@ -10,24 +12,22 @@ use std::fmt::Debug;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::RouteError;
-use walpost_core::record::Record;
-use walpost_core::router::transform::Attributes;
 use walpost_core::time::Timestamp;
 
 use crate::cloudevents::BINARY;
 use crate::json::{self, Kind};
 use crate::json_schema::JsonSchema;
+use crate::spellings::{Spellings, is_same_word};
 
 const HEADER_BYTES: usize = 5;
 
 /// The placeholder for the event's type in a record name.
 const TYPE: &str = "{type}";
 
-/// The most bytes of an event type in a subject.
-const MAX_TYPE_BYTES: usize = 255;
+/// The most candidates that a message lists.
+const MAX_CANDIDATES: usize = 10;
 
 /// A cache of a registry's schemas. It never blocks.
 pub trait Schemas: Debug + Send + Sync {
@@ -44,6 +44,10 @@ pub trait Schemas: Debug + Send + Sync {
     fn try_encoder(&self, subject: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RouteError> {
         self.encoder(subject, committed).map_err(RouteError::from_released)
     }
+
+    /// Unstable. Reports that an event was encoded as the record or message `chosen`, which its name does not select.
+    #[doc(hidden)]
+    fn guessed(&self, _subject: &str, _record_name: &str, _chosen: &str) {}
 }
 
 /// How the subject of an event is named.
@@ -65,6 +69,7 @@ pub struct Encoding<S> {
     strategy: Strategy,
     /// The template of the record name.
     record_name: String,
+    waiting: Box<attempt::Waiting>,
 }
 
 impl<S: Schemas> Encoding<S> {
@@ -76,7 +81,7 @@ impl<S: Schemas> Encoding<S> {
         if record_name.is_empty() || record_name.replace(TYPE, "").contains(['{', '}']) {
             return Err(format!("the only placeholder is {TYPE}; use a name such as \"com.shop.{TYPE}\""));
         }
-        Ok(Self { schemas, strategy, record_name: record_name.to_owned() })
+        Ok(Self { schemas, strategy, record_name: record_name.to_owned(), waiting: Box::default() })
     }
 
     /// Returns the source of the schemas.
@@ -101,41 +106,6 @@ impl<S: Schemas> Encoding<S> {
     pub(crate) fn requires_type(&self) -> bool {
         self.strategy != Strategy::Topic && self.record_name.contains(TYPE)
     }
-
-    /// Encodes a record's value, and returns its content type. Leaves a tombstone and a framed value as they are.
-    pub(crate) fn apply(
-        &self,
-        event: &Attributes<'_>,
-        record: &mut Record,
-    ) -> Result<Option<&'static str>, RouteError> {
-        let is_framed = |value: &[u8]| value.len() >= HEADER_BYTES && value[0] == 0;
-        let Some(payload) = record.value.as_deref().filter(|value| !is_framed(value)) else { return Ok(None) };
-        let event_type = event.event_type.filter(|name| (1..=MAX_TYPE_BYTES).contains(&name.len()));
-        let name = match event_type.and_then(|name| std::str::from_utf8(name).ok()) {
-            Some(event_type) => self.record_name.replace(TYPE, event_type),
-            None if self.requires_type() => {
-                return Err(RowError::new(format!(
-                    "[event_attribute_missing] the event's type names its subject, so it must have 1 to \
-                     {MAX_TYPE_BYTES} bytes; correct the row"
-                ))
-                .into());
-            }
-            None => self.record_name.clone(),
-        };
-        let subject = self.subject(&record.topic, &name);
-        let encode = |committed| {
-            let encoder = self.schemas.try_encoder(&subject, committed)?;
-            let value = encoder.encode(payload, &name).map_err(|error| {
-                let context = format!("cannot encode the payload with schema ID {} of subject {subject:?}", encoder.id);
-                RowError::new(code::in_context(&context, &error.reason))
-            })?;
-            Ok((value, encoder.content_type()))
-        };
-        // The writer may have registered a schema for this event since the last lookup.
-        let (value, content_type) = encode(None).or_else(|_: RouteError| encode(Some(event.commit_time)))?;
-        record.value = Some(value.into());
-        Ok(Some(content_type))
-    }
 }
 
 /// A compiled schema and its ID.
@@ -143,6 +113,7 @@ impl<S: Schemas> Encoding<S> {
 pub struct Encoder {
     id: u32,
     format: Format,
+    spellings: Spellings,
 }
 
 #[derive(Debug)]
@@ -162,15 +133,15 @@ impl Encoder {
         let format = match schema_type {
             "AVRO" => Format::Avro(Box::new(avro::Encoder::new(text, references)?)),
             "PROTOBUF" => Format::Protobuf(protobuf::Encoder::new(text, references)?),
-            "JSON" => {
-                let parse = |text: &str| serde_json::from_str(text).map_err(|error| error.to_string());
-                let documents = references.iter().map(|(name, text)| Ok((name.clone(), parse(text)?)));
-                let documents = Arc::new(documents.collect::<Result<_, String>>()?);
-                Format::Json(Box::new(JsonSchema::compile(&parse(text)?, &documents)?))
-            }
+            "JSON" => Format::Json(Box::new(JsonSchema::registered(text, references)?)),
             other => return Err(format!("its type is {other:?}, not AVRO, PROTOBUF or JSON")),
         };
-        Ok(Self { id, format })
+        let spellings = match &format {
+            Format::Avro(encoder) => encoder.spellings(),
+            Format::Protobuf(encoder) => encoder.spellings(),
+            Format::Json(_) => Spellings::default(),
+        };
+        Ok(Self { id, format, spellings })
     }
 
     /// Returns the schema's ID in the registry.
@@ -179,23 +150,32 @@ impl Encoder {
         self.id
     }
 
-    /// Returns the framed form of a JSON payload. `record_name` selects among the messages of a Protobuf schema.
+    /// Returns the framed form of a JSON payload. `record_name` selects among the messages of a Protobuf schema,
+    /// and among the records of an Avro union.
     ///
     /// # Errors
     /// The payload is not JSON, exceeds a limit, or does not fit the schema.
     pub fn encode(&self, payload: &[u8], record_name: &str) -> Result<Vec<u8>, RowError> {
+        self.encode_and_guess(payload, record_name).map(|(value, _)| value)
+    }
+
+    /// Also returns the record or message that was chosen, if another one may have been meant.
+    fn encode_and_guess(&self, payload: &[u8], record_name: &str) -> Result<(Vec<u8>, Option<String>), RowError> {
         let mut output = Vec::with_capacity(HEADER_BYTES + payload.len());
         output.push(0);
         output.extend(self.id.to_be_bytes());
-        match &self.format {
-            Format::Avro(encoder) => encoder.encode(payload, &mut output)?,
+        let guess = match &self.format {
+            Format::Avro(encoder) => encoder.encode(payload, record_name, &mut output)?,
             Format::Protobuf(encoder) => encoder.encode(payload, record_name, &mut output)?,
-            Format::Json(schema) => match schema.violation(&json::parsed(payload)?, json::step_to) {
-                Some(violation) => return Err(mismatch(&violation)),
-                None => output.extend_from_slice(payload),
-            },
-        }
-        Ok(output)
+            Format::Json(schema) => {
+                if let Some(violation) = schema.violation(&json::parsed(payload)?, json::step_to) {
+                    return Err(mismatch(&violation));
+                }
+                output.extend_from_slice(payload);
+                None
+            }
+        };
+        Ok((output, guess))
     }
 
     fn content_type(&self) -> &'static str {
@@ -213,11 +193,18 @@ struct Mismatch {
     /// The path to the value, innermost step first.
     steps: Vec<String>,
     problem: String,
+    /// Whether the value fits several types instead of none.
+    is_ambiguous: bool,
 }
 
 impl Mismatch {
     fn new(problem: impl Into<String>) -> Self {
-        Self { steps: Vec::new(), problem: problem.into() }
+        Self { steps: Vec::new(), problem: problem.into(), is_ambiguous: false }
+    }
+
+    fn ambiguous(candidates: impl IntoIterator<Item = String>) -> Self {
+        let candidates: Vec<String> = candidates.into_iter().take(MAX_CANDIDATES).collect();
+        Self { is_ambiguous: true, ..Self::new(format!("could be {}", candidates.join(" or "))) }
     }
 
     fn expected(what: &str, value: &RawValue) -> Self {
@@ -231,9 +218,25 @@ impl Mismatch {
 }
 
 impl From<Mismatch> for RowError {
-    fn from(Mismatch { steps, problem }: Mismatch) -> Self {
-        mismatch(&format!("${} {problem}", steps.into_iter().rev().collect::<String>()))
+    fn from(Mismatch { steps, problem, is_ambiguous }: Mismatch) -> Self {
+        let problem = format!("${} {problem}", steps.into_iter().rev().collect::<String>());
+        if !is_ambiguous {
+            return mismatch(&problem);
+        }
+        Self::new(format!(
+            "[schema_ambiguous] {problem}; make the event's type or record_name exactly one of these names, or wrap an \
+             Avro value as {{\"NAME\": …}}"
+        ))
     }
+}
+
+/// Returns whether a record name probably means this type: it differs only in case, separators or its namespace.
+fn resembles(record_name: &str, full_name: &str) -> bool {
+    fn last_part(name: &str) -> &str {
+        name.rsplit('.').next().unwrap_or(name)
+    }
+    let name = last_part(full_name);
+    is_same_word(record_name, name) || is_same_word(record_name, full_name) || last_part(record_name) == name
 }
 
 fn mismatch(problem: &str) -> RowError {

@@ -7,12 +7,12 @@ mod tls;
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 pub use hyper::{Request, StatusCode, Uri, header, http};
 use hyper_util::rt::TokioIo;
 use openssl::ssl::SslConnector;
@@ -88,6 +88,8 @@ pub struct Limits {
 pub struct Response {
     /// The status code.
     pub status: StatusCode,
+    /// The delay that `Retry-After` asks for.
+    pub retry_after: Option<Duration>,
     /// `None` if the body is incomplete or too large.
     pub body: Option<Bytes>,
 }
@@ -136,11 +138,12 @@ impl Client {
         connection.ready().await?;
         let response = connection.send_request(request.map(Full::new)).await?;
         let status = response.status();
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
         let Ok(body) = Limited::new(response.into_body(), max_bytes).collect().await else {
-            return Ok(Response { status, body: None });
+            return Ok(Response { status, retry_after, body: None });
         };
         self.idle().push(connection);
-        Ok(Response { status, body: Some(body.to_bytes()) })
+        Ok(Response { status, retry_after, body: Some(body.to_bytes()) })
     }
 
     async fn connection(&self) -> Result<Connection, Error> {
@@ -174,6 +177,15 @@ impl Client {
     }
 }
 
+/// Reads a number of seconds or a date (RFC 9110, section 10.2.3).
+fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
+    let text = value.to_str().ok()?;
+    match text.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok(),
+    }
+}
+
 async fn start_http(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection, Error> {
     let (connection, driver) = http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(driver);
@@ -203,6 +215,16 @@ mod tests {
             }
         });
         Client::new(&url.parse().unwrap(), &TlsFiles::default()).unwrap()
+    }
+
+    #[test]
+    fn retry_after_is_a_number_or_a_date() {
+        for (text, seconds) in [("7", Some(7)), ("Thu, 01 Jan 1970 00:01:00 GMT", Some(60)), ("soon", None)] {
+            assert_eq!(
+                delay(&HeaderValue::from_static(text), SystemTime::UNIX_EPOCH),
+                seconds.map(Duration::from_secs)
+            );
+        }
     }
 
     #[tokio::test]

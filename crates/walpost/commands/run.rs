@@ -62,6 +62,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let status = SharedStatus::new(clock);
     tokio::task::spawn_local(status.clone().beat());
     tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
+    status.measurements().redactions = settings.redaction_matches();
     start_http(&settings, &status)?;
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;

@@ -16,7 +16,6 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::RouteError;
 use walpost_core::record::Record;
-use walpost_core::router::Router;
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
@@ -139,6 +138,7 @@ impl TableTrial<'_> {
         let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();
         let mut waiting = None;
         let mut passed = 0;
+        let matches_before = self.rule_matches();
         for result in sample.route(&self.outbox.router, deadline).await {
             match result.and_then(|record| self.within_size_limit(record)) {
                 Ok(record) => {
@@ -166,10 +166,10 @@ impl TableTrial<'_> {
         if passed > 0 {
             let message = format!("[rows_tried] {passed} of {rows} would go to {}", listed(&topics));
             trial.findings.push(Finding::note(&self.subject, message, ""));
+            trial.findings.extend(self.unmatched_rules(sample, &matches_before));
         }
         trial.topics.extend(topics);
         trial.findings.extend(self.unmatched_fields(sample));
-        trial.findings.extend(self.unmatched_rules(sample, deadline).await);
     }
 
     fn within_size_limit(&self, record: Record) -> Result<Record, RouteError> {
@@ -191,7 +191,7 @@ impl TableTrial<'_> {
         let mut findings = Vec::new();
         for field in &router.extensions().json_fields {
             let name = &field.name;
-            let missing = sample.rows.len() - sample.values(Source::Json(field)).len();
+            let missing = sample.rows.len() - sample.count_values(Source::Json(field));
             let message = if missing == sample.rows.len() {
                 format!("[json_field_unmatched] none of {rows} has the field {name:?}")
             } else if missing > 0 && *name == router.options().table_field_event_key {
@@ -204,22 +204,19 @@ impl TableTrial<'_> {
         findings
     }
 
-    async fn unmatched_rules(&self, sample: &Sample<'_>, deadline: Instant) -> Vec<Finding> {
-        let Some((router, redactor)) = self.settings.redaction(&self.outbox.table) else { return Vec::new() };
-        // The pipeline may drop the headers that its rules match.
-        let unredacted = Router::of_connector(router.options().clone(), router.connector().clone()).ok();
-        let unredacted = unredacted.and_then(|plain| plain.with_extensions(router.extensions().clone()).ok());
-        let Some(unredacted) = unredacted else { return Vec::new() };
-        let records = sample.route(&unredacted, deadline).await;
-        let headers = records.iter().flatten().flat_map(|record| &record.headers);
-        let headers: Vec<&str> = headers.map(|header| &*header.name).collect();
-        let payloads = sample.values(router.source(&router.options().table_field_event_payload));
-        let warning = |rule| {
+    /// Returns the number of matches of each redaction rule so far. The tables of a pattern share their counts.
+    fn rule_matches(&self) -> Vec<(&str, u64)> {
+        let redaction = self.settings.redaction(&self.outbox.table);
+        redaction.map(|(_, redactor)| redactor.matches().counts().collect()).unwrap_or_default()
+    }
+
+    fn unmatched_rules(&self, sample: &Sample<'_>, before: &[(&str, u64)]) -> Vec<Finding> {
+        let warning = |(rule, _)| {
             let message =
                 format!("[redaction_unmatched] the rule for {rule} matches nothing in {}", sample.description);
             Finding::warning(&self.subject, message, "check its spelling, unless only other events have that value")
         };
-        redactor.unmatched_rules(&payloads, &headers).into_iter().map(warning).collect()
+        self.rule_matches().into_iter().filter(|matches| before.contains(matches)).map(warning).collect()
     }
 }
 

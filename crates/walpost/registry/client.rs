@@ -7,6 +7,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue};
 use hyper::{Request, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use serde_json::Value;
 use walpost_core::diagnostics::failure::chain;
 use walpost_events::registry::Encoder;
 use walpost_http::{Client as HttpClient, Error as HttpError, Limits, Response, TlsFiles};
@@ -45,6 +46,9 @@ pub(crate) enum FetchError {
     Unavailable(String),
     #[error("{0}")]
     Unusable(String),
+    /// The schema asks the producer to encrypt.
+    #[error("{0}")]
+    Encrypted(String),
 }
 
 #[derive(Deserialize)]
@@ -55,9 +59,20 @@ struct Version {
     /// The registry omits the type `AVRO`.
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
+    #[serde(default)]
+    rule_set: Value,
 }
 
-#[derive(Deserialize)]
+impl Version {
+    /// Returns whether Confluent's serializers would encrypt fields or the whole payload.
+    fn requires_encryption(&self) -> bool {
+        let lists = ["domainRules", "encodingRules"].map(|name| self.rule_set[name].as_array());
+        let mut enabled = lists.into_iter().flatten().flatten().filter(|rule| rule["disabled"] != true);
+        enabled.any(|rule| rule["type"].as_str().is_some_and(|kind| kind.to_uppercase().starts_with("ENCRYPT")))
+    }
+}
+
+#[derive(Deserialize, PartialEq)]
 struct Reference {
     name: String,
     subject: String,
@@ -84,7 +99,15 @@ impl Client {
         subject: &str,
         version: Option<u32>,
     ) -> Result<Encoder, FetchError> {
-        let Version { id, schema, schema_type, references } = self.get(server, subject, version).await?;
+        let registered = self.get(server, subject, version).await?;
+        if registered.requires_encryption() {
+            return Err(FetchError::Encrypted(format!(
+                "[schema_unusable] schema {} of subject {subject:?} has an ENCRYPT rule, which walpost cannot apply; let \
+                 the service write framed values, or replace the rule with [[outbox.redact]]",
+                registered.id
+            )));
+        }
+        let Version { id, schema, schema_type, references, .. } = registered;
         let unusable = |reason: String| {
             FetchError::Unusable(format!(
                 "[schema_unusable] cannot use schema {id} of subject {subject:?}: {reason}; register a corrected \
@@ -93,19 +116,22 @@ impl Client {
         };
         let mut wanted = references.unwrap_or_default();
         let mut found = Vec::<(String, String)>::new();
-        while let Some(Reference { name, subject, version }) = wanted.pop() {
-            if found.iter().any(|(known, _)| *known == name) {
+        let mut fetched = Vec::new();
+        while let Some(reference) = wanted.pop() {
+            if fetched.contains(&reference) {
                 continue;
             }
+            let name = reference.name.clone();
             if found.len() == MAX_REFERENCES {
                 return Err(unusable(format!("it has more than {MAX_REFERENCES} references")));
             }
-            let referenced = match self.get(server, &subject, version.try_into().ok()).await {
+            let referenced = match self.get(server, &reference.subject, reference.version.try_into().ok()).await {
                 Err(FetchError::Missing(_)) => Err(unusable(format!("its reference {name:?} is not registered"))),
                 result => result,
             }?;
             wanted.extend(referenced.references.unwrap_or_default());
             found.push((name, referenced.schema));
+            fetched.push(reference);
         }
         Encoder::new(id, schema_type.as_deref().unwrap_or("AVRO"), &schema, &found).map_err(unusable)
     }
@@ -116,7 +142,7 @@ impl Client {
         };
         let unavailable = |reason: &str| FetchError::Unavailable(message(reason));
         let response = self.send(server, subject, version).await;
-        let Response { status, body } = response.map_err(|error| unavailable(&chain(&error)))?;
+        let Response { status, body, .. } = response.map_err(|error| unavailable(&chain(&error)))?;
         let is_missing = || {
             let error = serde_json::from_slice::<ErrorBody>(body.as_deref().unwrap_or_default());
             error.is_ok_and(|error| NOT_FOUND_CODES.contains(&error.error_code))

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::time::{Moment, Timestamp};
+use walpost_events::internal::Matches;
 
 use super::guard::Assessment;
 
@@ -41,6 +42,8 @@ pub(crate) struct Measurements {
     pub(crate) pending_rows: Option<(u64, Moment)>,
     /// Set while the guard is on and has a current measurement.
     pub(crate) guard: Option<Assessment>,
+    /// The redaction rules of each outbox that has any.
+    pub(crate) redactions: Vec<(String, Matches)>,
     /// Set while spans are exported.
     pub(super) spans: Option<SpanCounts>,
     /// Set while a backfill publishes.

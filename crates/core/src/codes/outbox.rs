@@ -12,7 +12,7 @@ section! {
     ROWS_NOT_TRIED = "rows_not_tried": "The table is empty, or the role may not read it, or reading it took too long.";
     ROWS_WOULD_FAIL = "rows_would_fail": "Some of the newest rows would become dead letters, for the given reason.";
     ROWS_WOULD_WAIT = "rows_would_wait": "Some of the newest rows need a schema that the registry did not supply.";
-    REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the newest rows. Check its spelling.";
+    REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the tried rows or the contracts. Check it.";
     PAYLOAD_LARGE_OBJECT = "payload_large_object":
         "The payload column refers to a large object, which walpost cannot read. Store the payload in the row.";
     JSON_FIELD_UNMATCHED = "json_field_unmatched": "No tried row has a JSON field, or some lack the key. Check its path.";

@@ -54,7 +54,7 @@ section! {
     GUARD_DROPPING_SLOT = "guard_dropping_slot":
         "The guard is dropping the slot. Fix the cause, and [fill the gap](protection.md#dropping-the-slot).";
     GUARD_DROP_FAILED = "guard_drop_failed": "The guard did not drop the slot, for the logged reason.";
-    OTLP_INVALID = "otlp_invalid": "An `OTEL_*` variable is wrong, so no spans are exported.";
+    OTLP_INVALID = "otlp_invalid": "An `OTEL_*` variable is wrong. Its default applies, or the export is off.";
     OTLP_EXPORT_FAILED = "otlp_export_failed":
         "The OTLP receiver is unreachable or rejects spans. Events are not affected.";
     SYSTEMD_NOTIFY_FAILED = "systemd_notify_failed": "The relay cannot reach the socket in `NOTIFY_SOCKET`.";

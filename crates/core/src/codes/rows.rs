@@ -67,6 +67,8 @@ section! {
     PAYLOAD_TOO_LARGE = "payload_too_large":
         "Such a payload exceeds [a limit](contracts.md#limits) on its size or nesting.";
     REDACTION_FAILED = "redaction_failed": "The payload has another shape than a rule's path expects.";
+    REDACTION_INCOMPLETE = "redaction_incomplete":
+        "The rules do not apply to an envelope column, or to a table that has its own `[[outbox]]`.";
     KEY_FILE_INVALID = "key_file_invalid":
         "A key file does not hold 32 bytes as base64 or hex, or its name is not a valid key ID.";
     EVENT_ATTRIBUTE_MISSING = "event_attribute_missing":
@@ -80,10 +82,14 @@ section! {
         "The registry does not have the subject or the pinned version. Register it.",
         Advice::cause(Severity::Error, "A subject has no usable schema", "delivery-is-held",
             "Register a schema for the subject. The relay then resumes by itself.");
-    SCHEMA_UNUSABLE = "schema_unusable": "walpost cannot compile the registered schema. Register a corrected version.",
+    SCHEMA_UNUSABLE = "schema_unusable": "walpost cannot compile or apply the registered schema. Register another.",
         Advice::cause(Severity::Error, "A subject has no usable schema", "delivery-is-held",
             "Register a schema for the subject. The relay then resumes by itself.");
     SCHEMA_MISMATCH = "schema_mismatch": "The payload does not fit the registered schema.";
+    SCHEMA_AMBIGUOUS = "schema_ambiguous":
+        "The event could be one of several records or messages. Name it exactly, by its type or `record_name`.";
+    SCHEMA_RECORD_GUESSED = "schema_record_guessed":
+        "The event names no record or message of its schema, so the relay chose one. Check it, and set `record_name`.";
     SCHEMA_LOADED = "schema_loaded":
         "The relay has loaded a subject's schema for the first time, in a new version, or after a failure.";
 }

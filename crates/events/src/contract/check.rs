@@ -95,7 +95,7 @@ fn compare(old: &Schema, new: &Schema, baseline: &str, remedy: &str) -> Vec<Prob
     messages.into_iter().map(|message| Problem::new(&new.file, message)).collect()
 }
 
-fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {
+pub(super) fn root<'a>(schema: &'a Schema, (registry, base): &'a (Registry<'a>, Uri<String>)) -> Node<'a> {
     let schema = schema.compiled.document();
     Node { schema, resolver: registry.resolver(base.clone()) }.child(schema)
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::Value;
 
-use super::shape::{Node, Shape, Step};
+use super::shape::{Node, Shape, Step, addresses};
 
 /// Returns a message for each breaking change. A definition that is used in several places is reported once, at its
 /// shortest path.
@@ -16,8 +16,6 @@ pub(super) fn breaking_changes<'a>(old: Node<'a>, new: Node<'a>) -> Vec<String> 
     comparison.queue.push_back(("$".to_owned(), vec![old], vec![new]));
     let mut seen = BTreeSet::new();
     while let Some((path, old, new)) = comparison.queue.pop_front() {
-        let addresses =
-            |nodes: &[Node<'_>]| BTreeSet::from_iter(nodes.iter().map(|node| std::ptr::from_ref(node.schema)));
         if seen.insert((addresses(&old), addresses(&new))) {
             comparison.compare_values(&path, &Shape::alternatives(&old), &Shape::alternatives(&new));
         }
@@ -123,6 +121,10 @@ fn closest<'s, 'a>((shape, tags): &Tagged<'_, 'a>, candidates: &[Tagged<'s, 'a>]
     };
     match Vec::from_iter(candidates.iter().filter(may_match).map(|(other, _)| *other))[..] {
         [only] => Some(only),
-        ref several => several.iter().copied().min_by_key(differences),
+        ref several => {
+            let fewest = several.iter().map(differences).min();
+            let closest = several.iter().copied().filter(|other| Some(differences(other)) == fewest);
+            closest.min_by_key(|other| shape.distance(other))
+        }
     }
 }

@@ -63,6 +63,32 @@ impl<'a> Shape<'a> {
         tags
     }
 
+    /// Counts the differences from another shape at every depth. Nested alternatives are paired in their order.
+    pub(super) fn distance(&self, other: &Self) -> usize {
+        let mut distance = 0;
+        let mut seen = BTreeSet::new();
+        let mut pairs = vec![(self.clone(), other.clone())];
+        while let Some((one, other)) = pairs.pop() {
+            distance += usize::from(one.types != other.types);
+            distance += usize::from(one.constant != other.constant);
+            distance += one.required.symmetric_difference(&other.required).count();
+            distance += other.parts.keys().filter(|step| !one.parts.contains_key(step)).count();
+            for (step, nodes) in &one.parts {
+                let Some(other_nodes) = other.parts.get(step) else {
+                    distance += 1;
+                    continue;
+                };
+                if seen.insert((addresses(nodes), addresses(other_nodes))) {
+                    let shapes = Self::alternatives(nodes);
+                    let others = Self::alternatives(other_nodes);
+                    distance += shapes.len().abs_diff(others.len());
+                    pairs.extend(shapes.into_iter().zip(others));
+                }
+            }
+        }
+        distance
+    }
+
     /// Returns whether the value may have the JSON Schema type with this name.
     pub(super) fn may_be(&self, name: &str) -> bool {
         let Some(types) = &self.types else { return true };
@@ -129,6 +155,11 @@ impl<'a> Node<'a> {
         let (schema, resolver, _) = resolved.into_inner();
         Some(Self { schema, resolver })
     }
+}
+
+/// Identifies some subschemas, so that a walk through a recursive schema ends.
+pub(super) fn addresses(nodes: &[Node<'_>]) -> BTreeSet<*const Value> {
+    nodes.iter().map(|node| ptr::from_ref(node.schema)).collect()
 }
 
 /// Resolves `$ref`, `allOf`, `anyOf` and `oneOf`. `open` has the subschemas that are being expanded, to end a cycle.

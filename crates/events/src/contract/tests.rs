@@ -181,3 +181,13 @@ fn typos_are_reported_but_extensions_and_field_names_are_not() {
     assert_eq!(check(json!({"requierd": ["a"], "format": "emial"})), ["required", "email"]);
     assert_eq!(check(json!({"format": "int64", "example": {"typ": 1}, "id": "a", "note": 1, "minItems": 1})), [""; 0]);
 }
+
+#[test]
+fn alternatives_that_differ_only_deep_down_are_paired_correctly() {
+    let deep = |leaf: &str| json!({"properties": {"a": {"properties": {"b": {"properties": {"c": {"type": leaf}}}}}}});
+    let either = |one, other| json!({"oneOf": [deep(one), deep(other)]});
+    let old = either("string", "integer");
+    assert_eq!(changes(old.clone(), old.clone()), [""; 0]);
+    assert_eq!(changes(old.clone(), either("integer", "string")), [""; 0]);
+    assert_eq!(changes(old, either("string", "boolean"))[0], "[contract_field_retyped] $.a.b.c");
+}

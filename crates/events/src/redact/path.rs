@@ -3,29 +3,27 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde_json::value::RawValue;
-
-use crate::json::{self, MAX_DEPTH};
+use crate::json::MAX_DEPTH;
 
 /// A path to values in a payload, such as `$.items[*].email`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
     text: String,
     /// Never empty.
-    pub(super) steps: Vec<Step>,
+    pub(crate) steps: Vec<Step>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Step {
-    pub(super) selector: Selector,
+pub(crate) struct Step {
+    pub(crate) selector: Selector,
     /// Whether the step follows `..`, and so applies at every depth.
-    pub(super) is_recursive: bool,
+    pub(crate) is_recursive: bool,
     /// The length of the path's text from this step on.
     remaining: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Selector {
+pub(crate) enum Selector {
     Name(String),
     Index(usize),
     All,
@@ -76,22 +74,6 @@ impl Path {
             cursors = next;
         }
         cursors.iter().any(|at| is_container || !self.steps[*at].is_recursive)
-    }
-
-    /// Returns whether the steps from `at` on select anything in a value.
-    pub(super) fn finds(&self, value: &RawValue, at: usize) -> bool {
-        let mut parts = Vec::new();
-        for member in json::members(value).unwrap_or_default() {
-            parts.push((member.name.into_owned(), member.value));
-        }
-        for (index, element) in json::elements(value).unwrap_or_default().into_iter().enumerate() {
-            parts.push((index.to_string(), element));
-        }
-        let step = &self.steps[at];
-        parts.into_iter().any(|(name, part)| {
-            let is_found = step.selects(&name) && (at + 1 == self.steps.len() || self.finds(part, at + 1));
-            is_found || (step.is_recursive && self.finds(part, at))
-        })
     }
 
     /// Returns the text before a step.

@@ -3,6 +3,9 @@ use aes_gcm::{Aes256Gcm, KeyInit as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use walpost_core::record::{Header, Headers};
+
+use super::cipher::{KEY_ID_HEADER, SALT_HEADER};
 use super::*;
 use crate::volatile::stable_value;
 
@@ -15,7 +18,11 @@ fn redactor(rules: &[(&str, Action)]) -> Redactor {
 }
 
 fn redact(rules: &[(&str, Action)], payload: &str) -> Result<String, String> {
-    redactor(rules).start().payload(payload.as_bytes()).map(Option::unwrap).map_err(|error| error.reason)
+    redactor(rules)
+        .start(&Spellings::default())
+        .payload(payload.as_bytes())
+        .map(Option::unwrap)
+        .map_err(|error| error.reason)
 }
 
 fn decrypt(value: &str) -> String {
@@ -90,7 +97,8 @@ fn each_value_and_each_record_gets_its_own_ciphertext() {
     let headers = vec![("Ip".to_owned(), rule.clone()), ("gone".to_owned(), Action::Drop)];
     let redactor = Redactor::new(vec![("$[*]".parse().unwrap(), rule)], headers);
     let record = || {
-        let mut redaction = redactor.start();
+        let spellings = Spellings::default();
+        let mut redaction = redactor.start(&spellings);
         let payload = redaction.payload(br#"["same", "same"]"#).unwrap().unwrap();
         let header = |name: &str| Header { name: name.into(), value: Some("text".into()) };
         let mut headers: Headers = ["iP", "GONE", SALT_HEADER].map(header).into_iter().collect();
@@ -107,4 +115,28 @@ fn each_value_and_each_record_gets_its_own_ciphertext() {
     };
     assert_eq!(stable(&one, &headers), stable(&other, &other_headers));
     assert_eq!(stable(&one, &other_headers), one.as_bytes(), "only the record's own ciphertext is ignored");
+}
+
+#[test]
+fn descendants_include_json_inside_a_string() {
+    let payload = r#"{"a": "{\"e\": 1, \"b\": \"[{\\\"e\\\": 2}]\"}", "c": "{ \"f\": 3 }", "d": "{e"}"#;
+    let expected = r#"{"a":"{\"b\":\"[{}]\"}","c":"{ \"f\": 3 }","d":"{e"}"#;
+    assert_eq!(redact(&[("$..e", Action::Drop)], payload).as_deref(), Ok(expected));
+    let encrypted = redact(&[("$..e", Action::Encrypt(key())), ("$..b", Action::Drop)], payload).unwrap();
+    let encrypted: serde_json::Value = encrypted.parse().unwrap();
+    assert_eq!(decrypt(encrypted["a"].as_str().unwrap()), r#""{\"e\":1}""#);
+    assert_eq!(encrypted["c"], r#"{ "f": 3 }"#);
+}
+
+#[test]
+fn each_rule_counts_its_matches() {
+    let redactor = redactor(&[("$..e", Action::Drop), ("$.x", Action::Mask)]);
+    redactor.start(&Spellings::default()).payload(br#"{"e": 1, "a": [{"e": 2}]}"#).unwrap();
+    assert_eq!(Vec::from_iter(redactor.matches().counts()), [("$..e", 2), ("$.x", 0)]);
+}
+
+#[test]
+fn display_masks_the_usual_spellings_without_a_schema() {
+    let masked = redactor(&[("$.a.birth_date", Action::Drop)]).masked(br#"{"a": {"shop.A": {"birthDate": 1}}}"#);
+    assert_eq!(masked.unwrap(), br#"{"a":{"shop.A":{"birthDate":"***"}}}"#);
 }

@@ -1,6 +1,8 @@
 //! Writes JSON in Avro's binary encoding, guided by the schema.
 
+mod references;
 mod scalar;
+mod union;
 
 use std::collections::HashMap;
 
@@ -12,6 +14,7 @@ use walpost_core::diagnostics::row_error::RowError;
 
 use super::{Mismatch, write_count};
 use crate::json::{self, Kind, Member};
+use crate::spellings::Spellings;
 
 /// Bounds the recursion for a schema whose defaults contain themselves. A payload uses at most three levels per level
 /// of its own: a union, a reference and a record.
@@ -34,28 +37,61 @@ pub(super) struct Encoder {
 
 impl Encoder {
     pub(super) fn new(text: &str, references: &[(String, String)]) -> Result<Self, String> {
-        let mut texts: Vec<String> = references.iter().map(|(_, text)| with_unchecked_defaults(text)).collect();
-        // One schema can be referred to under several names.
-        texts.sort_unstable();
-        texts.dedup();
-        let (root, others) =
-            Schema::parse_str_with_list(&with_unchecked_defaults(text), texts).map_err(|error| error.to_string())?;
+        let parse = |text: &str| serde_json::from_str::<Value>(text).map_err(|error| error.to_string());
+        let mut schema = parse(text)?;
+        if !references.is_empty() {
+            let references: Vec<Value> = references.iter().map(|(_, text)| parse(text)).collect::<Result<_, _>>()?;
+            references::inline(&mut schema, references)?;
+        }
+        hide_defaults(&mut schema);
+        let root = Schema::parse_str(&schema.to_string()).map_err(|error| error.to_string())?;
         let mut named = HashMap::new();
-        others.iter().chain([&root]).for_each(|schema| collect_names(schema, &mut named));
+        visit(&root, &mut |schema| named.extend(schema.name().map(|name| (name.clone(), schema.clone()))));
         Ok(Self { root, named })
     }
 
-    pub(super) fn encode(&self, payload: &[u8], output: &mut Vec<u8>) -> Result<(), RowError> {
+    pub(super) fn spellings(&self) -> Spellings {
+        let mut spellings = Spellings::default();
+        visit(&self.root, &mut |schema| match schema {
+            Schema::Record(record) => {
+                for field in &record.fields {
+                    spellings.add_field(&[std::slice::from_ref(&field.name), &field.aliases].concat());
+                }
+            }
+            Schema::Union(union) => {
+                for branch in union.variants() {
+                    spellings.add_branch(&union::names(branch));
+                }
+            }
+            _ => {}
+        });
+        spellings
+    }
+
+    /// Appends the encoded payload. Returns the name of a record that was only the most likely of its union.
+    pub(super) fn encode(
+        &self,
+        payload: &[u8],
+        record_name: &str,
+        output: &mut Vec<u8>,
+    ) -> Result<Option<String>, RowError> {
         if let Some(branch) = text_branch(&self.root) {
-            branch.into_iter().for_each(|index| write_count(index, output));
+            if let Some(index) = branch {
+                write_count(index, output);
+            }
             scalar::write_bytes(json::text(payload)?.as_bytes(), output);
-            return Ok(());
+            return Ok(None);
         }
         let budget = payload.len().max(4096).saturating_mul(MAX_READS);
-        let mut writer = Writer { named: &self.named, output, budget, depth: 0, is_default: false };
+        let mut writer =
+            Writer { named: &self.named, record_name, output, budget, depth: 0, is_default: false, guess: None };
         let result = writer.write(&self.root, json::raw(payload)?);
         // A union would report its branches instead of the limit.
-        Ok(if writer.is_exhausted() { Err(Mismatch::new(TOO_COMPLEX)) } else { result }?)
+        if writer.is_exhausted() {
+            return Err(Mismatch::new(TOO_COMPLEX).into());
+        }
+        result?;
+        Ok(writer.guess)
     }
 }
 
@@ -76,48 +112,43 @@ fn text_branch(schema: &Schema) -> Option<Option<usize>> {
 
 /// Moves each field's default to [`DEFAULT`]. Registries accept invalid defaults, such as null for a string, but the
 /// library would reject the whole schema.
-fn with_unchecked_defaults(text: &str) -> String {
-    fn rename(schema: &mut Value) {
-        for field in schema.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten() {
-            if let Some((default, field)) =
-                field.as_object_mut().and_then(|field| Some((field.remove("default")?, field)))
-            {
-                field.insert(DEFAULT.to_owned(), default);
-            }
-        }
-        match schema {
-            Value::Array(elements) => elements.iter_mut().for_each(rename),
-            Value::Object(members) => {
-                members.iter_mut().filter(|(name, _)| *name != DEFAULT).for_each(|(_, member)| rename(member));
-            }
-            _ => {}
+fn hide_defaults(schema: &mut Value) {
+    for field in schema.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(field) = field.as_object_mut()
+            && let Some(default) = field.remove("default")
+        {
+            field.insert(DEFAULT.to_owned(), default);
         }
     }
-    let Ok(mut schema) = serde_json::from_str(text) else { return text.to_owned() };
-    rename(&mut schema);
-    schema.to_string()
+    for part in references::parts(schema) {
+        hide_defaults(part);
+    }
 }
 
-fn collect_names(schema: &Schema, named: &mut HashMap<Name, Schema>) {
+/// Visits each type that a schema defines.
+fn visit(schema: &Schema, visitor: &mut impl FnMut(&Schema)) {
     match schema {
         Schema::Ref { .. } => return,
-        Schema::Array(array) => collect_names(&array.items, named),
-        Schema::Map(map) => collect_names(&map.types, named),
-        Schema::Union(union) => union.variants().iter().for_each(|branch| collect_names(branch, named)),
-        Schema::Record(record) => record.fields.iter().for_each(|field| collect_names(&field.schema, named)),
+        Schema::Array(array) => visit(&array.items, visitor),
+        Schema::Map(map) => visit(&map.types, visitor),
+        Schema::Union(union) => union.variants().iter().for_each(|branch| visit(branch, visitor)),
+        Schema::Record(record) => record.fields.iter().for_each(|field| visit(&field.schema, visitor)),
         _ => {}
     }
-    named.extend(schema.name().map(|name| (name.clone(), schema.clone())));
+    visitor(schema);
 }
 
 struct Writer<'a> {
     named: &'a HashMap<Name, Schema>,
+    record_name: &'a str,
     output: &'a mut Vec<u8>,
     /// The number of bytes that may still be read.
     budget: usize,
     depth: usize,
     /// Whether the value is a field's default, which spells bytes differently.
     is_default: bool,
+    /// A record that was only the most likely of its union.
+    guess: Option<String>,
 }
 
 impl Writer<'_> {
@@ -178,32 +209,6 @@ impl Writer<'_> {
         result.map_err(|_| Mismatch::new("is missing, and its default is invalid"))
     }
 
-    fn write_union(&mut self, branches: &[Schema], value: &RawValue) -> Result<(), Mismatch> {
-        let is_null = Kind::of(value) == Kind::Null;
-        let mut mismatches = Vec::new();
-        let candidates = || branches.iter().enumerate().filter(|(_, branch)| matches!(branch, Schema::Null) == is_null);
-        for branch in (0..3).flat_map(|rank| candidates().filter(move |(_, branch)| inexactness(branch) == rank)) {
-            match self.write_branch(branch, value) {
-                Ok(()) => return Ok(()),
-                Err(mismatch) => mismatches.push(mismatch),
-            }
-        }
-        if let Some([Member { name, value, .. }]) = json::members(value).as_deref()
-            && let Some(branch) = branches.iter().enumerate().find(|(_, branch)| is_named(branch, name))
-        {
-            return self.write_branch(branch, value).map_err(|mismatch| mismatch.inside(format!("['{name}']")));
-        }
-        let only = mismatches.pop().filter(|_| mismatches.is_empty());
-        Err(only.unwrap_or_else(|| Mismatch::new(format!("({}) fits no branch of its union", Kind::of(value)))))
-    }
-
-    /// Writes nothing if the value does not fit.
-    fn write_branch(&mut self, (index, schema): (usize, &Schema), value: &RawValue) -> Result<(), Mismatch> {
-        let start = self.output.len();
-        write_count(index, self.output);
-        self.write(schema, value).inspect_err(|_| self.output.truncate(start))
-    }
-
     fn write_array(&mut self, items: &Schema, value: &RawValue) -> Result<(), Mismatch> {
         let elements = json::elements(value).ok_or_else(|| Mismatch::expected("an array", value))?;
         self.start_block(elements.len());
@@ -231,33 +236,5 @@ impl Writer<'_> {
         if count > 0 {
             write_count(count, self.output);
         }
-    }
-}
-
-/// Ranks the branches that would round a number or take any word for base64 after the others.
-fn inexactness(branch: &Schema) -> u8 {
-    match branch {
-        Schema::Float => 2,
-        Schema::Double | Schema::Bytes | Schema::Fixed(_) => 1,
-        _ => 0,
-    }
-}
-
-/// Returns whether Avro's JSON encoding selects a union's branch by this name.
-fn is_named(branch: &Schema, name: &str) -> bool {
-    match branch.name() {
-        Some(own) => own.name() == name || own.fullname(None) == name,
-        None => matches!(
-            (branch, name),
-            (Schema::Boolean, "boolean")
-                | (Schema::Int, "int")
-                | (Schema::Long, "long")
-                | (Schema::Float, "float")
-                | (Schema::Double, "double")
-                | (Schema::Bytes, "bytes")
-                | (Schema::String, "string")
-                | (Schema::Array(_), "array")
-                | (Schema::Map(_), "map")
-        ),
     }
 }

@@ -4,14 +4,19 @@ mod inspect;
 
 use std::collections::BTreeMap;
 
+use inspect::Inspection;
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
 use walpost_core::diagnostics::row_error::RowError;
 
-use super::{Mismatch, write_count};
+use super::{Mismatch, resembles, write_count};
 use crate::json;
+use crate::spellings::Spellings;
+
+/// The files that a registry resolves without a reference, apart from the well-known types.
+const BUILT_IN: &str = include_str!("protobuf/built_in.txt");
 
 /// The file name of the subject's own schema.
 const ROOT: &str = "walpost-subject.proto";
@@ -56,16 +61,25 @@ struct Sources(BTreeMap<String, String>);
 
 impl FileResolver for Sources {
     fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        match self.0.get(name) {
-            Some(text) => File::from_source(name, text),
+        if let Some(text) = self.0.get(name) {
+            return File::from_source(name, text);
+        }
+        match built_in_files().find(|(known, _)| *known == name) {
+            Some((_, text)) => File::from_source(name, &format!("syntax = \"proto3\";\n{text}")),
             None => GoogleFileResolver::new().open_file(name),
         }
     }
 }
 
+/// Returns the name and the text of each file in [`BUILT_IN`].
+pub(super) fn built_in_files() -> impl Iterator<Item = (&'static str, &'static str)> {
+    BUILT_IN.split("\n// file ").skip(1).filter_map(|section| section.split_once('\n'))
+}
+
 impl Encoder {
     pub(super) fn new(text: &str, references: &[(String, String)]) -> Result<Self, String> {
-        let mut sources: BTreeMap<_, _> = references.iter().cloned().collect();
+        // Of several versions of one file, the first is used.
+        let mut sources: BTreeMap<_, _> = references.iter().rev().cloned().collect();
         sources.insert(ROOT.to_owned(), text.to_owned());
         if sources.values().any(|text| nesting(text) > MAX_NESTING) {
             return Err(format!("it has more than {MAX_NESTING} levels of nesting"));
@@ -80,19 +94,49 @@ impl Encoder {
         Ok(Self { messages })
     }
 
-    pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<(), RowError> {
+    pub(super) fn spellings(&self) -> Spellings {
+        let mut spellings = Spellings::default();
+        for message in self.messages[0].descriptor.parent_pool().all_messages() {
+            for field in message.fields() {
+                spellings.add_field(&[field.name().to_owned(), field.json_name().to_owned()]);
+            }
+        }
+        spellings
+    }
+
+    /// Appends the encoded payload. Returns the message's name if it is only the default among several.
+    pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<Option<String>, RowError> {
         let named = self.messages.iter().find(|message| message.is_named(name));
+        let guess = if named.is_some() { None } else { self.check_default(name)? };
         let message_type = named.unwrap_or(&self.messages[0]);
         let descriptor = &message_type.descriptor;
-        let value = json::raw(payload)?;
-        let message = convert(descriptor, value.get());
-        inspect::message(descriptor, value, message.is_none())?;
-        let Some(message) = message else {
-            return Err(Mismatch::new(format!("is not a valid {}", descriptor.full_name())).into());
+        let text = Inspection::prepare(descriptor, json::raw(payload)?)?;
+        let Some(message) = convert(descriptor, &text) else {
+            return Err(Inspection::explain(descriptor, json::raw(text.as_bytes())?).into());
         };
         message_type.write_path(output);
         message.encode(output).map_err(|error| Mismatch::new(error.to_string()))?;
-        Ok(())
+        Ok(guess)
+    }
+
+    /// Rejects the first message if the record name resembles another, and returns its name if there is a choice.
+    fn check_default(&self, name: &str) -> Result<Option<String>, Mismatch> {
+        let first = &self.messages[0].descriptor;
+        if resembles(name, first.full_name()) {
+            return Ok(None);
+        }
+        let mut has_choice = false;
+        for MessageType { descriptor: other, .. } in self.messages[1..].iter().filter(|other| other.path.len() == 1) {
+            // The first message may be an envelope for the others.
+            if first.fields().any(|field| field.kind().as_message() == Some(other)) {
+                continue;
+            }
+            if resembles(name, other.full_name()) {
+                return Err(Mismatch::ambiguous([first, other].map(|message| message.full_name().to_owned())));
+            }
+            has_choice = true;
+        }
+        Ok(has_choice.then(|| first.full_name().to_owned()))
     }
 }
 

@@ -1,6 +1,10 @@
+mod choices;
+mod references;
+
 use apache_avro::Schema;
 use apache_avro::reader::datum::GenericDatumReader;
 use serde_json::{Value, json};
+use walpost_core::diagnostics::code;
 
 use super::*;
 
@@ -183,4 +187,25 @@ fn an_invalid_avro_default_matters_only_when_it_is_needed() {
     let schema = record(&json!([{"name": "f", "type": "string", "default": null}]));
     assert_eq!(encode("AVRO", &schema, r#"{"f": ""}"#), Ok(vec![0]));
     assert_eq!(encode("AVRO", &schema, "{}").unwrap_err(), "$.f is missing, and its default is invalid");
+}
+
+#[test]
+fn usual_spellings_of_postgresql_and_java_are_accepted() {
+    let logical = |name| json!({"type": "long", "logicalType": name});
+    for (schema, usual, strict) in [
+        (json!("bytes"), r#""AAAA\nAQID""#, r#""AAAAAQID""#),
+        (logical("time-micros"), r#""09:30""#, r#""09:30:00""#),
+        (logical("local-timestamp-millis"), r#""2026-01-31T09:30""#, r#""2026-01-31T09:30:00""#),
+        (logical("timestamp-millis"), r#""2026-01-31T09:30+01:00""#, r#""2026-01-31T08:30:00Z""#),
+        (json!(["null", logical("timestamp-millis")]), r#"{"long": 5}"#, "5"),
+        (json!([logical("time-micros"), "string"]), r#""09:30""#, r#"{"string": "09:30"}"#),
+    ] {
+        assert_eq!(field(&schema, usual), Ok(field(&schema, strict).unwrap()), "{usual}");
+    }
+    assert_eq!(field(&json!("double"), r#""NaN""#), Ok(f64::NAN.to_le_bytes().to_vec()));
+    assert_eq!(field(&json!("float"), r#""-Infinity""#), Ok(f32::NEG_INFINITY.to_le_bytes().to_vec()));
+    let schema = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto";
+        message M { repeated bytes b = 1; google.protobuf.Timestamp t = 2; }"#;
+    let strict = encode("PROTOBUF", schema, r#"{"b": ["AAAAAQID", "AQID"], "t": "2026-01-31T09:30:00Z"}"#).unwrap();
+    assert_eq!(encode("PROTOBUF", schema, r#" {"b": ["AAAA\nAQID", "AQID\n"], "t": "2026-01-31T09:30Z"}"#), Ok(strict));
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use walpost_http::{Client, Error, Limits, Request, Response, Roots, StatusCode, TlsFiles, header};
 
@@ -16,6 +16,8 @@ use crate::bearer::{MAX_BYTES, Token, TokenError};
 use crate::settings::token_source::{CA_LOCATION, CLIENT_ID, CLIENT_SECRET, Endpoint, SCOPE, URL};
 
 const MAX_QUOTED_CHARACTERS: usize = 200;
+
+const FORM_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'*').remove(b'-').remove(b'.').remove(b'_');
 
 /// Omits the URL's query, which may hold a secret.
 impl fmt::Display for Endpoint {
@@ -35,9 +37,15 @@ impl Endpoint {
         ))
     }
 
-    /// Builds the request. Like Kafka's Java client and librdkafka, it does not form-encode the credentials.
+    /// Returns the ID or the secret as it is sent. RFC 6749 requires form-encoding, but some servers do not decode it,
+    /// so it is optional, as in Kafka's Java client.
+    fn credential(&self, text: &str) -> String {
+        if self.encodes_credentials { utf8_percent_encode(text, FORM_ENCODED).to_string() } else { text.to_owned() }
+    }
+
     fn request(&self) -> walpost_http::http::Result<Request<Bytes>> {
-        let credentials = BASE64_STANDARD.encode(format!("{}:{}", self.client_id, self.client_secret));
+        let login = format!("{}:{}", self.credential(&self.client_id), self.credential(&self.client_secret));
+        let credentials = BASE64_STANDARD.encode(login);
         let body = match self.scope.as_str() {
             "" => "grant_type=client_credentials".to_owned(),
             scope => format!("grant_type=client_credentials&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC)),
@@ -74,7 +82,8 @@ impl Endpoint {
     fn rejection(&self, status: StatusCode, body: &str) -> TokenError {
         let fields: Value = body.parse().unwrap_or_default();
         let texts: Vec<&str> = ["error", "error_description"].iter().filter_map(|name| fields[name].as_str()).collect();
-        let text = texts.join(": ").replace(&self.client_secret, "***");
+        let text =
+            texts.join(": ").replace(&self.credential(&self.client_secret), "***").replace(&self.client_secret, "***");
         let text: String = text.chars().take(MAX_QUOTED_CHARACTERS).collect();
         let message =
             format!("{self} answered {status}") + &if text.is_empty() { text } else { format!(" ({text:?})") };
@@ -92,7 +101,7 @@ impl Endpoint {
 }
 
 pub(super) async fn fetch(endpoint: &Endpoint) -> Result<Token, TokenError> {
-    let Response { status, body } = endpoint.send().await.map_err(|error| endpoint.failure(error))?;
+    let Response { status, body, .. } = endpoint.send().await.map_err(|error| endpoint.failure(error))?;
     let body = body.ok_or_else(|| endpoint.unavailable("the response is incomplete or exceeds 64 KiB"))?;
     let body = String::from_utf8_lossy(&body);
     if !status.is_success() {
@@ -102,4 +111,25 @@ pub(super) async fn fetch(endpoint: &Endpoint) -> Result<Token, TokenError> {
         return Err(TokenError::Refused(format!("{endpoint} returned no JSON; correct {URL}")));
     }
     Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}; check {URL}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_form_encoded_on_request() {
+        for (encodes_credentials, expected) in [(false, "a-b:a+b/c%41="), (true, "a-b:a%2Bb%2Fc%2541%3D")] {
+            let endpoint = Endpoint {
+                url: "https://idp/token".parse().unwrap(),
+                client_id: "a-b".to_owned(),
+                client_secret: "a+b/c%41=".to_owned(),
+                encodes_credentials,
+                scope: String::new(),
+                ca_file: String::new(),
+            };
+            let request = endpoint.request().unwrap();
+            assert_eq!(request.headers()[header::AUTHORIZATION], format!("Basic {}", BASE64_STANDARD.encode(expected)));
+        }
+    }
 }

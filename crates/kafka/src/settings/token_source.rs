@@ -15,6 +15,7 @@ pub(crate) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(crate) const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
 pub(crate) const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
 pub(crate) const SCOPE: &str = "sasl.oauthbearer.scope";
+const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const REGION: &str = "sasl.aws.region";
 pub(crate) const CA_LOCATION: &str = "https.ca.location";
@@ -22,8 +23,19 @@ pub(crate) const TOKEN_FILE: &str = "sasl.oauthbearer.token.file";
 pub(crate) const TOKEN_COMMAND: &str = "sasl.oauthbearer.token.command";
 
 /// The properties of the token sources.
-pub(crate) const PROPERTIES: &[&str] =
-    &[METHOD, URL, CLIENT_ID, CLIENT_SECRET, SCOPE, EXTENSIONS, REGION, CA_LOCATION, TOKEN_FILE, TOKEN_COMMAND];
+pub(crate) const PROPERTIES: &[&str] = &[
+    METHOD,
+    URL,
+    CLIENT_ID,
+    CLIENT_SECRET,
+    SCOPE,
+    URLENCODE,
+    EXTENSIONS,
+    REGION,
+    CA_LOCATION,
+    TOKEN_FILE,
+    TOKEN_COMMAND,
+];
 
 /// Where tokens come from.
 pub(crate) enum Source {
@@ -42,6 +54,8 @@ pub(crate) struct Endpoint {
     pub(crate) url: Uri,
     pub(crate) client_id: String,
     pub(crate) client_secret: String,
+    /// Whether the ID and the secret are form-encoded.
+    pub(crate) encodes_credentials: bool,
     /// Empty for no scope.
     pub(crate) scope: String,
     /// Empty for the system's trust store.
@@ -112,7 +126,19 @@ fn endpoint(settings: &Settings) -> Result<Endpoint, SettingError> {
     let (scope, ca_file) = (settings.get(SCOPE).to_owned(), settings.get(CA_LOCATION));
     // For librdkafka, "probe" means the system's trust store.
     let ca_file = if ca_file == "probe" { String::new() } else { ca_file.to_owned() };
-    Ok(Endpoint { url, client_id: required(CLIENT_ID)?, client_secret: required(CLIENT_SECRET)?, scope, ca_file })
+    let encodes_credentials = match settings.get(URLENCODE).trim().to_ascii_lowercase().as_str() {
+        "" | "false" => false,
+        "true" => true,
+        _ => return Err(error(URLENCODE, "the value is invalid; write true or false")),
+    };
+    Ok(Endpoint {
+        url,
+        encodes_credentials,
+        client_id: required(CLIENT_ID)?,
+        client_secret: required(CLIENT_SECRET)?,
+        scope,
+        ca_file,
+    })
 }
 
 /// Returns the SASL extensions (RFC 7628, section 3.1), which Confluent Cloud uses to select an identity pool.
@@ -181,6 +207,8 @@ mod tests {
             (with((EXTENSIONS, "logicalCluster=lkc-1, identityPoolId=pool-2")), None),
             (oidc("http://[::1]:8080"), None),
             (vec![(TOKEN_FILE, "/token")], None),
+            (with((URLENCODE, "True")), None),
+            (with((URLENCODE, "yes")), Some(URLENCODE)),
             (with((METHOD, "default")), Some(METHOD)),
             (with((EXTENSIONS, "logical_cluster=1")), Some(EXTENSIONS)),
             (with((TOKEN_COMMAND, "true")), Some(TOKEN_COMMAND)),

@@ -30,6 +30,13 @@ impl Schema {
         Self(json!({ "schema": text, "schemaType": "JSON" }))
     }
 
+    /// Adds a rule of Confluent's data contracts.
+    #[must_use]
+    pub fn with_rule(mut self, kind: &str) -> Self {
+        self.0["ruleSet"] = json!({ "domainRules": [{ "name": "rule", "type": kind, "tags": ["PII"] }] });
+        self
+    }
+
     /// Sets the schema's only reference, which resolves `name` to version 1 of `subject`.
     #[must_use]
     pub fn referring_to(mut self, name: &str, subject: &str) -> Self {

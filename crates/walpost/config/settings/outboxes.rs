@@ -7,6 +7,7 @@ use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::router::{Input, Router};
 use walpost_core::table::TableName;
 use walpost_events::Pipeline;
+use walpost_events::internal::Matches;
 use walpost_events::redact::Redactor;
 use walpost_postgres::snapshot::Selection;
 
@@ -116,6 +117,14 @@ impl Settings {
         self.outboxes.pipelines.iter().filter_map(|(name, pipeline)| {
             Some((self.all_outboxes().iter().find(|outbox| outbox.table == *name)?, &**pipeline))
         })
+    }
+
+    /// Returns the name of each outbox that has redaction rules, and their counters.
+    pub(crate) fn redaction_matches(&self) -> Vec<(String, Matches)> {
+        let pipelines = self.outboxes.pipelines.iter();
+        pipelines
+            .filter_map(|(name, pipeline)| Some((name.to_string(), pipeline.redactor.as_ref()?.matches().clone())))
+            .collect()
     }
 
     /// Returns the router and the redaction rules of a table, if it has any rules.

@@ -111,4 +111,23 @@ fn warns_about_a_redaction_path_that_no_contract_has() {
         parse_fake(&with("", &sections)).unwrap().warnings
     };
     assert!(warnings("$.total.currency").is_empty() && warnings("$.total.curency")[0].reason.contains("\"curency\""));
+    assert!(warnings("$..currency").is_empty() && warnings("$.items[*].quantity").is_empty());
+    assert!(warnings("$.currency")[0].reason.contains("[redaction_unmatched]"));
+}
+
+#[test]
+fn warns_about_data_that_bypasses_the_redaction_rules() {
+    let rule = "redact = [{ path = '$..email', action = 'drop' }]\n";
+    let pattern = format!("[[outbox]]\ntable_pattern = '*.outbox'\n{rule}");
+    let placed = |column: &str| format!("{rule}router.'table.fields.additional.placement' = '{column}:envelope'");
+    for (sections, warns) in
+        [(pattern.clone(), true), (format!("{rule}{pattern}"), false), (placed("actor"), true), (placed("type"), false)]
+    {
+        let warnings = parse_fake(&with("", &sections)).unwrap().warnings;
+        assert_eq!(
+            warnings.iter().any(|warning| warning.reason.contains("[redaction_incomplete]")),
+            warns,
+            "{sections}"
+        );
+    }
 }

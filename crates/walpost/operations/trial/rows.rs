@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
-use walpost_core::connect::postgres_text::{Kind, parse_bytea};
 use walpost_core::internal::RouteError;
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -67,15 +66,10 @@ impl Sample<'_> {
         results
     }
 
-    /// Returns a value of each row that has it. A `bytea` is decoded.
-    pub(super) fn values(&self, source: Source<'_>) -> Vec<Vec<u8>> {
-        let Some(index) = self.columns.iter().position(|name| source.column() == Some(name)) else { return Vec::new() };
-        let is_bytea = matches!(source, Source::Column(name) if self.shape.kind_of(name) == Some(Kind::Bytea));
-        let value = |row: &SampledRow| {
-            let text = row.get(index)?.as_ref()?.as_bytes();
-            if is_bytea { parse_bytea(text).ok() } else { source.value(text).map(Vec::from) }
-        };
-        self.rows.iter().filter_map(value).collect()
+    /// Returns the number of rows that have a value.
+    pub(super) fn count_values(&self, source: Source<'_>) -> usize {
+        let Some(index) = self.columns.iter().position(|name| source.column() == Some(name)) else { return 0 };
+        self.rows.iter().filter_map(|row| source.value(row.get(index)?.as_ref()?.as_bytes())).count()
     }
 }
 

@@ -323,6 +323,19 @@ metrics! {
         to.count_of(&["dead_letter"], kept.dead_letters);
         to.count_of(&["other_relay"], kept.for_other_relays);
     };
+    /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelt.
+    Counter "walpost_redaction_matches_total" ["outbox", "rule"] = |facts, to| {
+        for (outbox, matches) in &facts.measurements.redactions {
+            // Two rules can have the same path.
+            let mut counts = BTreeMap::new();
+            for (rule, count) in matches.counts() {
+                counts.entry(rule).or_insert(count);
+            }
+            for (rule, count) in counts {
+                to.count_of(&[outbox, rule], count);
+            }
+        }
+    };
     /// Spans by outcome: `exported`, or `dropped` because the queue was full or the receiver failed. Omitted unless
     /// spans are exported.
     Counter "walpost_spans_total" ["outcome"] = |facts, to| {

@@ -9,6 +9,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::wal::session::{Counters, View};
 use walpost_core::wal::traffic::Flow;
+use walpost_events::redact::{Action, Redactor};
 use walpost_testkit::exposition::Page;
 
 use super::*;
@@ -96,6 +97,8 @@ fn full_snapshot_renders_every_metric() {
     let time_left = Some(Duration::ZERO);
     facts.measurements.guard =
         Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, drops_slot: false, time_left });
+    let redactor = Redactor::new(Vec::new(), vec![("ip".to_owned(), Action::Drop)]);
+    facts.measurements.redactions = vec![("public.outbox".to_owned(), redactor.matches().clone())];
     facts.measurements.spans = Some(Default::default());
     facts.measurements.kept_rows = Some(Default::default());
     facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });

@@ -6,9 +6,9 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use hyper::Request;
 use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
-use hyper::{Request, StatusCode};
-use walpost_http::{Client as HttpClient, Limits, TlsFiles};
+use walpost_http::{Client as HttpClient, Limits, Response, TlsFiles};
 
 use super::options::Options;
 
@@ -27,11 +27,10 @@ impl Client {
         Ok(Self { http: HttpClient::new(&options.endpoint, &options.tls_files)?, options })
     }
 
-    /// Sends one request, and returns the status of the response.
-    pub(super) async fn post(&self, body: &[u8]) -> Result<StatusCode> {
+    pub(super) async fn post(&self, body: &[u8]) -> Result<Response> {
         let request = self.request(body)?;
         let limits = Limits { timeout: self.options.timeout, max_bytes: MAX_RESPONSE_BYTES };
-        Ok(self.http.send(request, limits).await?.status)
+        Ok(self.http.send(request, limits).await?)
     }
 
     fn request(&self, body: &[u8]) -> Result<Request<Bytes>> {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::client::Client;
 use super::options::Options;
-use super::otlp::Encoder;
+use super::otlp::{Encoder, rejected_spans};
 use super::{Finished, SPANS, Tracer};
 use crate::config::{Process, Settings};
 use crate::telemetry::log;
@@ -22,6 +22,9 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delays before the retries of one request. The first is for a kept connection that the receiver has just closed.
 const RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(50), Duration::from_secs(1), Duration::from_secs(4)];
+
+/// The longest delay that a receiver can ask for.
+const MAX_RETRY_AFTER: Duration = Duration::from_mins(5);
 
 /// A handle to the thread, if one runs.
 pub(crate) struct Exporter(Option<oneshot::Receiver<()>>);
@@ -53,6 +56,9 @@ fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, o
     let mut routers = settings.all_outboxes().iter().map(|outbox| &outbox.router);
     let Some(router) = routers.find(|router| router.extensions().trace_column.is_some()) else { return Ok(None) };
     let Some(options) = Options::read(&Process).map_err(|reason| anyhow!(reason))? else { return Ok(None) };
+    for reason in &options.ignored {
+        tracing::warn!(code = "otlp_invalid", reason, "ignoring a variable, and using its default");
+    }
     let own = [
         ("service.name", "walpost"),
         ("service.version", env!("CARGO_PKG_VERSION")),
@@ -114,25 +120,40 @@ impl Worker {
         }
     }
 
-    /// Sends a request, and retries the failures that the OTLP specification calls retryable.
-    async fn send(&mut self, body: &[u8]) -> Result<()> {
+    /// Sends a request, and retries the failures that the OTLP specification calls retryable. Returns the number of
+    /// rejected spans.
+    async fn send(&mut self, body: &[u8]) -> Result<u64> {
         let mut delays = RETRY_DELAYS.into_iter();
         loop {
-            let (error, is_retryable) = match self.client.post(body).await {
-                Ok(status) if status.is_success() => return Ok(()),
-                Ok(status) => (anyhow!("the receiver answered {status}"), matches!(status.as_u16(), 429 | 502..=504)),
-                Err(error) => (error, true),
+            let delay = match self.client.post(body).await {
+                Ok(response) if response.status.is_success() => {
+                    return Ok(rejected_spans(&response.body.unwrap_or_default()));
+                }
+                Ok(response) => {
+                    let is_retryable = matches!(response.status.as_u16(), 429 | 502..=504);
+                    let delay = delays.next().filter(|_| is_retryable);
+                    let delay = delay.ok_or_else(|| anyhow!("the receiver answered {}", response.status))?;
+                    response.retry_after.unwrap_or_default().clamp(delay, MAX_RETRY_AFTER)
+                }
+                Err(error) => delays.next().ok_or(error)?,
             };
-            sleep(delays.next().filter(|_| is_retryable).ok_or(error)?).await;
+            sleep(delay).await;
         }
     }
 
     /// Counts a batch. Only the first failure of a series is logged.
-    fn record(&mut self, outcome: Result<()>, spans: u64) {
+    fn record(&mut self, rejected: Result<u64>, spans: u64) {
+        let dropped = rejected.as_ref().map_or(spans, |rejected| spans.min(*rejected));
         let mut measurements = self.status.measurements();
         let counts = measurements.spans.get_or_insert_default();
-        *if outcome.is_ok() { &mut counts.exported } else { &mut counts.dropped } += spans;
+        counts.exported += spans - dropped;
+        counts.dropped += dropped;
         drop(measurements);
+        let outcome = match rejected {
+            Ok(0) => Ok(()),
+            Ok(_) => Err(anyhow!("the receiver rejected {dropped} of {spans} spans; see its log")),
+            Err(error) => Err(error),
+        };
         match (std::mem::replace(&mut self.is_failing, outcome.is_err()), outcome) {
             (false, Err(error)) => {
                 let reason = format!("{error:#}");

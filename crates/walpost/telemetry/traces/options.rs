@@ -46,48 +46,62 @@ pub(super) struct Options {
     pub(super) delay: Duration,
     pub(super) queue_spans: u64,
     pub(super) batch_spans: u64,
+    /// What is wrong with each variable that was replaced by its default.
+    pub(super) ignored: Vec<String>,
 }
 
 struct Variables<'a>(&'a dyn Environment);
 
 impl Options {
-    /// Returns `None` unless the variables ask for an export. An error names the variable, but never its value.
+    /// Returns `None` unless the variables ask for an export. It fails only if they name a receiver or a protocol that
+    /// walpost cannot use. A message names the variable, but never its value.
     pub(super) fn read(env: &dyn Environment) -> Result<Option<Self>, String> {
         let variables = Variables(env);
         let Some(endpoint) = variables.endpoint()? else { return Ok(None) };
-        if variables.otlp("PROTOCOL").is_some_and(|protocol| !protocol.eq_ignore_ascii_case("http/protobuf")) {
-            return Err("OTEL_EXPORTER_OTLP_PROTOCOL must be http/protobuf, whose usual port is 4318".to_owned());
+        let mut ignored = Ignored(Vec::new());
+        let wrong_protocol = "OTEL_EXPORTER_OTLP_PROTOCOL must be http/protobuf, whose usual port is 4318".to_owned();
+        match variables.otlp("PROTOCOL").map(|name| name.to_lowercase()).as_deref() {
+            None | Some("http/protobuf") => {}
+            Some("grpc") => return Err(wrong_protocol),
+            Some(_) => ignored.0.push(wrong_protocol),
         }
-        let is_compressed = match variables.otlp("COMPRESSION").map(|name| name.to_lowercase()).as_deref() {
-            None | Some("none") => false,
-            Some("gzip") => true,
-            Some(_) => return Err("OTEL_EXPORTER_OTLP_COMPRESSION must be gzip or none".to_owned()),
-        };
-        let header = |(name, value): (String, String)| {
-            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
-        };
-        let headers = pairs(variables.otlp("HEADERS")).and_then(|pairs| pairs.into_iter().map(header).collect());
-        let mut resource = pairs(variables.get("OTEL_RESOURCE_ATTRIBUTES"))
-            .ok_or("OTEL_RESOURCE_ATTRIBUTES must be a list such as name=value,name=value")?;
+        let mut resource = ignored.or(variables.resource(), Vec::new());
         resource.extend(variables.get("OTEL_SERVICE_NAME").map(|name| ("service.name".to_owned(), name)));
-        let setting = |name, default| number(name, variables.get(name), default);
+        let timeout = ignored.number("OTEL_EXPORTER_OTLP_TIMEOUT", variables.otlp("TIMEOUT"), 10_000);
+        let mut setting = |name, default| ignored.number(name, variables.get(name), default);
         Ok(Some(Self {
+            delay: Duration::from_millis(setting("OTEL_BSP_SCHEDULE_DELAY", 5000)),
+            // The standard's 2048 is less than one batch of delivery reports.
+            queue_spans: setting("OTEL_BSP_MAX_QUEUE_SIZE", 16_384),
+            batch_spans: setting("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512),
             endpoint,
-            headers: headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be a list such as name=value,name=value")?,
-            timeout: Duration::from_millis(number("OTEL_EXPORTER_OTLP_TIMEOUT", variables.otlp("TIMEOUT"), 10_000)?),
-            is_compressed,
+            headers: ignored.or(variables.headers(), HeaderMap::new()),
+            timeout: Duration::from_millis(timeout),
+            is_compressed: ignored.or(variables.is_compressed(), false),
             tls_files: TlsFiles {
                 roots: variables.otlp("CERTIFICATE").map_or(Roots::System, Roots::SystemAnd),
                 certificate: variables.otlp("CLIENT_CERTIFICATE"),
                 key: variables.otlp("CLIENT_KEY"),
             },
-            sampler: variables.sampler()?,
+            sampler: variables.sampler(&mut ignored),
             resource,
-            delay: Duration::from_millis(setting("OTEL_BSP_SCHEDULE_DELAY", 5000)?),
-            // The standard's 2048 is less than one batch of delivery reports.
-            queue_spans: setting("OTEL_BSP_MAX_QUEUE_SIZE", 16_384)?,
-            batch_spans: setting("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
+            ignored: ignored.0,
         }))
+    }
+}
+
+/// Collects the errors of the variables that get their defaults.
+struct Ignored(Vec<String>);
+
+impl Ignored {
+    fn or<T>(&mut self, result: Result<T, &str>, default: T) -> T {
+        result.map_err(|reason| self.0.push(reason.to_owned())).unwrap_or(default)
+    }
+
+    fn number(&mut self, name: &str, value: Option<String>, default: u64) -> u64 {
+        let Some(value) = value else { return default };
+        let number = value.parse().ok().filter(|number| (1..=MAX_SPANS).contains(number));
+        self.or(number.ok_or(format!("{name} must be from 1 to {MAX_SPANS}").as_str()), default)
     }
 }
 
@@ -127,8 +141,29 @@ impl Variables<'_> {
         Ok(Some(url.parse().ok().filter(is_usable).ok_or(error)?))
     }
 
-    fn sampler(&self) -> Result<Sampler, String> {
-        Ok(match self.get("OTEL_TRACES_SAMPLER").map(|name| name.to_lowercase()).as_deref() {
+    fn is_compressed(&self) -> Result<bool, &'static str> {
+        match self.otlp("COMPRESSION").map(|name| name.to_lowercase()).as_deref() {
+            None | Some("none") => Ok(false),
+            Some("gzip") => Ok(true),
+            Some(_) => Err("OTEL_EXPORTER_OTLP_COMPRESSION must be gzip or none"),
+        }
+    }
+
+    fn headers(&self) -> Result<HeaderMap, &'static str> {
+        let header = |(name, value): (String, String)| {
+            Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
+        };
+        let headers = pairs(self.otlp("HEADERS")).and_then(|pairs| pairs.into_iter().map(header).collect());
+        headers.ok_or("OTEL_EXPORTER_OTLP_HEADERS must be a list such as name=value,name=value")
+    }
+
+    fn resource(&self) -> Result<Vec<(String, String)>, &'static str> {
+        let attributes = pairs(self.get("OTEL_RESOURCE_ATTRIBUTES"));
+        attributes.ok_or("OTEL_RESOURCE_ATTRIBUTES must be a list such as name=value,name=value")
+    }
+
+    fn sampler(&self, ignored: &mut Ignored) -> Sampler {
+        match self.get("OTEL_TRACES_SAMPLER").map(|name| name.to_lowercase()).as_deref() {
             None | Some("parentbased_always_on" | "parentbased_always_off" | "parentbased_traceidratio") => {
                 Sampler::Parent
             }
@@ -137,19 +172,15 @@ impl Variables<'_> {
             Some("traceidratio") => {
                 let ratio = self.get("OTEL_TRACES_SAMPLER_ARG").map_or(Some(1.0), |ratio| ratio.parse().ok());
                 let ratio = ratio.filter(|ratio| (0.0..=1.0).contains(ratio));
-                Sampler::Ratio(ratio.ok_or("OTEL_TRACES_SAMPLER_ARG must be a number from 0 to 1")?)
+                Sampler::Ratio(ignored.or(ratio.ok_or("OTEL_TRACES_SAMPLER_ARG must be a number from 0 to 1"), 1.0))
             }
             Some(_) => {
                 let names = "always_on, always_off or traceidratio, with or without the prefix parentbased_";
-                return Err(format!("OTEL_TRACES_SAMPLER must be {names}"));
+                ignored.0.push(format!("OTEL_TRACES_SAMPLER must be {names}"));
+                Sampler::Parent
             }
-        })
+        }
     }
-}
-
-fn number(name: &str, value: Option<String>, default: u64) -> Result<u64, String> {
-    let number = value.map_or(Some(default), |value| value.parse().ok());
-    number.filter(|number| (1..=MAX_SPANS).contains(number)).ok_or(format!("{name} must be from 1 to {MAX_SPANS}"))
 }
 
 /// Parses `name=value,name=value`, in which the values are percent-encoded.
@@ -204,7 +235,9 @@ mod tests {
             "TRACES_SAMPLER_ARG=NaN TRACES_SAMPLER=traceidratio",
             "BSP_MAX_QUEUE_SIZE=0",
         ] {
-            let error = read(&format!("TRACES_EXPORTER=otlp {variable}")).err().unwrap();
+            let result = read(&format!("TRACES_EXPORTER=otlp {variable}"));
+            assert_eq!(result.is_err(), variable.contains("ENDPOINT") || variable.ends_with("grpc"), "{variable}");
+            let error = result.map_or_else(|error| error, |options| options.unwrap().ignored.concat());
             assert!(error.contains(variable.split('=').next().unwrap()) && !error.contains("secret"), "{error}");
         }
     }

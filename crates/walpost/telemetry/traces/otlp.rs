@@ -18,6 +18,24 @@ struct Request {
 }
 
 #[derive(Message)]
+struct Response {
+    #[prost(message, optional, tag = "1")]
+    partial_success: Option<PartialSuccess>,
+}
+
+#[derive(Message)]
+struct PartialSuccess {
+    #[prost(int64, tag = "1")]
+    rejected_spans: i64,
+}
+
+/// Returns the number of spans that a successful response rejects.
+pub(super) fn rejected_spans(body: &[u8]) -> u64 {
+    let partial = Response::decode(body).ok().and_then(|response| response.partial_success);
+    partial.and_then(|partial| partial.rejected_spans.try_into().ok()).unwrap_or(0)
+}
+
+#[derive(Message)]
 struct ResourceSpans {
     #[prost(message, optional, tag = "1")]
     resource: Option<Resource>,

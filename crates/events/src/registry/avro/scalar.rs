@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use walpost_core::time::Timestamp;
 
 use crate::json::{self, Kind};
-use crate::registry::{write_count, write_long};
+use crate::registry::{lenient, write_count, write_long};
 
 /// The most digits of a decimal, and its largest exponent. PostgreSQL's `numeric(p, s)` has the same limit.
 const MAX_DIGITS: usize = 1000;
@@ -62,11 +62,12 @@ fn try_write(schema: &Schema, value: &RawValue, is_default: bool, output: &mut V
         }
         Schema::Long => write_long(integer(value)?, output),
         Schema::Float => {
-            let number = text.parse().ok().filter(|number: &f32| number.is_finite())?;
+            let number = text.parse().ok().filter(|number: &f32| number.is_finite()).or(non_finite(text))?;
             output.extend(number.to_le_bytes());
         }
         Schema::Double => {
-            let number = text.parse().ok().filter(|number: &f64| number.is_finite())?;
+            let number =
+                text.parse().ok().filter(|number: &f64| number.is_finite()).or(non_finite(text).map(f64::from))?;
             output.extend(number.to_le_bytes());
         }
         Schema::String => write_bytes(json::string(value)?.as_bytes(), output),
@@ -90,13 +91,23 @@ fn try_write(schema: &Schema, value: &RawValue, is_default: bool, output: &mut V
     Some(())
 }
 
+/// Reads the strings that PostgreSQL and Java write for numbers that JSON lacks.
+fn non_finite(json: &str) -> Option<f32> {
+    match json {
+        r#""NaN""# => Some(f32::NAN),
+        r#""Infinity""# => Some(f32::INFINITY),
+        r#""-Infinity""# => Some(f32::NEG_INFINITY),
+        _ => None,
+    }
+}
+
 /// Decodes a string as base64. In a schema's default, each character stands for one byte instead.
 fn binary(value: &RawValue, is_default: bool) -> Option<Vec<u8>> {
     let text = json::string(value)?;
     if is_default {
         return text.chars().map(|ch| u8::try_from(ch).ok()).collect();
     }
-    STANDARD.decode(&*text).ok()
+    STANDARD.decode(lenient::without_line_breaks(&text).as_deref().unwrap_or(&text)).ok()
 }
 
 fn write_uuid(form: &UuidSchema, value: &RawValue, is_default: bool, output: &mut Vec<u8>) -> Option<()> {
@@ -217,6 +228,7 @@ fn time(schema: &Schema, value: &RawValue) -> Option<i64> {
         let is_int = matches!(schema, Schema::Date | Schema::TimeMillis);
         return integer(value).filter(|number| !is_int || i32::try_from(*number).is_ok());
     };
+    let text = lenient::with_seconds(&text).map_or(text, Into::into);
     // The parser reads at most six digits of a fraction, but Java and Go write nine.
     let fraction_at = text.find('.').map_or(text.len(), |dot| dot + 1);
     let (start, rest) = text.split_at(fraction_at);

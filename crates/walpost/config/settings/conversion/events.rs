@@ -4,7 +4,8 @@ use std::path::Path;
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::router::{Router, Target};
+use walpost_core::router::outbox::Outbox;
+use walpost_core::router::{Input, Router, Target};
 use walpost_events::cloudevents::CloudEvents;
 use walpost_events::contract::{Contracts, Validation};
 use walpost_events::redact::{self, Redactor};
@@ -120,9 +121,8 @@ impl Conversion<'_> {
             match (&rule.path.value, &rule.header.value) {
                 (Some(path), None) => {
                     let path = path.value.parse().map_err(|reason: String| self.error(&rule.path, reason));
-                    let is_unknown = |name: &&str| validation.is_some_and(|validation| !validation.has_field(name));
-                    if let Some(name) = path.iter().flat_map(redact::Path::names).find(is_unknown) {
-                        self.warn(&rule.path, format!("no contract has a field named {name:?}; check the path"));
+                    if let Some(problem) = path.as_ref().ok().and_then(|path| unknown_path(path, validation?)) {
+                        self.warn(&rule.path, format!("[redaction_unmatched] {problem}; check the path"));
                     }
                     paths.extend(path.ok().zip(action));
                 }
@@ -134,7 +134,55 @@ impl Conversion<'_> {
                 (None, None) => drop(self.required(&rule.path, rule.place)),
             }
         }
+        if let Some(rule) = rules.iter().find(|rule| rule.path.is_set()) {
+            self.check_envelope(rule, context.router);
+        }
         Redactor::new(paths, headers)
+    }
+
+    /// Warns about the columns that are published beside the payload, unless they identify the event.
+    fn check_envelope(&mut self, rule: &raw::Redact, router: &Router) {
+        let options = router.options();
+        let known = [
+            &options.table_field_event_id,
+            &options.table_field_event_key,
+            &options.route_by_field,
+            &options.table_field_event_payload,
+        ];
+        for placed in &options.table_fields_additional_placement {
+            let column = &placed.column;
+            if matches!(placed.target, Target::Envelope(_)) && !known.contains(&column) && !EventLabel::shows(column) {
+                let reason = format!(
+                    "[redaction_incomplete] paths search only the payload, so the column {column:?} goes into the \
+                     envelope as it is; if it can hold personal data, publish it as a header with its own rule"
+                );
+                self.warn(&rule.path, reason);
+            }
+        }
+    }
+
+    /// Warns if a table has its own outbox, which lacks a rule of a pattern that the table matches.
+    pub(super) fn check_rules_of_patterns(&mut self, file: &File, outboxes: &[Outbox]) {
+        let targets = |steps: &Steps| -> Vec<String> {
+            let texts = steps.redact.iter().filter_map(|rule| rule.path.value.as_ref().or(rule.header.value.as_ref()));
+            texts.map(|text| text.value.clone()).collect()
+        };
+        for (index, own) in outboxes.iter().enumerate().filter(|(_, outbox)| outbox.input() == Input::Table) {
+            let pattern = outboxes.iter().position(|other| other.matches(&own.table.schema, &own.table.table));
+            let Some(pattern) = pattern else { continue };
+            let own_targets = targets(&file.steps[index]);
+            let mut missing = targets(&file.steps[pattern]);
+            missing.retain(|target| !own_targets.contains(target));
+            if !missing.is_empty() {
+                let reason = format!(
+                    "[redaction_incomplete] this table does not inherit the rules of the pattern {}, so {} is published \
+                     without redaction; repeat those rules here",
+                    outboxes[pattern].table,
+                    missing.join(", ")
+                );
+                self.warn(&file.outboxes[index].table, reason);
+            }
+        }
     }
 
     fn action(&mut self, rule: &raw::Redact, Context { file, keys, .. }: &Context<'_>) -> Option<redact::Action> {
@@ -183,6 +231,14 @@ impl Conversion<'_> {
         }
         Some(name)
     }
+}
+
+/// Returns why a path matches nothing that the contracts describe.
+fn unknown_path(path: &redact::Path, validation: &Validation) -> Option<String> {
+    if let Some(name) = path.names().find(|name| !validation.has_field(name)) {
+        return Some(format!("no contract has a field named {name:?}"));
+    }
+    (!validation.has_path(path)).then(|| format!("no contract has a value at {path}"))
 }
 
 fn default_source(Context { file, router, .. }: Context<'_>) -> String {

@@ -79,13 +79,9 @@ impl Conversion<'_> {
             time_columns.extend(table.clone().zip(time_column));
             outboxes.push(table.zip(router).map(|(table, router)| Outbox { table, router }));
         }
-        Some(OutboxSettings::new(
-            outboxes.into_iter().collect::<Option<_>>()?,
-            backfills,
-            time_columns,
-            walpost_layouts,
-            pipelines,
-        ))
+        let outboxes: Vec<Outbox> = outboxes.into_iter().collect::<Option<_>>()?;
+        self.check_rules_of_patterns(file, &outboxes);
+        Some(OutboxSettings::new(outboxes, backfills, time_columns, walpost_layouts, pipelines))
     }
 
     /// Returns whether an outbox is redacted and has its dead letters in Kafka, where no whole row may go.

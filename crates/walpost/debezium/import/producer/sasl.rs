@@ -39,6 +39,7 @@ const PROPERTIES: &[(&str, &str)] = &[
     ("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
     ("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
     ("sasl.oauthbearer.scope", "sasl.oauthbearer.scope"),
+    ("sasl.oauthbearer.header.urlencode", "sasl.oauthbearer.header.urlencode"),
     (TOKEN_URL, TOKEN_URL),
 ];
 

@@ -1,0 +1,64 @@
+//! Schemas that depend on others.
+
+use super::*;
+
+fn compile(schema_type: &str, schema: &str, references: &[(&str, Value)]) -> Result<Encoder, String> {
+    let references = Vec::from_iter(references.iter().map(|(name, schema)| ((*name).to_owned(), schema.to_string())));
+    Encoder::new(1, schema_type, schema, &references)
+}
+
+fn holder(name: &str, held: &Value) -> Value {
+    json!({"type": "record", "name": name, "namespace": "lib", "fields": [{"name": "v", "type": held}]})
+}
+
+#[test]
+fn avro_type_may_be_nested_in_another_reference() {
+    let state = json!({"type": "enum", "name": "State", "symbols": ["A", "B"]});
+    let plain = json!({"type": "record", "name": "Plain", "fields": []});
+    let references =
+        [("lib.User", holder("User", &json!("State"))), ("lib.Owner", holder("Owner", &state)), ("Plain", plain)];
+    let schema = record(&json!([{"name": "a", "type": "lib.User"}, {"name": "b", "type": ["null", "lib.Owner"]}]));
+    let encoded = compile("AVRO", &schema, &references).unwrap().encode(br#"{"a": {"v": "B"}, "b": {"v": "A"}}"#, "");
+    assert_eq!(encoded.unwrap()[5..], [2, 2, 0]);
+    let union = compile("AVRO", r#"["lib.User", "Plain"]"#, &references).unwrap();
+    assert_eq!(union.encode(b"{}", "Plain").unwrap()[5..], [2]);
+}
+
+#[test]
+fn two_versions_of_an_avro_type_are_refused() {
+    let schema = record(&json!([{"name": "f", "type": "lib.M"}]));
+    let first = holder("M", &json!("int"));
+    let mut documented = first.clone();
+    documented["doc"] = "The same type.".into();
+    assert!(compile("AVRO", &schema, &[("lib.M", first.clone()), ("lib.M", documented)]).is_ok());
+    let error = compile("AVRO", &schema, &[("lib.M", first), ("lib.M", holder("M", &json!("string")))]).unwrap_err();
+    assert!(error.contains("two versions of the type lib.M"), "{error}");
+}
+
+#[test]
+fn protobuf_types_of_google_and_confluent_need_no_reference() {
+    let imports: Vec<String> = protobuf::built_in_files().map(|(name, _)| format!("import \"{name}\";")).collect();
+    let schema = format!(
+        r#"syntax = "proto3"; {} message M {{
+            google.type.Money total = 1 [(confluent.field_meta).tags = "PII"];
+            confluent.type.Decimal rate = 2 [(confluent.field_meta) = {{ params: [{{ key: "scale", value: "2" }}] }}];
+        }}"#,
+        imports.concat()
+    );
+    let encoded =
+        encode("PROTOBUF", &schema, r#"{"total": {"currencyCode": "EUR", "units": 5}, "rate": {"scale": 2}}"#);
+    assert_eq!(encoded, Ok(b"\0\x0a\x07\x0a\x03EUR\x10\x05\x12\x02\x18\x02".to_vec()));
+}
+
+#[test]
+fn json_schema_is_draft_7_and_finds_relative_names() {
+    let tuple = |kind: &str| json!({"items": [{"type": kind}]});
+    for id in [json!({}), json!({"$id": "https://example.com/events/order.json"})] {
+        let mut schema = id;
+        schema["items"] = json!([{"$ref": "./a.json"}, {"$ref": "../a.json"}]);
+        let references = [("./a.json", tuple("integer")), ("../a.json", tuple("string"))];
+        let encoder = compile("JSON", &schema.to_string(), &references).unwrap();
+        assert!(encoder.encode(br#"[[1], ["x"]]"#, "").is_ok());
+        assert!(encoder.encode(b"[[1], [1]]", "").is_err());
+    }
+}

@@ -1,0 +1,62 @@
+//! The ways in which an encoder lets a payload spell the same field. A redaction rule must match all of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The spellings of a whole schema. They do not depend on the position, so a rule can only match too much.
+#[derive(Debug, Default)]
+pub(crate) struct Spellings {
+    /// Each name of a field, with all names of that field.
+    fields: BTreeMap<String, BTreeSet<String>>,
+    /// The same for the branches of Avro's unions. A value may be wrapped in an object with one such member.
+    branches: BTreeMap<String, BTreeSet<String>>,
+    is_guessed: bool,
+}
+
+impl Spellings {
+    /// Returns the usual spellings, for showing a payload without its schema.
+    pub(crate) fn for_display() -> Self {
+        Self { is_guessed: true, ..Self::default() }
+    }
+
+    pub(crate) fn add_field(&mut self, names: &[String]) {
+        add(&mut self.fields, names);
+    }
+
+    pub(crate) fn add_branch(&mut self, names: &[String]) {
+        add(&mut self.branches, names);
+    }
+
+    /// Returns whether a member of a payload is the one that a rule names.
+    pub(crate) fn is_same(&self, wanted: &str, name: &str) -> bool {
+        if self.is_guessed {
+            return is_same_word(wanted, name);
+        }
+        let lists = [&self.fields, &self.branches];
+        wanted == name || lists.iter().any(|list| list.get(wanted).is_some_and(|names| names.contains(name)))
+    }
+
+    pub(crate) fn is_branch(&self, name: &str) -> bool {
+        if self.is_guessed {
+            return name.contains('.') || name.starts_with(char::is_uppercase) || matches!(name, "map" | "array");
+        }
+        self.branches.contains_key(name)
+    }
+
+    pub(crate) fn is_field(&self, name: &str) -> bool {
+        self.is_guessed || self.fields.contains_key(name)
+    }
+}
+
+fn add(list: &mut BTreeMap<String, BTreeSet<String>>, names: &[String]) {
+    for name in names {
+        list.entry(name.clone()).or_default().extend(names.iter().cloned());
+    }
+}
+
+/// Compares two names without regard to case and separators.
+pub(crate) fn is_same_word(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase)
+    }
+    letters(one).eq(letters(other))
+}

@@ -1,0 +1,32 @@
+//! An event that takes long to reject.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::*;
+
+/// A registry whose answer is no longer recent once an event has been tried with the cached schema.
+#[derive(Debug)]
+struct Expiring {
+    encoder: Arc<Encoder>,
+    is_recent: AtomicBool,
+}
+
+impl Schemas for Expiring {
+    fn encoder(&self, _: &str, committed: Option<Timestamp>) -> Result<Arc<Encoder>, RowError> {
+        let was_recent = self.is_recent.swap(committed.is_some(), Ordering::Relaxed);
+        if committed.is_some() && !was_recent {
+            return Err(RowError::pending("[registry_unavailable] no recent answer"));
+        }
+        Ok(Arc::clone(&self.encoder))
+    }
+}
+
+#[test]
+fn slow_mismatch_is_rejected_at_the_second_attempt() {
+    let encoder = Encoder::new(1, "AVRO", r#""int""#, &[]).unwrap().into();
+    let mut pipeline = empty();
+    pipeline.encoding =
+        Some(Encoding::new(Expiring { encoder, is_recent: true.into() }, Strategy::Topic, "A").unwrap());
+    assert!(publish(&pipeline, "{}", &[]).unwrap_err().reason.contains("[registry_unavailable]"));
+    assert!(publish(&pipeline, "{}", &[]).unwrap_err().reason.starts_with("[schema_mismatch]"));
+}

@@ -1,0 +1,41 @@
+//! Schemas with which an event could be published wrongly.
+
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{Schema, StubRegistry};
+
+use super::{BY_TYPE, Events, Mode, numbered, wait_until_held};
+use crate::dead_letters::stop;
+use crate::rig::LIMIT;
+
+#[test]
+fn default_message_is_logged_and_a_type_that_resembles_another_is_a_dead_letter() {
+    let mut events = Events::new("registry_choice", Mode::Wal);
+    let registry = StubRegistry::start().unwrap();
+    events.use_registry(&registry.url(), "");
+    let schema = r#"syntax = "proto3"; message OrderShipped { int32 n = 1; } message OrderCancelled { int32 n = 1; }"#;
+    registry.register(&format!("{}-value", events.topic), &Schema::protobuf(schema));
+    for kind in ["other", "other", "order.cancelled"] {
+        events.insert_number(kind, 1);
+    }
+    let relay = events.start();
+    events.wait_for_dead_letter("[schema_ambiguous] … OrderShipped or OrderCancelled");
+    assert_eq!(events.records(2).len(), 2);
+    relay.wait_for_log("[schema_record_guessed]", LIMIT).unwrap();
+    assert_eq!(relay.log().matches("schema_record_guessed").count(), 1);
+    stop(relay);
+}
+
+#[test]
+fn schema_with_an_encryption_rule_holds_the_stream() {
+    let mut events = Events::new("registry_encrypt", Mode::Wal);
+    let registry = StubRegistry::start().unwrap();
+    events.use_registry(&registry.url(), BY_TYPE);
+    registry.register("Secret", &numbered().with_rule("ENCRYPT"));
+    events.insert_number("Secret", 1);
+    let relay = events.start();
+    assert!(wait_until_held(&relay, "schema_unusable").says("ENCRYPT"));
+    events.assert_numbers(&[]);
+    let id = registry.register("Secret", &numbered().with_rule("CEL"));
+    events.assert_numbers(&[(id, 1)]);
+    stop(relay);
+}
