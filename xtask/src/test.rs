@@ -160,7 +160,9 @@ fn check(steps: &mut Steps) -> Result<()> {
     // With the benchmark, cargo selects the same features of the dependencies as above, and checks none of them again.
     steps.step("clippy without Kafka", || clippy(&["--no-default-features", "--lib", "--bench", "hot_path"]))?;
     steps.step("documentation", || {
-        run_cargo(&["doc", "--quiet", "--locked", "--workspace", "--no-deps"], &[("RUSTDOCFLAGS", "-D warnings")])
+        // `--examples` has the same effect here as the benchmark above.
+        let arguments = ["doc", "--quiet", "--locked", "--workspace", "--no-deps", "--lib", "--bins", "--examples"];
+        run_cargo(&arguments, &[("RUSTDOCFLAGS", "-D warnings")])
     })?;
     steps.step("public items", public_items::check)?;
     steps.step("documentation examples", || run_cargo(&["test", "--quiet", "--locked", "--workspace", "--doc"], &[]))

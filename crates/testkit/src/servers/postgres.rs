@@ -261,6 +261,8 @@ impl Stop {
 fn spawn(layout: &Layout, account: Option<&Account>, lifetime: Lifetime) -> Result<Process> {
     let mut command = command(layout.programs.join("postgres"), lifetime, account);
     command.arg("-D").arg(&layout.data).current_dir("/");
+    // Tests start thousands of short-lived backends, which spend much of their time growing the heap page by page.
+    command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304");
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)
 }

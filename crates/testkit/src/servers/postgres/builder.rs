@@ -24,6 +24,8 @@ const SETTINGS: &[(&str, &str)] = &[
     ("max_prepared_transactions", "20"),
     // `mmap` keeps the segments in the data directory, so they are deleted with it even after a kill.
     ("dynamic_shared_memory_type", "mmap"),
+    // Saves each new backend from mapping those files.
+    ("min_dynamic_shared_memory", "16MB"),
     ("log_line_prefix", "%m [%p] %q%a %d "),
     ("log_replication_commands", "on"),
 ];
