@@ -6,16 +6,17 @@
 //! With a key, the compressed bytes are [encrypted](encryption) before they reach the file, whose name ends in `.enc`.
 
 mod encryption;
+mod reader;
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufRead, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use encryption::Encryptor;
 pub(crate) use encryption::OpenError;
-use encryption::{Decryptor, Encryptor};
 use flate2::Compression;
-use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
+pub(crate) use reader::read;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use walpost_core::table::TableName;
@@ -27,8 +28,6 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::setup::SetupError;
 
 const FORMAT_VERSION: u32 = 1;
-
-const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 
 /// The files of one prune of one table.
 #[derive(Debug)]
@@ -70,17 +69,6 @@ impl Write for Output {
             Self::Encrypted(encryptor) => encryptor.flush(),
         }
     }
-}
-
-/// Returns a reader for the JSON Lines of a plain or an encrypted file. The reader fails where the file is damaged.
-pub(crate) fn read(file: File, keys: &[Key]) -> Result<impl BufRead + use<>, OpenError> {
-    let mut file = BufReader::new(file);
-    let compressed: Box<dyn Read> = match file.fill_buf()?.starts_with(GZIP_MAGIC) {
-        true => Box::new(file),
-        false => Box::new(Decryptor::open(file, keys)?),
-    };
-    // Unlike `GzDecoder`, this reads to the end of its input, so the last chunk is always authenticated.
-    Ok(BufReader::new(MultiGzDecoder::new(compressed)))
 }
 
 /// The result of [`Archive::write`].

@@ -1,13 +1,6 @@
 //! Encrypts and decrypts an archive as a stream of authenticated chunks.
 //!
-//! Format 1 has a header: the text `WALPOSTE`, the version as one byte, a random salt of 32 bytes, the length of the
-//! key's ID as one byte, and that ID. The file's key is the HMAC-SHA256 of the whole header under the configured key.
-//!
-//! AES-256-GCM chunks follow, each with its 16-byte tag and without associated data:
-//!
-//! - Chunk 0 is empty. It distinguishes a wrong key from damaged content.
-//! - The last chunk holds less than 16 KiB, and may be empty. The others hold exactly 16 KiB.
-//! - The nonce is the chunk's number as 11 big-endian bytes, followed by 1 for the last chunk and 0 for the others.
+//! `docs/personal-data.md` describes the format.
 //!
 //! This is the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár), so a chunk cannot be moved or removed.
 
