@@ -3,6 +3,7 @@
 mod apicurio;
 mod choices;
 mod credentials;
+mod memory;
 mod outages;
 mod schemas;
 

@@ -39,3 +39,20 @@ fn schema_with_an_encryption_rule_holds_the_stream() {
     events.assert_numbers(&[(id, 1)]);
     stop(relay);
 }
+
+#[test]
+fn dlq_show_hides_a_value_under_an_alias_of_a_redacted_field() {
+    let mut events = Events::new("registry_alias", Mode::Wal);
+    let registry = StubRegistry::start().unwrap();
+    events.use_registry(&registry.url(), BY_TYPE);
+    events.configure(|config| config.outbox_key("redact", r#"[{ path = "$.email", action = "mask" }]"#));
+    let fields = r#"[{"name": "email", "aliases": ["contact"], "type": "string"}, {"name": "n", "type": "long"}]"#;
+    registry.register("User", &Schema::avro(&format!(r#"{{"type": "record", "name": "User", "fields": {fields}}}"#)));
+    events.insert_sql("User", r#"'{"contact": "opal"}'"#);
+    let relay = events.start();
+    events.wait_for_dead_letter("User");
+    let shown = events.call(&["dlq", "show", &events.dead_letters()[0]["id"].to_string()]);
+    shown.assert_said(0, &["***"]);
+    assert!(!shown.output.contains("opal"), "{}", shown.output);
+    stop(relay);
+}

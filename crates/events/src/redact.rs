@@ -72,7 +72,10 @@ impl Redactor {
         &self.matches
     }
 
-    pub(crate) fn has_paths(&self) -> bool {
+    /// Unstable. Returns whether any rule applies to the payload.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_paths(&self) -> bool {
         !self.paths.is_empty()
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Only the objects and arrays on a rule's path are rebuilt. Every other value is copied as text.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -152,10 +154,7 @@ impl<'a> Redaction<'a> {
             self.copy_part(only.quoted_name, only.value, &found, output)?;
         } else {
             self.check_shapes(cursors, Kind::Object)?;
-            let at_wrapper = cursors.iter().filter(|cursor| self.names_branch(**cursor));
-            let mut all: Vec<Cursor> = at_wrapper.map(|(rule, at)| (*rule, at + 1)).collect();
-            all.extend(cursors);
-            sort(&mut all);
+            let all = self.skip_wrappers(cursors, members)?;
             for member in members {
                 let found = self.advance(&all, Place::Name(&member.name));
                 self.copy_part(member.quoted_name, member.value, &found, output)?;
@@ -165,11 +164,29 @@ impl<'a> Redaction<'a> {
         Ok(())
     }
 
-    /// Returns whether a rule's next step leads through the wrapper of a union's branch.
+    /// Adds a cursor past each step that names a wrapper, for an object that has none.
+    fn skip_wrappers<'c>(&self, cursors: &'c [Cursor], members: &[Member<'_>]) -> Result<Cow<'c, [Cursor]>, RowError> {
+        let mut all = Cow::Borrowed(cursors);
+        for &(rule, at) in cursors.iter().filter(|cursor| self.names_branch(**cursor)) {
+            let (path, _) = &self.redactor.paths[rule];
+            if at + 1 < path.steps.len() {
+                all.to_mut().push((rule, at + 1));
+                sort(all.to_mut());
+            } else if !matches!(members, [only] if self.spellings.is_branch(&only.name)) {
+                return Err(failed(&format!(
+                    "the path {path} ends at a branch of an Avro union instead of a field, and the payload does not \
+                     name its branch"
+                )));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether a rule's next step names the wrapper of a union's branch.
     fn names_branch(&self, (rule, at): Cursor) -> bool {
         let (Path { steps, .. }, _) = &self.redactor.paths[rule];
         let Selector::Name(name) = &steps[at].selector else { return false };
-        at + 1 < steps.len() && self.spellings.is_branch(name) && !self.spellings.is_field(name)
+        self.spellings.is_branch(name) && !self.spellings.is_field(name)
     }
 
     /// Copies a string. If it holds a JSON document, the steps after `..` search that too.

@@ -158,3 +158,22 @@ fn no_avro_spelling_evades_a_rule() {
 fn no_protobuf_spelling_evades_a_rule() {
     assert!((0..SEEDS).all(protobuf_case));
 }
+
+#[test]
+fn rule_that_ends_at_a_branch_refuses_a_value_without_its_wrapper() {
+    let card = json!({"type": "record", "name": "Card", "fields": [{"name": "number", "type": "string"}]});
+    let schema = json!({"type": "record", "name": "E", "fields": [{"name": "pay", "type": ["string", card]}]});
+    let mut pipeline = encoding("AVRO", &schema.to_string());
+    for (path, pay) in [
+        ("$.pay.Card", json!({"number": MARKER})),
+        ("$..Card", json!({"number": MARKER})),
+        ("$..string", json!(MARKER)),
+        ("$.pay.string", json!(MARKER)),
+    ] {
+        pipeline.redactor = rule(path, Action::Mask);
+        let error = publish(&pipeline, &json!({"pay": pay}).to_string(), &[]).unwrap_err();
+        assert!(error.reason.starts_with("[redaction_failed]"), "{path}: {error:?}");
+    }
+    let wrapped = publish(&pipeline, &json!({"pay": {"string": MARKER}}).to_string(), &[]).unwrap();
+    assert!(wrapped.value.unwrap().ends_with(b"***"));
+}

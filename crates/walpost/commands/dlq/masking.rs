@@ -15,6 +15,8 @@ use crate::config::Settings;
 pub(super) struct Masking<'a> {
     router: &'a Router,
     redactor: &'a Redactor,
+    /// A registry's schema may give a redacted field other names, which are unknown here.
+    hides_payload: bool,
 }
 
 impl<'a> Masking<'a> {
@@ -25,7 +27,8 @@ impl<'a> Masking<'a> {
             "note: this outbox has redaction rules, so the payload is the row's own, with {MASK} for whatever may be \
              personal data; to see the original, query the outbox"
         );
-        Some(Self { router, redactor })
+        let hides_payload = redactor.has_paths() && settings.is_encoded(table);
+        Some(Self { router, redactor, hides_payload })
     }
 
     /// Returns the text to show for a column. Only what a record would reveal is shown.
@@ -46,6 +49,9 @@ impl<'a> Masking<'a> {
     }
 
     fn payload(self, text: &[u8]) -> Vec<u8> {
+        if self.hides_payload {
+            return MASK.into();
+        }
         let is_bytea = text.starts_with(b"\\x");
         let bytes = if is_bytea { parse_bytea(text).ok() } else { None };
         let payload = bytes.as_deref().unwrap_or(text);

@@ -129,9 +129,18 @@ impl Settings {
 
     /// Returns the router and the redaction rules of a table, if it has any rules.
     pub(crate) fn redaction(&self, table: &TableName) -> Option<(&Router, &Redactor)> {
-        let by_pattern = || self.pipelines().find(|(outbox, _)| outbox.matches(&table.schema, &table.table));
-        let (outbox, pipeline) = self.pipelines().find(|(outbox, _)| outbox.table == *table).or_else(by_pattern)?;
+        let (outbox, pipeline) = self.pipeline_of(table)?;
         Some((&outbox.router, pipeline.redactor.as_ref()?))
+    }
+
+    /// Returns whether a table's payloads are encoded for a schema registry.
+    pub(crate) fn is_encoded(&self, table: &TableName) -> bool {
+        self.pipeline_of(table).is_some_and(|(_, pipeline)| pipeline.encoding.is_some())
+    }
+
+    fn pipeline_of(&self, table: &TableName) -> Option<(&Outbox, &Pipeline<Registry>)> {
+        let by_pattern = || self.pipelines().find(|(outbox, _)| outbox.matches(&table.schema, &table.table));
+        self.pipelines().find(|(outbox, _)| outbox.table == *table).or_else(by_pattern)
     }
 
     /// Returns the pattern that supplies this table's router, unless the table has its own outbox.
