@@ -5,6 +5,8 @@
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.Order --from-beginning --property print.key=true --property print.headers=true
 #
+# The status page is at http://127.0.0.1:9464.
+#
 # `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
 # (http://127.0.0.1:3000).
 name: walpost
@@ -63,6 +65,7 @@ services:
   walpost:
     build: .
     restart: unless-stopped
+    ports: ["127.0.0.1:9464:9464"]
     environment:
       PGPASSWORD: postgres
     configs:

@@ -1,9 +1,12 @@
 //! Checks the monitoring and Kubernetes files in `deploy/` with the tools that read them.
 
 mod alerts;
+mod cluster;
 mod compose;
 mod dashboard;
 mod helm;
+mod incidents;
+mod installation;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

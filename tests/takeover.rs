@@ -3,6 +3,8 @@
 //!
 //! These tests run on one machine, where the server notices a killed process immediately.
 
+mod check;
+
 use std::time::{Duration, Instant};
 
 use walpost_testkit::checker::Repeats;

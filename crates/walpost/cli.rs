@@ -6,6 +6,7 @@ mod archive;
 mod codes;
 #[cfg(feature = "kafka")]
 mod compare;
+mod config_path;
 mod contract;
 mod dlq;
 mod import;
@@ -155,11 +156,12 @@ enum Command {
 struct ConfigFile {
     /// Configuration file, or - for stdin
     ///
-    /// Without this option, WALPOST_CONFIG names the file if it is set.
+    /// Without this option, WALPOST_CONFIG names the file if it is set. Otherwise, /etc/walpost/walpost.toml is used
+    /// if the working directory has no walpost.toml.
     #[arg(short = 'c', long = "config", value_name = "FILE", env = "WALPOST_CONFIG", default_value = "walpost.toml")]
     // Keep the value of WALPOST_CONFIG out of --help, because a user may have set it to the configuration's text,
     // which contains passwords.
-    #[arg(hide_env = true)]
+    #[arg(hide_env = true, value_parser = config_path::Parser)]
     path: PathBuf,
 }
 

@@ -70,10 +70,13 @@ pub struct Loaded {
 /// What messages call a configuration that has no file.
 pub(crate) const VARIABLES: &str = "environment";
 
+/// The configuration of the Debian package, the systemd unit and the image.
+pub(crate) const PACKAGED_FILE: &str = "/etc/walpost/walpost.toml";
+
 /// Returns whether environment variables stand in for a missing file. That is allowed only for the default paths, so
 /// that a mistyped path is still an error.
 pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bool {
-    ["walpost.toml", "/etc/walpost/walpost.toml"].map(Path::new).contains(&path)
+    ["walpost.toml", PACKAGED_FILE].map(Path::new).contains(&path)
         && overrides::define_an_outbox(env)
         && env.can_read(path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
 }
@@ -134,7 +137,7 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
     if is_public {
         warn_about_secrets(&file, &mut findings);
     }
-    characters::check_credentials(&file, &mut findings);
+    characters::check_credentials(&file, env, &mut findings);
     let settings = settings::from_file(&file, purpose, env, &mut findings);
     let has_errors = findings.has_errors();
     let (errors, warnings) = findings.into_sorted();

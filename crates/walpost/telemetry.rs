@@ -26,4 +26,5 @@ pub mod reference;
 pub mod server;
 pub mod stall;
 pub mod status;
+pub(crate) mod takeover;
 pub(crate) mod traces;

@@ -30,6 +30,35 @@ tests:
       - { alertname: WalpostNobodyPublishes, eval_time: 7m, exp_alerts: *NobodyPublishes }
       - { alertname: WalpostNobodyPublishes, eval_time: 60m, exp_alerts: *NobodyPublishes }
 
+  - name: a broken standby warns, and its guessed lag pages only once the active instance is unready too
+    interval: 1m
+    input_series:
+      - { series: 'walpost_ready{namespace="shop", job="orders", instance="a"}', values: 1x19 0x10 }
+      - { series: 'walpost_ready{namespace="shop", job="orders", instance="b"}', values: 0x30 }
+      - { series: 'walpost_state{namespace="shop", job="orders", instance="b", state="reconnecting"}', values: 1x30 }
+      - { series: 'walpost_behind_seconds{namespace="shop", job="orders", instance="b"}', values: 0+60x30 }
+      - { series: 'walpost_oldest_pending_age_seconds{namespace="shop", job="orders", instance="b"}', values: 0+60x30 }
+      - series: 'walpost_takeover_check_failed{namespace="shop", job="orders", instance="b", server="postgres"}'
+        values: 1x30
+    alert_rule_test:
+      - { alertname: WalpostBehind, eval_time: 19m, exp_alerts: [] }
+      - { alertname: WalpostPendingEventOld, eval_time: 19m, exp_alerts: [] }
+      - alertname: WalpostStandbyCannotTakeOver
+        eval_time: 19m
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: shop, job: orders, instance: b, server: postgres }
+            exp_annotations:
+              summary: b of orders could not take over (postgres)
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-standby-cannot-take-over
+      - { alertname: WalpostStandbyCannotTakeOver, eval_time: 22m, exp_alerts: [] }
+      - alertname: WalpostPendingEventOld
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: { severity: critical, namespace: shop, job: orders }
+            exp_annotations:
+              summary: An event of orders has been pending for more than 15 minutes
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
+
   - name: lag fires once for all polling instances
     interval: 1m
     input_series:

@@ -1,7 +1,8 @@
 # Alert rules for walpost in WAL mode and in poll mode. Test them with `promtool test rules alerts.test.yml`.
 #
 # Give each relay its own Prometheus job, shared by all its instances. Most rules aggregate by job, because a takeover
-# moves the work to another instance, and because several instances report the same slot or table.
+# moves the work to another instance, and because several instances report the same slot or table. Every
+# alert keeps the namespace label, by which the Prometheus Operator routes it.
 groups:
   - name: walpost
     rules:
@@ -9,16 +10,30 @@ groups:
         # A standby is never ready, so one ready instance is enough. The second term covers a relay that is no longer
         # scraped, for a day. For a relay that may never have started, add absent(walpost_ready{job="…"}).
         expr: |-
-          max by (job) (walpost_ready) == 0
-          or (max by (job) (last_over_time(walpost_ready[1d])) unless max by (job) (walpost_ready))
+          max by (namespace, job) (walpost_ready) == 0
+          or (max by (namespace, job) (last_over_time(walpost_ready[1d])) unless max by (namespace, job) (walpost_ready))
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: "No instance of {{ $labels.job }} is ready"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#no-relay-is-ready
 
+      - alert: WalpostStandbyCannotTakeOver
+        # WalpostNobodyPublishes covers an outage that affects all instances.
+        expr: walpost_takeover_check_failed == 1 and on (namespace, job) walpost_ready == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} could not take over ({{ $labels.server }})"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-standby-cannot-take-over
+
       - alert: WalpostBehind
-        expr: max by (job) (walpost_behind_seconds) > 60
+        # An instance without a stream can only guess the lag, so it does not count while another one is ready.
+        expr: |-
+          max by (namespace, job) (
+            walpost_behind_seconds unless on (namespace, job, instance)
+            (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
+          ) > 60
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -26,7 +41,12 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
 
       - alert: WalpostPendingEventOld
-        expr: max by (job) (walpost_oldest_pending_age_seconds) > 900
+        # An instance without a stream can only guess the lag, so it does not count while another one is ready.
+        expr: |-
+          max by (namespace, job) (
+            walpost_oldest_pending_age_seconds unless on (namespace, job, instance)
+            (walpost_state{state=~"starting|reconnecting"} == 1 and on (namespace, job) walpost_ready == 1)
+          ) > 900
         for: 2m
         labels: { severity: critical }
         annotations:
@@ -34,7 +54,7 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
 
       - alert: WalpostHighLatency
-        expr: histogram_quantile(0.99, sum by (job, le) (rate(walpost_commit_to_ack_seconds_bucket[5m]))) > 5
+        expr: histogram_quantile(0.99, sum by (namespace, job, le) (rate(walpost_commit_to_ack_seconds_bucket[5m]))) > 5
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -51,7 +71,7 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-circuit-breaker-is-open
 
       - alert: WalpostRetries
-        expr: sum by (job) (rate(walpost_retries_total[5m])) > 0
+        expr: sum by (namespace, job) (rate(walpost_retries_total[5m])) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
@@ -67,7 +87,7 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-late
 
       - alert: WalpostHeld
-        expr: max by (job, instance, class) (walpost_held_seconds) > 60
+        expr: max by (namespace, job, instance, class) (walpost_held_seconds) > 60
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} holds all events after a failure of class {{ $labels.class }}"
@@ -81,14 +101,14 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#the-relay-keeps-reconnecting
 
       - alert: WalpostDeadLetters
-        expr: max by (job) (walpost_dead_letters_open) > 0
+        expr: max by (namespace, job) (walpost_dead_letters_open) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} has open dead letters"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
 
       - alert: WalpostGuardExceeded
-        expr: max by (job) (walpost_guard_exceeded) == 1
+        expr: max by (namespace, job) (walpost_guard_exceeded) == 1
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -97,7 +117,9 @@ groups:
 
       - alert: WalpostGuardRunningOut
         # Below the warning level, a burst of writes can give a short estimate that means nothing.
-        expr: min by (job) (walpost_guard_seconds_left) < 3600 and max by (job) (walpost_guard_exceeded) == 1
+        expr: |-
+          min by (namespace, job) (walpost_guard_seconds_left) < 3600
+          and max by (namespace, job) (walpost_guard_exceeded) == 1
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -109,8 +131,8 @@ groups:
       - alert: WalpostSlotNearItsLimit
         # Adjust the threshold to max_slot_wal_keep_size.
         expr: |-
-          min by (job) (walpost_slot_safe_bytes) < 1e9
-          or max by (job) (walpost_slot_wal_status{status=~"unreserved|lost|missing"}) == 1
+          min by (namespace, job) (walpost_slot_safe_bytes) < 1e9
+          or max by (namespace, job) (walpost_slot_wal_status{status=~"unreserved|lost|missing"}) == 1
         labels: { severity: critical }
         annotations:
           summary: "The slot of {{ $labels.job }} is close to max_slot_wal_keep_size, lost or missing"
@@ -118,7 +140,7 @@ groups:
 
       - alert: WalpostRetainedWal
         # Adjust the threshold to the disk. Without max_slot_wal_keep_size, retained WAL can fill it.
-        expr: max by (job) (walpost_slot_retained_bytes) > 20e9
+        expr: max by (namespace, job) (walpost_slot_retained_bytes) > 20e9
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -127,7 +149,7 @@ groups:
 
       - alert: WalpostOldWriter
         # An open transaction makes the slot retain WAL, even if the relay is healthy.
-        expr: max by (job) (walpost_server_oldest_writer_seconds) > 3600
+        expr: max by (namespace, job) (walpost_server_oldest_writer_seconds) > 3600
         labels: { severity: warning }
         annotations:
           summary: "A transaction on the server of {{ $labels.job }} has been open for more than an hour"
@@ -141,7 +163,7 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#checkpoints-fail
 
       - alert: WalpostPublicationBroke
-        expr: sum by (job) (increase(walpost_publication_breaks_total[1h])) > 0
+        expr: sum by (namespace, job) (increase(walpost_publication_breaks_total[1h])) > 0
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} may have skipped rows; its log names the outbox"
@@ -151,7 +173,7 @@ groups:
         # A polling relay has no slot metrics.
         expr: |-
           walpost_slot_figures_age_seconds > 60
-          or (walpost_live unless on (job, instance) (walpost_slot_figures_age_seconds or walpost_poll_leases))
+          or (walpost_live unless on (namespace, job, instance) (walpost_slot_figures_age_seconds or walpost_poll_leases))
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -162,7 +184,7 @@ groups:
     rules:
       - alert: WalpostBucketsUnleased
         # With poll.ordering = "none", there are no leases. WalpostNobodyPublishes covers the loss of all instances.
-        expr: sum by (job) (walpost_poll_leases) > 0 < 16
+        expr: sum by (namespace, job) (walpost_poll_leases) > 0 < 16
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -170,14 +192,14 @@ groups:
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
 
       - alert: WalpostLeasesLost
-        expr: sum by (job) (increase(walpost_poll_lost_leases_total[15m])) > 5
+        expr: sum by (namespace, job) (increase(walpost_poll_lost_leases_total[15m])) > 5
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} loses leases and publishes rows twice; raise poll.lease_ms"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#consumers-see-duplicates
 
       - alert: WalpostRowsRetrying
-        expr: max by (job) (walpost_poll_retrying_rows) > 0
+        expr: max by (namespace, job) (walpost_poll_retrying_rows) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -23,6 +23,14 @@ fn alerts_read_existing_metrics() {
 }
 
 #[test]
+fn aggregations_keep_the_namespace() {
+    for rule in rules() {
+        let expression = rule["expr"].as_str().unwrap();
+        assert_eq!(expression.matches(" by (").count(), expression.matches(" by (namespace,").count(), "{expression}");
+    }
+}
+
+#[test]
 fn alerts_link_to_runbook_entries() {
     let runbook = read("docs/runbook.md");
     let url = |heading| format!("{}/blob/main/docs/runbook.md#{}", env!("CARGO_PKG_REPOSITORY"), anchor(heading));

@@ -32,6 +32,8 @@ fn monitoring_profile_is_optional_and_connects_its_services() {
         let addresses: Vec<&Value> = items(&project["services"][name]["ports"]).map(|port| &port["host_ip"]).collect();
         assert_eq!(addresses, ["127.0.0.1"], "{name}");
     }
+    let status_page = &plain["services"]["walpost"]["ports"][0];
+    assert!(status_page["host_ip"] == "127.0.0.1" && status_page["target"] == 9464, "{status_page}");
     let (prometheus, grafana) = (&project["services"]["prometheus"], &project["services"]["grafana"]);
 
     let scraping = &yaml(&mounted(prometheus, "/etc/prometheus/prometheus.yml"))[0];

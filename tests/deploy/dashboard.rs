@@ -8,7 +8,7 @@ use super::{ALERTS, assert_metrics_exist, items, output_of, repository};
 use crate::documentation::read;
 use crate::rig::{LIMIT, PARTITIONS, Rig};
 
-fn dashboard() -> Value {
+pub(super) fn dashboard() -> Value {
     read("deploy/grafana/dashboards/walpost.json").parse().unwrap()
 }
 
@@ -47,7 +47,7 @@ fn panels_read_existing_metrics_of_the_selected_relay_and_data_source() {
 }
 
 /// Runs an instant query, and returns the series that have a number.
-fn query(prometheus: &Prometheus, query: &str) -> Vec<Value> {
+pub(super) fn query(prometheus: &Prometheus, query: &str) -> Vec<Value> {
     let url = format!("http://{}", prometheus.address());
     let mut promtool = Tool::PROMTOOL.command().unwrap();
     let series: Value = output_of(promtool.args(["query", "instant", "-o", "json", &url, query])).parse().unwrap();

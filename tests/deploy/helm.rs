@@ -1,5 +1,7 @@
-//! The Helm chart. It is rendered and validated, but not installed in a cluster.
+//! Renders the Helm chart and validates the result.
 
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -9,7 +11,10 @@ use super::{ALERTS, items, output_of, yaml};
 use crate::config::TempDir;
 use crate::documentation::{assert_valid, blocks, read};
 
-const CHART: &str = "deploy/helm/walpost";
+pub(super) const CHART: &str = "deploy/helm/walpost";
+
+/// Where the chart mounts the Secret.
+pub(super) const SECRETS: &str = "/run/secrets/walpost";
 
 /// Sets every value that the example in the docs leaves out, and every type of configuration value.
 const POLLING: &str = r#"
@@ -26,7 +31,11 @@ config:
   limits: { in_flight_records: 5000, in_flight_bytes: 67108864 }
   http: { listen: "[::]:8080" }
   log: { level: null }
-image: { tag: "1.2" }
+image: { tag: "1.2", digest: "sha256:0123" }
+fullnameOverride: relay
+init: { enabled: true, args: [--with-outbox] }
+job: { args: [dlq, show, 17], extraEnv: [{ name: PGAPPNAME, value: job }] }
+topologySpreadConstraints: [{ maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule }]
 imagePullSecrets: [{ name: registry }]
 extraEnv: [{ name: PGAPPNAME, value: orders }]
 extraVolumeMounts: [{ name: ca, mountPath: /etc/ca }]
@@ -42,19 +51,19 @@ podMonitor: { enabled: true, labels: { release: prometheus } }
 prometheusRule: { enabled: true, labels: { release: prometheus }, exclude: [WalpostRetainedWal] }
 "#;
 
-fn documented_values() -> String {
+pub(super) fn documented_values() -> String {
     let page = read("docs/deploy.md");
     blocks(page.split("## Kubernetes").nth(1).unwrap(), "yaml")[0].to_owned()
 }
 
-fn helm(arguments: &[&str]) -> Command {
+pub(super) fn helm(arguments: &[&str]) -> Command {
     let mut helm = Tool::HELM.command().unwrap();
     helm.args(arguments);
     helm
 }
 
 /// The objects of a release.
-struct Release(Vec<Value>);
+pub(super) struct Release(pub(super) Vec<Value>);
 
 impl Release {
     /// Renders a chart, and asserts that Helm, the Kubernetes schemas and the relay accept the result.
@@ -68,20 +77,21 @@ impl Release {
         let manifests: Vec<String> = built_in.map(Value::to_string).collect();
         let manifests = directory.write("manifests.yaml", &manifests.join("\n---\n"));
         output_of(Tool::KUBERNETES_VALIDATE.command().unwrap().args(["--strict", &manifests]));
-        assert_valid(release.config(), CHART);
+        fs::set_permissions(directory.write("password", "secret\n"), Permissions::from_mode(0o440)).unwrap();
+        assert_valid(&release.config().replace(SECRETS, directory.path().to_str().unwrap()), CHART);
         release
     }
 
     #[track_caller]
-    fn object(&self, kind: &str) -> &Value {
+    pub(super) fn object(&self, kind: &str) -> &Value {
         self.0.iter().find(|object| object["kind"] == kind).unwrap_or_else(|| panic!("no {kind}"))
     }
 
-    fn config(&self) -> &str {
+    pub(super) fn config(&self) -> &str {
         self.object("ConfigMap")["data"]["walpost.toml"].as_str().unwrap()
     }
 
-    fn pod(&self) -> &Value {
+    pub(super) fn pod(&self) -> &Value {
         &self.object("Deployment")["spec"]["template"]
     }
 
@@ -95,8 +105,8 @@ impl Release {
 fn documented_values_give_a_hardened_relay_whose_standby_counts_as_ready() {
     let release = Release::checked(CHART, &documented_values());
     let (pod, container) = (release.pod(), release.container());
-    for probe in ["livenessProbe", "readinessProbe"] {
-        assert_eq!(container[probe]["httpGet"], json!({ "path": "/livez", "port": "http" }));
+    for (probe, path) in [("livenessProbe", "/livez"), ("readinessProbe", "/livez?takeover")] {
+        assert_eq!(container[probe]["httpGet"], json!({ "path": path, "port": "http" }));
     }
     assert_eq!(container["ports"], json!([{ "name": "http", "containerPort": 9464 }]));
     assert_eq!(pod["spec"]["securityContext"]["runAsUser"], 999);
@@ -118,12 +128,18 @@ fn documented_values_give_a_hardened_relay_whose_standby_counts_as_ready() {
 fn packaged_chart_renders_poll_mode_with_every_value() {
     let directory = TempDir::new();
     output_of(helm(&["package", CHART, "--destination"]).arg(directory.path()));
-    let package = std::fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
+    let package = fs::read_dir(directory.path()).unwrap().next().unwrap().unwrap().path();
     let release = Release::checked(package.to_str().unwrap(), POLLING);
     assert_eq!(release.object("Deployment")["spec"]["replicas"], 3);
     assert_eq!(release.container()["readinessProbe"]["httpGet"]["path"], "/readyz");
     assert_eq!(release.container()["ports"][0]["containerPort"], 8080);
     assert_eq!(release.pod()["spec"]["serviceAccountName"], "orders");
+    assert_eq!(release.pod()["spec"]["topologySpreadConstraints"][0]["topologyKey"], "zone");
+    assert_eq!(release.container()["image"], "walpost:1.2@sha256:0123");
+    assert_eq!(release.object("Deployment")["metadata"]["name"], "relay");
+    let job = &release.object("Job")["spec"]["template"]["spec"]["containers"][0];
+    let names = items(&job["env"]).filter(|variable| variable["name"] == "PGAPPNAME");
+    assert_eq!(names.map(|variable| &variable["value"]).collect::<Vec<_>>(), ["job"]);
     for line in ["in_flight_bytes = 67108864", r#""route.topic.replacement" = "orders.${routedByValue}""#] {
         assert!(release.config().contains(line), "{}", release.config());
     }
@@ -146,6 +162,7 @@ fn values_that_cannot_work_are_rejected() {
         ("config.http.listen=127.0.0.1:9464", "the probes cannot reach"),
         ("config.http.listen=off", "the probes cannot reach"),
         ("secret.env.PGPASSWORD=password", "secret.env needs secret.name"),
+        ("config.checkpoint.store=file,config.checkpoint.path=/var/lib/walpost/checkpoint", "needs a volume"),
         ("replicas=3", "replicas"),
     ] {
         let output = helm(&["template", CHART, "--set", setting]).output().unwrap();

@@ -2,9 +2,12 @@
 //!
 //! systemd does not run in the container. A script in place of `systemctl` records the maintainer scripts' requests.
 
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Buildah, Container};
 
 use super::{CONFIG, artifact, assert_relays, setting};
+use crate::rig::Rig;
+use crate::wording;
 
 const UNIT: &str = "/usr/lib/systemd/system/walpost.service";
 /// The link that `systemctl enable` creates.
@@ -72,4 +75,33 @@ fn package_installs_relays_upgrades_and_purges() {
     system.shell("touch /var/lib/walpost/checkpoint; dpkg --purge walpost").unwrap();
     system.shell(&format!("test ! -e /etc/walpost; test ! -L {ENABLED}; ls /var/lib/walpost/checkpoint")).unwrap();
     assert!(!system.shell("dpkg-statoverride --list || true").unwrap().contains("walpost"));
+}
+
+#[test]
+#[ignore = "slow: installs the package in a container"]
+fn commands_find_the_packaged_configuration() {
+    let buildah = Buildah::new().unwrap_or_else(|error| panic!("{error}"));
+    let system = buildah.debian().unwrap();
+    system.copy(&artifact(".deb"), "/walpost.deb").unwrap();
+    system.shell("apt-get -q update; apt-get -q install --yes --no-install-recommends /walpost.deb").unwrap();
+    let mut rig = Rig::with_tables("debian_commands", &["public.outbox"]);
+    let password_file = r#""${CREDENTIALS_DIRECTORY:-/etc/walpost}/password""#;
+    rig.configure(|config| config.set("source", "password_file", password_file));
+    system.copy(&rig.walpost.folder().join("walpost.toml"), "/edited.toml").unwrap();
+    system.shell(&format!("cat /edited.toml >{CONFIG}; echo unused >/etc/walpost/password")).unwrap();
+
+    // As under sudo, the account cannot search the working directory.
+    let assert_says = |arguments: &str, exit: u8, pattern: &str| {
+        let command = format!("setpriv --reuid walpost --regid walpost --init-groups walpost {arguments}");
+        let output = system.shell(&format!("cd /root; set +e; {command} 2>&1; echo exit $?")).unwrap();
+        assert!(output.says(pattern) && output.ends_with(&format!("exit {exit}")), "{arguments}: {output}");
+    };
+    assert_says("init", 0, rig.database.name());
+    assert_says("check", 0, "[kafka_reachable]");
+    assert_says("dlq list", 0, wording::DLQ_NO_MATCH);
+    assert_says("status -c walpost.toml", 3, "walpost.toml");
+    rig.drop_slot();
+    assert_says("status", 10, "[slot_missing]");
+    assert_says("repair --recreate --accept-gap --yes", 0, rig.database.name());
+    assert_says("status", 10, "[slot_inactive]");
 }

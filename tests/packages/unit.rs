@@ -8,7 +8,7 @@ use walpost_testkit::servers::{Need, Scratch, install};
 
 use super::{output_of, setting};
 use crate::documentation::{assert_valid, read};
-use crate::rig::WALPOST;
+use crate::rig::{Rig, WALPOST};
 
 const UNIT: &str = "deploy/systemd/walpost.service";
 
@@ -28,6 +28,24 @@ fn unit_restarts_unless_an_operator_must_act() {
     let permanent = Exit::ALL.iter().filter(|exit| !not_failures_of_run.contains(exit) && !temporary.contains(exit));
     let codes: Vec<String> = permanent.map(|exit| exit.code().to_string()).collect();
     assert_eq!(setting(&read(UNIT), "RestartPreventExitStatus"), codes.join(" "));
+    // SIGHUP gives exit code 0.
+    assert_eq!(setting(&read(UNIT), "Restart"), "always");
+}
+
+#[test]
+fn log_lines_have_priorities_only_on_the_journal_stream() {
+    // Without `walpost init`, the relay starts and then logs an error.
+    let rig = Rig::with_tables("journal", &["public.outbox"]);
+    let log_with = |stream: &str| {
+        let script = format!(r#": >log; JOURNAL_STREAM=$(stat -c %d:%i {stream}) "$0" run 2>log; cat log"#);
+        output_of(Command::new("sh").args(["-c", &script, &WALPOST]).current_dir(rig.walpost.folder()))
+    };
+    let journal = log_with("log");
+    for (prefix, code) in [("<6>", "starting"), ("<3>", "not_initialized")] {
+        assert!(journal.lines().any(|line| line.starts_with(prefix) && line.contains(code)), "{journal}");
+    }
+    let redirected = log_with("walpost.toml");
+    assert!(redirected.contains("starting") && !redirected.contains("<6>"), "{redirected}");
 }
 
 #[test]

@@ -62,6 +62,23 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     findings
 }
 
+/// Logs in to a broker with a new client and the current secret files, in at most about 15 s.
+///
+/// # Errors
+/// Returns the cause and the remedy.
+pub async fn log_in(settings: &Settings) -> Result<(), String> {
+    let settings = settings.clone();
+    let attempt = move || {
+        let client =
+            Client::new(&settings, Context::quiet(&settings)).map_err(|error| creation_error_message(&error))?;
+        match cluster_id(&client, Instant::now() + LIMIT) {
+            Some(_) => Ok(()),
+            None => Err(unreachable(&settings, client.context()).without_severity()),
+        }
+    };
+    tokio::task::spawn_blocking(attempt).await.unwrap_or_else(|error| Err(format!("[unexpected] {error}")))
+}
+
 /// Returns the size of the largest record that the producer accepts.
 #[must_use]
 pub fn max_record_bytes(settings: &Settings) -> Option<usize> {
@@ -126,6 +143,9 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
     if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
         return Finding::new(Severity::Error, "brokers", failure.reason, remedy);
+    }
+    if let Some(message) = context.login_failure() {
+        return Finding::new(Severity::Error, "brokers", message, "correct sasl.* or ssl.* under [sink.kafka]");
     }
     let why = context.last_error().map_or_else(String::new, |error| format!(": {error}"));
     Finding::new(

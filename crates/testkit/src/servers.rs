@@ -27,6 +27,7 @@ mod install;
 mod jars;
 mod kafka;
 mod kdc;
+mod kubernetes;
 mod pgbouncer;
 mod ports;
 mod postgres;
@@ -58,6 +59,7 @@ pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};
 pub use kdc::Kdc;
+pub use kubernetes::ApiServer;
 pub use pgbouncer::PgBouncer;
 pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
 #[cfg(feature = "clients")]

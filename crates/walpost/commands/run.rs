@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, require_wal};
 use crate::runtime::signals::Stop;
-use crate::runtime::supervisor::Supervisor;
+use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
 use crate::runtime::{guard, poll, retention, systemd};
 use crate::telemetry::clock::Clock;
@@ -68,6 +68,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     start_guard(&settings, &status);
+    tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
     let mut recorder = Recorder::new(status.clone());
     let exporter = Exporter::start(&settings, &status, &mut recorder.tracer);

@@ -3,6 +3,7 @@
 
 use walpost_postgres::ConnectionSettings;
 
+use super::environment::Environment;
 use super::field::Field;
 use super::finding::{Finding, Findings};
 use super::{is_secret, overrides, raw};
@@ -39,9 +40,11 @@ fn hint(line: &str) -> Option<String> {
 /// Describes the spaces or quotes around a value, without showing the value.
 pub(super) fn surroundings(value: &str) -> Option<&'static str> {
     let is_quoted = |quote: char| value.len() > 1 && value.starts_with(quote) && value.ends_with(quote);
-    if value.contains('\n') {
+    if value.trim_end().contains('\n') {
         // A PEM key may end with a line break.
         None
+    } else if value.ends_with('\n') {
+        Some("ends with a line break")
     } else if value.ends_with(char::is_whitespace) {
         Some("ends with a space")
     } else if value.starts_with(char::is_whitespace) {
@@ -68,7 +71,10 @@ fn credential_warning(noun: &str, value: &str) -> Option<String> {
 }
 
 /// Checks the credentials in the configuration's own values, which may come from variables or files.
-pub(super) fn check_credentials(file: &raw::File, findings: &mut Findings) {
+pub(super) fn check_credentials(file: &raw::File, env: &dyn Environment, findings: &mut Findings) {
+    if let Some(reason) = env.variable("PGPASSWORD").and_then(|value| credential_warning("password", &value)) {
+        findings.warn("PGPASSWORD", None, reason);
+    }
     let url = &file.source.url;
     let password = url.value.as_ref().and_then(|url| ConnectionSettings::parameter_in(&url.value, "password"));
     check_credential("password", &password.unwrap_or_default(), url, findings);

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
+use walpost_core::util::text_file::without_final_newline;
 
 use super::environment::Environment;
 use super::finding::{Finding, Place};
@@ -61,6 +62,7 @@ impl Overrides {
         let mut overrides = Self::default();
         for name in names {
             let Some(value) = env.variable(&name).filter(|value| !value.is_empty()) else { continue };
+            let value = without_stray_line_break(&name, &value).to_owned();
             if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
                 overrides.names.push(name);
             } else {
@@ -81,6 +83,12 @@ impl Overrides {
         }
         findings
     }
+}
+
+/// A Kubernetes Secret that was made from a file keeps the file's final line break. A password keeps it too, and gets a
+/// warning, because the server may have taken its password from the same Secret.
+fn without_stray_line_break<'a>(name: &str, value: &'a str) -> &'a str {
+    if name.ends_with("PASSWORD") || name.ends_with("SECRET") { value } else { without_final_newline(value) }
 }
 
 /// Splits a variable's name into its sections and its key. The name of a top-level key has no section.

@@ -14,8 +14,8 @@ const INTRODUCTION: &str = "\
 <!-- Generated: `walpost config reference > docs/configuration.md`. A test fails when it is stale. -->
 
 walpost reads one TOML file: the one given by `-c FILE`, otherwise the one named by `WALPOST_CONFIG`, otherwise
-`walpost.toml` in the working directory. `walpost config check` validates the file without connecting to anything. It
-prints one line per error, up to 100. An unknown key is an error.
+`walpost.toml` in the working directory, otherwise `/etc/walpost/walpost.toml`. `walpost config check` validates the
+file without connecting to anything. It prints one line per error, up to 100. An unknown key is an error.
 
 `-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and
 may be UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`.

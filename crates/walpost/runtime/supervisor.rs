@@ -17,6 +17,7 @@ mod progress;
 mod publications;
 mod stream;
 mod synchronous;
+pub(crate) mod takeover;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +72,7 @@ pub struct Supervisor {
     /// Keeps `dlq_cache` up to date while another instance writes the DLQ.
     standby_dlq: Option<AnyDlq>,
     next_ticket: Ticket,
+    has_taken_slot: bool,
     has_streamed: bool,
     /// Whether the setup for `source.create` has completed.
     is_prepared: bool,
@@ -121,6 +123,7 @@ impl Supervisor {
             bisection: Bisection::default(),
             settled_ahead: Arc::default(),
             next_ticket: Ticket(0),
+            has_taken_slot: false,
             has_streamed: false,
             is_prepared: false,
             wait_reason: None,

@@ -155,7 +155,7 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
         && (is_delivery_stalled || stalled(*since).is_some())
     {
         let age = now.since(*since).as_secs();
-        reasons.push(format!("[sink_unreachable] the sink has been unreachable for {age} s: {reason}"));
+        reasons.push(format!("[sink_unreachable] the sink has been unavailable for {age} s: {reason}"));
     }
     if let Some(age) = stream.checkpoint_due_since.and_then(stalled) {
         let age = age.as_secs();

@@ -3,6 +3,8 @@
 //! walpost never logs a payload or a secret. Some libraries log statement parameters at `debug`, so libraries are
 //! limited to `info` and above regardless of the configuration.
 
+mod journal;
+
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::IsTerminal;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +32,7 @@ static HAS_EVENT_KEYS: AtomicBool = AtomicBool::new(false);
 /// Installs the global log subscriber. Only the first call has an effect.
 pub fn start(log: &Log) {
     let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
-    if let Some((subscriber, toggle)) = subscriber(log, std::io::stderr, has_colours)
+    if let Some((subscriber, toggle)) = subscriber(log, journal::Stderr::detect(), has_colours)
         && subscriber.try_init().is_ok()
     {
         TOGGLE.get_or_init(|| toggle);

@@ -8,6 +8,7 @@ use walpost_core::time::{Moment, Timestamp};
 use walpost_events::internal::Matches;
 
 use super::guard::Assessment;
+use super::takeover::Takeover;
 
 /// The upper bounds of the latency histogram's buckets, in microseconds.
 pub(super) const LATENCY_BOUNDS: [u64; 16] = {
@@ -52,6 +53,7 @@ pub(crate) struct Measurements {
     pub(crate) backfill_advanced_at: Option<Moment>,
     /// The expired rows that the last round of `[retention]` kept.
     pub(crate) kept_rows: Option<KeptRows>,
+    pub(crate) takeover: Takeover,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

@@ -20,6 +20,7 @@ use super::measurements::Measurements;
 use super::process::{self, Process};
 use super::server::wall_clock;
 use super::status::{PollSnapshot, SharedStatus, Snapshot};
+use super::takeover::Role;
 
 /// The media type of [`render`]'s text.
 pub const CONTENT_TYPE: &str = TEXT_FORMAT;
@@ -70,8 +71,23 @@ impl<'a> Facts<'a> {
     pub(crate) fn of(status: &SharedStatus, snapshot: &'a Snapshot, about: &'a About) -> Self {
         let facts = Self::new(snapshot, about, status.clock().now(), wall_clock());
         let measurements = status.measurements().clone();
-        let health = evaluate(snapshot, status.is_backfilling(), facts.now, about.limits);
-        Self { health, lossy_values: status.lossy_values(), poll: status.poll(), measurements, ..facts }
+        let poll = status.poll();
+        let mut health = evaluate(snapshot, status.is_backfilling(), facts.now, about.limits);
+        // An outage that the sink reports has its own reason.
+        if health.is_ready() || snapshot.sink_away.is_none() {
+            health.unready.extend(measurements.takeover.failures());
+        }
+        // A rollout of polling instances waits for their readiness.
+        if poll.is_some() && health.is_ready() {
+            health.unready.extend(measurements.takeover.pending());
+        }
+        Self { health, lossy_values: status.lossy_values(), poll, measurements, ..facts }
+    }
+
+    /// Returns why this instance must not replace another, if there is a reason.
+    pub(crate) fn takeover_obstacle(&self) -> Option<String> {
+        let takeover = &self.measurements.takeover;
+        self.health.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
     }
 
     /// Returns the result of the health check.
@@ -83,6 +99,10 @@ impl<'a> Facts<'a> {
     /// Returns the lag in seconds, or `None` while another relay holds the slot.
     #[must_use]
     pub fn behind_seconds(&self) -> Option<f64> {
+        // A standby that loses its connection knows nothing about the active instance's lag.
+        if self.measurements.takeover.role == Role::Standby {
+            return None;
+        }
         Some(behind(self.snapshot, self.now, self.wall)?.as_secs_f64())
     }
 

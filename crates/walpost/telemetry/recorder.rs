@@ -218,6 +218,12 @@ impl Recorder {
     pub fn standing_by(&mut self, reason: &str) {
         self.set_breaker(Breaker::Closed);
         self.enter(Phase::StandingBy(reason.to_owned()));
+        let mut snapshot = self.status.lock();
+        snapshot.down_since = self.status.clock().now();
+        // Only the active instance keeps these current.
+        snapshot.letters = None;
+        snapshot.sink_away = None;
+        snapshot.marks_unread = None;
     }
 
     /// Records that the relay is exiting.

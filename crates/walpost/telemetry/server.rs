@@ -19,7 +19,7 @@ use hyper::header::{
     ALLOW, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::TcpStream;
@@ -125,7 +125,7 @@ async fn accept(listener: tokio::net::TcpListener, handler: Arc<Handler>) {
 
 async fn serve(client: TcpStream, handler: Arc<Handler>) {
     let service = service_fn(move |request: Request<Incoming>| {
-        let response = handler.respond(request.method(), request.uri().path(), request.headers());
+        let response = handler.respond(request.method(), request.uri(), request.headers());
         async move { Ok::<_, Infallible>(response) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
@@ -154,7 +154,8 @@ impl Handler {
         Self { status, about, policy: Policy::new(address, token), is_polling, history: Mutex::default(), dead_letters }
     }
 
-    fn respond(&self, method: &Method, path: &str, headers: &HeaderMap) -> Response<Full<Bytes>> {
+    fn respond(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Full<Bytes>> {
+        let path = uri.path();
         if !matches!(path, "/" | page::DATA_PATH | "/metrics" | "/livez" | "/readyz") {
             return text(StatusCode::NOT_FOUND, "not found; use /, /metrics, /livez or /readyz\n".to_owned());
         }
@@ -167,7 +168,11 @@ impl Handler {
         match path {
             // The page holds no data, and a browser must load it to ask for the token.
             "/" => document(),
-            "/livez" => self.with_facts(|_, facts| liveness(facts, access)),
+            // Older versions ignore the query, so the same probe still works after a rollback of the image.
+            "/livez" if uri.query() == Some("takeover") => {
+                self.with_facts(|_, facts| probe_response(facts.takeover_obstacle().as_deref(), access))
+            }
+            "/livez" => self.with_facts(|_, facts| probe_response(facts.health().dead.as_deref(), access)),
             "/readyz" => self.with_facts(|_, facts| self.readiness(facts, access)),
             _ if access == Access::Unauthorized => unauthorized(),
             "/metrics" => {
@@ -233,8 +238,8 @@ impl Handler {
     }
 }
 
-fn liveness(facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
-    match &facts.health().dead {
+fn probe_response(failure: Option<&str>, access: Access) -> Response<Full<Bytes>> {
+    match failure {
         None => text(StatusCode::OK, "ok\n".to_owned()),
         Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", visible(reason, access))),
     }

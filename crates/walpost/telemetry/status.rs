@@ -16,6 +16,7 @@ use walpost_postgres::admin::usage::Usage;
 use super::clock::Clock;
 use super::horizon::Horizon;
 use super::measurements::Measurements;
+use super::takeover::Role;
 
 /// How often the event loop's thread records a heartbeat.
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +67,7 @@ pub struct Snapshot {
     pub phase_since: Moment,
     /// The current session, if there is one.
     pub link: Option<StreamSnapshot>,
-    /// When the last session ended, or when the relay started if it has never streamed.
+    /// When the relay last streamed or stood by, or when it started if it has done neither.
     pub down_since: Moment,
     /// The latest view of the current or last session.
     pub last: Option<View>,
@@ -268,6 +269,11 @@ impl SharedStatus {
 
     /// Enters a phase. A backfill counts as [`Phase::Reconnecting`], because that released enum cannot gain a variant.
     pub(crate) fn enter(&self, phase: Phase, is_backfilling: bool) {
+        if is_backfilling || phase == Phase::Streaming {
+            self.measurements().takeover.role = Role::Active;
+        } else if matches!(phase, Phase::StandingBy(_)) {
+            self.measurements().takeover.role = Role::Standby;
+        }
         let mut snapshot = self.lock();
         let was_backfilling = self.shared.is_backfilling.swap(is_backfilling, Ordering::Relaxed);
         if snapshot.phase.word() != phase.word() || was_backfilling != is_backfilling {

@@ -3,8 +3,13 @@ image:
   repository: walpost
   # Defaults to the chart's appVersion.
   tag: ""
+  # Pins the image, as in sha256:….
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# The name of the release's objects. Defaults to RELEASE-walpost.
+fullnameOverride: ""
 
 # In WAL mode, one replica publishes and the others stand by. In poll mode, up to 16 replicas share the work.
 replicaCount: 2
@@ -30,10 +35,20 @@ secret:
   # An existing Secret. Its keys appear as files in /run/secrets/walpost, for settings such as source.password_file.
   name: ""
   # Environment variables, each with the key of the Secret that holds its value. A change takes effect at a restart.
+  # Prefer files for passwords, because a variable keeps the final line break of a password.
   env: {}
-  #   PGPASSWORD: postgres-password
-  #   WALPOST_SINK__KAFKA__SASL_PASSWORD: kafka-password
   #   WALPOST_HTTP__TOKEN: http-token
+
+init:
+  # Runs `walpost init` in a Job before each installation and upgrade.
+  enabled: false
+  # Its options, such as [--with-outbox].
+  args: []
+job:
+  # A command for `helm template -s templates/job.yaml`; see docs/deploy.md. Do not keep it in a values file.
+  args: []
+  # Variables for this Job and for `init`, such as the login of a role with more privileges than the relay's.
+  extraEnv: []
 
 # Further entries for the container's env and volumeMounts, and for the pod's volumes.
 extraEnv: []
@@ -72,6 +87,7 @@ nodeSelector: {}
 tolerations: []
 # By default, the replicas prefer different nodes.
 affinity: {}
+topologySpreadConstraints: []
 
 # These two need the Prometheus Operator. Give them the labels that your Prometheus selects.
 podMonitor:

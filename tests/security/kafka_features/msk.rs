@@ -15,6 +15,7 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Need, install, services_folder};
 
 use crate::rig::{LIMIT, Rig};
+use crate::security::{guarded, set_source_url};
 
 const SIGNER: &str = "aws-msk-iam-sasl-signer-python==1.0.2";
 
@@ -117,4 +118,17 @@ fn msk_token_matches_the_reference_signer() {
     let signed_at = ours.iter().find_map(|part| part.strip_prefix("X-Amz-Date=")).unwrap();
     assert_eq!(ours, parts(&reference_token(signed_at)));
     assert!(["pearl", "with=signs", token].iter().all(|secret| !relay.log().contains(secret)), "a secret was logged");
+}
+
+/// The password command shows the environment that the AWS SDK would read. No AWS client runs.
+#[test]
+fn web_identity_gets_a_stable_session_name() {
+    let (mut rig, role) = guarded("session_name");
+    let url = rig.database.endpoint().url_for(&role, None, rig.database.name());
+    set_source_url(&mut rig, &url);
+    rig.configure(|config| config.set("source", "password_command", r#""printenv AWS_ROLE_SESSION_NAME >&2; false""#));
+    rig.walpost.set_variable("AWS_WEB_IDENTITY_TOKEN_FILE", "/dev/null");
+    rig.call(&["run"]).assert_said(4, &["web-identity-token-walpost"]);
+    rig.walpost.set_variable("AWS_ROLE_SESSION_NAME", "orders-relay");
+    rig.call(&["run"]).assert_said(4, &["orders-relay"]);
 }

@@ -7,7 +7,9 @@ section! {
     KAFKA_SECTION: "Kafka",
     "The relay retries temporary errors. If one persists, see [Kafka is down](runbook.md#kafka-is-down).";
 
-    KAFKA_UNREACHABLE = "kafka_unreachable": "No broker answers.";
+    KAFKA_UNREACHABLE = "kafka_unreachable": "No broker answers.",
+        Advice::cause(Severity::Error, "Kafka is unreachable", "kafka-is-down",
+            "Check the brokers and their disks, DNS and `bootstrap.servers`. The relay resumes by itself.");
     PARTITION_STALLED = "partition_stalled":
         "The named partition does not acknowledge records, but others do. It has no leader, too few in-sync replicas \
          or a slow broker.";

@@ -19,6 +19,11 @@ section! {
     STANDING_BY = "standing_by": "Another instance holds the slot or the checkpoint.",
         Advice::reason(Severity::Note, "Standing by", "no-relay-is-ready",
             "This is normal for a second instance. Otherwise stop the process that holds the slot.");
+    TAKEOVER_CHECK_FAILED = "takeover_check_failed":
+        "This instance [could not publish](deploy.md#the-takeover-check) in place of another; the cause follows.",
+        Advice::reason(Severity::Error, "This instance cannot publish", "a-standby-cannot-take-over",
+            "Keep any active instance running. Fix the cause that the log gives, and run `walpost check`.");
+    TAKEOVER_CHECK_PASSED = "takeover_check_passed": "The standby can take over again.";
     SINK_CHANGE_UNCONFIRMED = "sink_change_unconfirmed":
         "Events that went to Kafka would now go to `stdout` or `null`. Restore `sink.type`, or [confirm the \
          change](checkpoints.md#change-the-sink).";

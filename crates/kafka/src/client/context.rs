@@ -28,6 +28,8 @@ use crate::settings::Settings;
 pub(crate) struct Context {
     /// `bootstrap.servers`, for messages.
     servers: String,
+    /// The client's owner reports connection errors, so they are logged only for debugging.
+    is_quiet: bool,
     inbox: Inbox,
     /// A record failed or every broker rejected the login, so the client accepts no more records.
     is_shut: AtomicBool,
@@ -64,6 +66,10 @@ struct Connectivity {
 impl Context {
     pub(crate) fn new(settings: &Settings) -> Self {
         Self { servers: settings.servers_argument(), ..Self::default() }
+    }
+
+    pub(crate) fn quiet(settings: &Settings) -> Self {
+        Self { is_quiet: true, ..Self::new(settings) }
     }
 
     /// Returns the context for a replacement client. It remembers that the settings have worked, so that later errors
@@ -123,6 +129,17 @@ impl Context {
         [&connectivity.token_failure, &connectivity.rejection, &connectivity.cause].into_iter().find_map(Clone::clone)
     }
 
+    /// Returns a message with a code, if a login has failed since a broker last answered.
+    pub(crate) fn login_failure(&self) -> Option<String> {
+        let connectivity = self.connectivity();
+        let servers = &self.servers;
+        if let Some(cause) = &connectivity.token_failure {
+            return Some(format!("[kafka_token_unavailable] cannot log in to Kafka at {servers}: {cause}"));
+        }
+        let cause = connectivity.rejection.as_ref()?;
+        Some(format!("[kafka_login_failed] cannot log in to Kafka at {servers}: {cause}"))
+    }
+
     /// Returns why the client has no OAUTHBEARER token, with a remedy.
     pub(crate) fn token_failure(&self) -> Option<String> {
         self.connectivity().token_failure.clone()
@@ -166,7 +183,7 @@ impl Context {
         self.is_healthy.store(false, Ordering::Relaxed);
         let is_known = std::mem::replace(&mut connectivity.is_unreachable, true) || connectivity.rejection.is_some();
         drop(connectivity);
-        if !is_known {
+        if !is_known && !self.is_quiet {
             warn!(code = "kafka_unreachable", "{}: {reason}", self.outage_message());
         }
     }
@@ -347,6 +364,7 @@ impl ClientContext for Context {
         };
         match kind {
             ErrorKind::Duplicate => {}
+            _ if self.is_quiet => debug!(?code, "{reason}"),
             ErrorKind::Known => debug!(?code, "{reason}"),
             // The text of this code only counts brokers, and not reliably.
             ErrorKind::Unreachable if code == Code::AllBrokersDown => {

@@ -138,7 +138,8 @@ impl Probe {
         self.broker = None;
         let timed_out = || format!("no broker has answered within {} s ({error})", TIMEOUT.as_secs());
         let cause = client.context().last_error().unwrap_or_else(timed_out);
-        self.outage = Some(format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers));
+        let unreachable = || format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers);
+        self.outage = Some(client.context().login_failure().unwrap_or_else(unreachable));
         self.bootstrap.repeat_if_due(client);
         cause
     }

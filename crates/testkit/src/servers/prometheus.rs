@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::daemon::{self, Daemon};
-use super::process::{Process, dependent};
+use super::process::{Process, Signal, dependent};
 use super::scratch::write_file;
 use super::{Result, Scratch, Tool, ports};
 
@@ -46,6 +46,17 @@ impl Prometheus {
         Ok(Self { address, daemon, _dir: dir })
     }
 
+    /// Runs `work` while the server scrapes nothing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a signal cannot be sent.
+    pub fn while_paused(&self, work: impl FnOnce()) -> Result<()> {
+        self.daemon.signal(Signal::Stop)?;
+        work();
+        self.daemon.signal(Signal::Continue)
+    }
+
     /// Returns the address of the HTTP API.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
@@ -66,7 +77,8 @@ fn configuration(rules: &Path, jobs: &[(&str, &[SocketAddr])]) -> String {
     let _ = writeln!(text, "rule_files: [{rules:?}]\nscrape_configs:");
     for (job, instances) in jobs {
         let targets: Vec<String> = instances.iter().map(SocketAddr::to_string).collect();
-        let _ = writeln!(text, "  - {{ job_name: {job:?}, static_configs: [{{ targets: {targets:?} }}] }}");
+        let targets = format!("{{ targets: {targets:?}, labels: {{ namespace: test }} }}");
+        let _ = writeln!(text, "  - {{ job_name: {job:?}, static_configs: [{targets}] }}");
     }
     text
 }

@@ -36,6 +36,11 @@ impl Tool {
     pub const PROMTOOL: Self = Self { program: "promtool", ..Self::PROMETHEUS };
     /// Lints and renders Helm charts.
     pub const HELM: Self = Self { program: "helm", ..Self::new(Source::Conda("4.2.0"), "kubernetes-helm") };
+    pub(super) const ETCD: Self = Self::new(Source::Conda("3.4.16"), "etcd");
+    pub(super) const API_SERVER: Self =
+        Self { program: "kube-apiserver", ..Self::new(Source::Conda("1.34.3"), "kubernetes-server") };
+    /// The Kubernetes client.
+    pub const KUBECTL: Self = Self { program: "kubectl", ..Self::new(Source::Conda("1.34.3"), "kubernetes-client") };
     /// Parses Compose files, which needs no Docker daemon.
     pub const COMPOSE: Self = Self::new(Source::Conda("5.5.1"), "docker-compose");
     /// Validates manifests against the Kubernetes schemas that it bundles.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
+use walpost_core::util::text_file::without_final_newline;
 
 /// The server does not limit attempts, so the token must be too long to guess.
 const MIN_LENGTH: usize = 16;
@@ -18,6 +19,7 @@ pub(crate) struct HttpToken(String);
 impl HttpToken {
     /// Validates a token. An empty one is an error, so that an empty variable cannot turn authentication off.
     pub(crate) fn new(text: &str) -> Result<Self, String> {
+        let text = without_final_newline(text);
         if (MIN_LENGTH..=MAX_LENGTH).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Ok(Self(text.to_owned()));
         }
@@ -51,9 +53,14 @@ mod tests {
     #[test]
     fn rejects_weak_and_unsendable_tokens() {
         let long = "x".repeat(MAX_LENGTH + 1);
-        for text in ["", "0123456789abcde", "01234567 89abcdef", "0123456789abcdef\n", "0123456789abcdeü", &long] {
+        for text in ["", "0123456789abcde", "01234567 89abcdef", "01234567\n89abcdef", "0123456789abcdeü", &long] {
             assert!(HttpToken::new(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn ignores_the_final_line_break_of_a_secret_made_from_a_file() {
+        assert!(HttpToken::new("0123456789abcdef\n").unwrap().matches("0123456789abcdef"));
     }
 
     #[test]

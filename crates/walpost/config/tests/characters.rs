@@ -39,3 +39,13 @@ fn padded_passwords_are_kept_with_a_warning() {
         }
     }
 }
+
+#[test]
+fn final_line_break_of_a_variable_is_ignored_except_in_a_password() {
+    let env =
+        Fake::default().with_variable("WALPOST_SOURCE__SLOT", "orders\n").with_variable("PGPASSWORD", "hunter2\n");
+    let loaded = parse(&with("", ""), false, &env).unwrap();
+    assert_eq!(loaded.settings.source().slot().as_str(), "orders");
+    let [warning] = &loaded.warnings[..] else { panic!("{:?}", loaded.warnings) };
+    assert!(warning.key == "PGPASSWORD" && warning.reason.contains("line break"), "{warning}");
+}

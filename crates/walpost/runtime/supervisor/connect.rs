@@ -115,6 +115,7 @@ impl Supervisor {
             attachments::at_start(&observed.sql, &self.settings, system, observed.position, &self.attached);
         let attachments = attachments.await.map_err(AttemptEnd::Postgres)?;
         let stream = self.take_slot(&observed).await?;
+        self.renew_unused_sink();
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
         if let Some(conflict) = synchronous::check(&sql, walsender).await.map_err(AttemptEnd::Postgres)? {

@@ -11,6 +11,7 @@ use walpost_core::wal::session::{Counters, View};
 use super::{Facts, Kind, Metric, Values, number};
 use crate::telemetry::recorder::class_label;
 use crate::telemetry::status::{StreamSnapshot, Totals};
+use crate::telemetry::takeover::Server;
 
 /// The values of `wal_status`, and `missing` for a slot that does not exist.
 const WAL_STATUSES: [&str; 5] = ["reserved", "extended", "unreserved", "lost", "missing"];
@@ -62,6 +63,15 @@ metrics! {
     Gauge "walpost_ready" [] = |facts, to| to.flag(facts.health.is_ready());
     /// 1 for the relay's current state and 0 for the others.
     Gauge "walpost_state" ["state"] = |facts, to| one_of(to, &STATES, facts.health.state);
+    /// 1 if the last takeover check failed for this server, otherwise 0: `postgres`, `broker` or `registry`. A standby
+    /// repeats the check. An active instance checks only the broker, until the first success.
+    Gauge "walpost_takeover_check_failed" ["server"] = |facts, to| {
+        let Some(obstacles) = &facts.measurements.takeover.obstacles else { return };
+        for server in Server::ALL {
+            let has_failed = obstacles.iter().any(|obstacle| obstacle.server == server);
+            to.of(&[server.label()], f64::from(has_failed));
+        }
+    };
     /// Connection attempts that ended and were retried, by cause: `source_lost`, `source_silent`, `postgres` (an error
     /// or no response), `no_primary`, `synchronous_standby` (commits would wait for the relay), `lingering` (the
     /// relay's previous connection still holds the slot), `checkpoint`, `checkpoint_moved`, `dead_letters`,
@@ -73,7 +83,7 @@ metrics! {
     /// The relay's lag in seconds. It is the longest of: the age of the oldest received transaction that is not fully
     /// settled (which compares the server's clock with the relay's), the time since the server was first seen with
     /// unreceived WAL, and the time since the stream went down. 0 when nothing is pending and the server has no more
-    /// WAL. Omitted while another relay holds the slot.
+    /// WAL. A standby omits it, even while it reconnects.
     Gauge "walpost_behind_seconds" [] = |facts, to| to.put_known(facts.behind_seconds());
     /// Age in seconds of the oldest pending event, or 0 if there is none. While the relay cannot see that event, it is
     /// the upper bound that `walpost_behind_seconds` gives.

@@ -100,6 +100,7 @@ fn full_snapshot_renders_every_metric() {
     let redactor = Redactor::new(Vec::new(), vec![("ip".to_owned(), Action::Drop)]);
     facts.measurements.redactions = vec![("public.outbox".to_owned(), redactor.matches().clone())];
     facts.measurements.spans = Some(Default::default());
+    facts.measurements.takeover.obstacles = Some(Vec::new());
     facts.measurements.kept_rows = Some(Default::default());
     facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
     let page = Page::parse(&render(&facts)).unwrap();

@@ -13,7 +13,7 @@ use super::report::{DeadLetters, Level, Problem, shortened};
 /// A ready relay with more lag than this gets a warning. The alert rule for lag has the same threshold.
 const MAX_LAG_SECONDS: f64 = 60.0;
 
-/// Returns the problems, most urgent first.
+/// Returns the problems, most urgent first. A cause comes before its symptoms.
 pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
     let facts = inputs.facts;
     let mut messages = [facts.health().unready.clone(), facts.warnings()].concat();
@@ -27,14 +27,18 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
     }
     let mut problems: Vec<Problem> = messages.iter().map(|message| explain(message, inputs.has_details)).collect();
     // A known cause, such as a missing topic, has better advice than the breaker's.
-    if facts.circuit_breaker() != "closed" && problems.iter().all(|problem| problem.codes.len() < 2) {
+    if facts.circuit_breaker() != "closed" && !problems.iter().any(has_known_cause) {
         problems.push(from_advice(advice::CIRCUIT_OPEN));
     }
     if facts.health().is_ready() && facts.behind_seconds() > Some(MAX_LAG_SECONDS) {
         problems.push(from_advice(advice::LATE));
     }
-    problems.sort_by_key(|problem| Reverse(problem.level));
+    problems.sort_by_key(|problem| Reverse((problem.level, has_known_cause(problem))));
     problems
+}
+
+fn has_known_cause(problem: &Problem) -> bool {
+    problem.codes.len() > 1
 }
 
 fn explain(message: &str, has_details: bool) -> Problem {

@@ -147,7 +147,7 @@ function charts(report) {
   /** @type {Chart[]} */
   const all = [
     {
-      name: "throughput", title: "Throughput", format: count, floor: 10, unit: "events/s",
+      name: "throughput", title: "Throughput", format: count, floor: 10, unit: "delivered/s",
       read: (point) => point.events_per_second,
     },
     { name: "lag", title: "Lag", format: duration, floor: 0.2, read: (point) => point.gauges.lag_seconds },
@@ -199,7 +199,7 @@ function topics(details) {
     const numbers = [count(topic.events_per_second), `${bytes(topic.bytes_per_second)}/s`, count(topic.events)];
     return element("tr", "", element("td", "", topic.name, bar), ...numbers.map((text) => element("td", "", text)));
   });
-  const head = element("tr", "", ...["Name", "Events/s", "Data", "Total"].map((text) => element("th", "", text)));
+  const head = element("tr", "", ...["Name", "Read/s", "Data", "Total read"].map((text) => element("th", "", text)));
   const table = element("table", "", element("thead", "", head), element("tbody", "", ...rows));
   const more = details.topic_count - rows.length;
   return more > 0 ? [table, note(`And ${count(more)} more.`)] : [table];

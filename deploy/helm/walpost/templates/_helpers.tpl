@@ -1,6 +1,6 @@
 {{- define "walpost.name" -}}
 {{- $name := contains "walpost" .Release.Name | ternary .Release.Name (printf "%s-walpost" .Release.Name) -}}
-{{- $name | trunc 63 | trimSuffix "-" -}}
+{{- .Values.fullnameOverride | default $name | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- define "walpost.selector" -}}
@@ -48,4 +48,16 @@ relay rejects, so the values are written as JSON, which spells strings, numbers,
 
 {{- define "walpost.config" -}}
 {{- include "walpost.toml" (dict "table" .Values.config "path" "") | trim -}}
+{{- end -}}
+
+{{/* Returns checkpoint.path if the checkpoint is a file outside the volumes that the values add. */}}
+{{- define "walpost.unmountedCheckpoint" -}}
+{{- if eq (dig "checkpoint" "store" "" .Values.config | toString | lower) "file" -}}
+  {{- $path := dig "checkpoint" "path" "" .Values.config | toString -}}
+  {{- $isMounted := false -}}
+  {{- range .Values.extraVolumeMounts -}}
+    {{- $isMounted = or $isMounted (hasPrefix (print (clean .mountPath) "/") (clean $path)) -}}
+  {{- end -}}
+  {{- if not $isMounted }}{{ $path }}{{ end -}}
+{{- end -}}
 {{- end -}}

@@ -1,4 +1,9 @@
 {{- $isPolling := eq (dig "source" "mode" "wal" .Values.config | toString | lower) "poll" -}}
+{{- $checkpoint := include "walpost.unmountedCheckpoint" . -}}
+{{- $mayBeWritable := or .Values.extraVolumeMounts (regexMatch `^/(tmp|dev/shm)/|\$` $checkpoint) -}}
+{{- if and $checkpoint (.Values.securityContext).readOnlyRootFilesystem (not $mayBeWritable) -}}
+{{- fail (printf "the checkpoint file %q needs a volume; set extraVolumes and extraVolumeMounts" $checkpoint) -}}
+{{- end -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,14 +28,9 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
-      {{- with get $.Values $key }}
-      {{- dict $key . | toYaml | nindent 6 }}
-      {{- end }}
+      {{- include "walpost.pod" . | nindent 6 }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
       affinity:
         {{- with .Values.affinity }}
@@ -46,21 +46,9 @@ spec:
         {{- end }}
       containers:
         - name: walpost
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [run]
-          env:
-            - { name: WALPOST_CONFIG, value: /etc/walpost/walpost.toml }
-            {{- range $variable, $key := .Values.secret.env }}
-            - name: {{ $variable | quote }}
-              valueFrom:
-                secretKeyRef:
-                  name: {{ required "secret.env needs secret.name" $.Values.secret.name | quote }}
-                  key: {{ $key | quote }}
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+          env: {{- include "walpost.env" . | nindent 12 }}
+          {{- include "walpost.container" . | nindent 10 }}
           ports:
             - { name: http, containerPort: {{ include "walpost.port" . }} }
           livenessProbe:
@@ -72,29 +60,10 @@ spec:
             httpGet: { path: /readyz, port: http }
             {{- else }}
             # A new pod stands by until the old one stops, and a standby fails /readyz. That would block the rollout.
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: "/livez?takeover", port: http }
             {{- end }}
             periodSeconds: 5
             timeoutSeconds: 3
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - { name: config, mountPath: /etc/walpost, readOnly: true }
-            - { name: tmp, mountPath: /tmp }
-            {{- if .Values.secret.name }}
-            - { name: secret, mountPath: /run/secrets/walpost, readOnly: true }
-            {{- end }}
-            {{- with .Values.extraVolumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
       volumes:
         - { name: config, configMap: { name: {{ include "walpost.name" . }} } }
-        - { name: tmp, emptyDir: {} }
-        {{- with .Values.secret.name }}
-        # 288 is the mode 0440. The relay warns about a password file that is world-readable.
-        - { name: secret, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "walpost.volumes" . | nindent 8 }}

@@ -114,7 +114,7 @@ fn topics(details: &Details) -> Vec<String> {
     let mut lines = Vec::new();
     for Topic { name, events_per_second, .. } in details.topics.iter().take(MAX_TOPICS) {
         let rate = rate(*events_per_second);
-        lines.push(labelled("topic", &format!("{rate:<18}{name}")));
+        lines.push(labelled("topic", &format!("{rate:<18}read for {name}")));
     }
     let others = details.topic_count.saturating_sub(MAX_TOPICS);
     if others > 0 {

@@ -1,0 +1,48 @@
+{{/*
+A Job that runs walpost once with .args. It carries the configuration in an annotation, because the ConfigMap is missing
+before the installation, and outdated before an upgrade.
+*/}}
+{{- define "walpost.job" -}}
+{{- $root := .root -}}
+{{- $job := $root.Values.job | default dict -}}
+{{- /* With another name, the Deployment, the disruption budget and the PodMonitor do not select the Job's pod. */ -}}
+{{- $labels := set (include "walpost.labels" $root | fromYaml) "app.kubernetes.io/name" "walpost-job" -}}
+{{- $annotations := dict "walpost/config" (include "walpost.config" $root) -}}
+{{- $env := list -}}
+{{- $overridden := list -}}
+{{- range $job.extraEnv }}{{ $overridden = append $overridden .name }}{{ end -}}
+{{- range include "walpost.env" $root | fromYamlArray -}}
+  {{- if not (has .name $overridden) }}{{ $env = append $env . }}{{ end -}}
+{{- end -}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "walpost.name" $root | trunc 57 | trimSuffix "-" }}-{{ .suffix }}
+  namespace: {{ $root.Release.Namespace | quote }}
+  labels: {{- toYaml $labels | nindent 4 }}
+  annotations: { helm.sh/hook: {{ quote .hook }} }
+spec:
+  backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
+  template:
+    metadata:
+      labels: {{- merge $labels $root.Values.podLabels | toYaml | nindent 8 }}
+      annotations: {{- merge $annotations $root.Values.podAnnotations | toYaml | nindent 8 }}
+    spec:
+      restartPolicy: Never
+      {{- include "walpost.pod" $root | nindent 6 }}
+      {{- with $root.Values.affinity.nodeAffinity }}
+      affinity: { nodeAffinity: {{ toJson . }} }
+      {{- end }}
+      containers:
+        - name: walpost
+          args: {{ toStrings .args | toJson }}
+          env: {{- concat $env ($job.extraEnv | default list) | toYaml | nindent 12 }}
+          {{- include "walpost.container" $root | nindent 10 }}
+      volumes:
+        - name: config
+          downwardAPI:
+            items:
+              - { path: walpost.toml, fieldRef: { fieldPath: "metadata.annotations['walpost/config']" } }
+        {{- include "walpost.volumes" $root | nindent 8 }}
+{{- end -}}

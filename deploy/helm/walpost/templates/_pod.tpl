@@ -1,0 +1,57 @@
+{{/* The fields of a pod that the relay and the Jobs share. */}}
+{{- define "walpost.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $.Values $key }}
+{{ dict $key . | toYaml }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "walpost.container" -}}
+{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- with .Values.image.digest }}{{ $image = printf "%s@%s" $image . }}{{ end -}}
+image: {{ quote $image }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+resources: {{- toYaml .Values.resources | nindent 2 }}
+volumeMounts:
+  - { name: config, mountPath: /etc/walpost, readOnly: true }
+  - { name: tmp, mountPath: /tmp }
+  {{- if .Values.secret.name }}
+  - { name: secret, mountPath: /run/secrets/walpost, readOnly: true }
+  {{- end }}
+  {{- with .Values.extraVolumeMounts }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{- define "walpost.env" -}}
+- { name: WALPOST_CONFIG, value: /etc/walpost/walpost.toml }
+{{- range $variable, $key := .Values.secret.env }}
+- name: {{ $variable | quote }}
+  valueFrom:
+    secretKeyRef:
+      name: {{ required "secret.env needs secret.name" $.Values.secret.name | quote }}
+      key: {{ $key | quote }}
+{{- end }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* All volumes but the configuration. */}}
+{{- define "walpost.volumes" -}}
+- { name: tmp, emptyDir: {} }
+{{- with .Values.secret.name }}
+# 288 is the mode 0440. The relay warns about a password file that is world-readable.
+- { name: secret, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
+{{- end }}
+{{- with .Values.extraVolumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
