@@ -1,5 +1,8 @@
 //! One replay command unparks a key that receives events continuously, because the relay automatically marks the rows
 //! parked behind a replayed entry.
+//!
+//! The relay replays 500 entries a round, and the writer adds up to 500 a second. These tests therefore fail on a
+//! machine that is so overloaded that a round takes more than a second.
 
 use std::thread;
 
