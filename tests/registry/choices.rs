@@ -37,6 +37,14 @@ fn schema_with_an_encryption_rule_holds_the_stream() {
     events.assert_numbers(&[]);
     let id = registry.register("Secret", &numbered().with_rule("CEL"));
     events.assert_numbers(&[(id, 1)]);
+
+    registry.register("Part", &numbered().with_rule("ENCRYPT"));
+    registry.register("Whole", &Schema::avro(r#"["Event"]"#).referring_to("Event", "Part"));
+    events.insert_number("Whole", 2);
+    relay.wait_for_log("Part … ENCRYPT", LIMIT).unwrap();
+    events.assert_numbers(&[(id, 1)]);
+    registry.register("Whole", &numbered());
+    assert_eq!(events.records(2).len(), 2);
     stop(relay);
 }
 

@@ -83,6 +83,10 @@ impl JsonSchema {
         let mut documents = BTreeMap::new();
         for (name, text) in references {
             documents.entry(name.clone()).or_insert(parse(text)?);
+            // A bare name may be relative to another reference too.
+            if !name.starts_with(['.', '/']) && !name.contains(':') {
+                documents.entry(format!("./{name}")).or_insert(parse(text)?);
+            }
         }
         if schema.get("$schema").is_none() {
             let documents = documents.iter().map(|(name, document)| (name.clone(), as_draft_7(document)));

@@ -236,7 +236,12 @@ fn resembles(record_name: &str, full_name: &str) -> bool {
         name.rsplit('.').next().unwrap_or(name)
     }
     let name = last_part(full_name);
-    is_same_word(record_name, name) || is_same_word(record_name, full_name) || last_part(record_name) == name
+    if is_same_word(record_name, name) || is_same_word(record_name, full_name) || last_part(record_name) == name {
+        return true;
+    }
+    // A single word, as in `order.status`, would match a helper type by chance.
+    let mut endings = record_name.match_indices('.').map(|(at, _)| &record_name[at + 1..]);
+    endings.any(|ending| ending.contains(['.', '_', '-']) && is_same_word(ending, name))
 }
 
 fn mismatch(problem: &str) -> RowError {

@@ -9,6 +9,8 @@ pub(crate) struct Spellings {
     fields: BTreeMap<String, BTreeSet<String>>,
     /// The same for the branches of Avro's unions. A value may be wrapped in an object with one such member.
     branches: BTreeMap<String, BTreeSet<String>>,
+    /// Whether the schema has a Protobuf map in which `"01"` is the key 1.
+    pub(crate) has_integer_keys: bool,
     is_guessed: bool,
 }
 
@@ -30,6 +32,9 @@ impl Spellings {
     pub(crate) fn is_same(&self, wanted: &str, name: &str) -> bool {
         if self.is_guessed {
             return is_same_word(wanted, name);
+        }
+        if self.has_integer_keys && wanted.parse::<i128>().is_ok_and(|number| name.parse() == Ok(number)) {
+            return true;
         }
         let lists = [&self.fields, &self.branches];
         wanted == name || lists.iter().any(|list| list.get(wanted).is_some_and(|names| names.contains(name)))

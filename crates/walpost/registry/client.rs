@@ -85,6 +85,17 @@ struct ErrorBody {
     error_code: i64,
 }
 
+fn refuse_encryption(version: &Version, subject: &str) -> Result<(), FetchError> {
+    if !version.requires_encryption() {
+        return Ok(());
+    }
+    Err(FetchError::Encrypted(format!(
+        "[schema_unusable] schema {} of subject {subject:?} has an ENCRYPT rule, which walpost cannot apply; let the \
+         service write framed values, or replace the rule with [[outbox.redact]]",
+        version.id
+    )))
+}
+
 /// A client that connects on first use. After a failure it reads the TLS files again, which may have been renewed.
 #[derive(Debug, Default)]
 pub(super) struct Client {
@@ -100,13 +111,7 @@ impl Client {
         version: Option<u32>,
     ) -> Result<Encoder, FetchError> {
         let registered = self.get(server, subject, version).await?;
-        if registered.requires_encryption() {
-            return Err(FetchError::Encrypted(format!(
-                "[schema_unusable] schema {} of subject {subject:?} has an ENCRYPT rule, which walpost cannot apply; let \
-                 the service write framed values, or replace the rule with [[outbox.redact]]",
-                registered.id
-            )));
-        }
+        refuse_encryption(&registered, subject)?;
         let Version { id, schema, schema_type, references, .. } = registered;
         let unusable = |reason: String| {
             FetchError::Unusable(format!(
@@ -129,6 +134,7 @@ impl Client {
                 Err(FetchError::Missing(_)) => Err(unusable(format!("its reference {name:?} is not registered"))),
                 result => result,
             }?;
+            refuse_encryption(&referenced, &reference.subject)?;
             wanted.extend(referenced.references.unwrap_or_default());
             found.push((name, referenced.schema));
             fetched.push(reference);

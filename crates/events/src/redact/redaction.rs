@@ -167,7 +167,9 @@ impl<'a> Redaction<'a> {
     /// Adds a cursor past each step that names a wrapper, for an object that has none.
     fn skip_wrappers<'c>(&self, cursors: &'c [Cursor], members: &[Member<'_>]) -> Result<Cow<'c, [Cursor]>, RowError> {
         let mut all = Cow::Borrowed(cursors);
-        for &(rule, at) in cursors.iter().filter(|cursor| self.names_branch(**cursor)) {
+        for &(rule, at) in
+            cursors.iter().filter(|cursor| self.names_branch(**cursor) || self.may_name_branch(**cursor, members))
+        {
             let (path, _) = &self.redactor.paths[rule];
             if at + 1 < path.steps.len() {
                 all.to_mut().push((rule, at + 1));
@@ -187,6 +189,14 @@ impl<'a> Redaction<'a> {
         let (Path { steps, .. }, _) = &self.redactor.paths[rule];
         let Selector::Name(name) = &steps[at].selector else { return false };
         self.spellings.is_branch(name) && !self.spellings.is_field(name)
+    }
+
+    /// Returns whether a rule's next step, whose name is both a field and a branch, can only be the branch here.
+    fn may_name_branch(&self, (rule, at): Cursor, members: &[Member<'_>]) -> bool {
+        let (Path { steps, .. }, _) = &self.redactor.paths[rule];
+        let Step { selector: Selector::Name(name), is_recursive: false, .. } = &steps[at] else { return false };
+        let is_inner_step = at > 0 && at + 1 < steps.len();
+        is_inner_step && self.spellings.is_branch(name) && members.iter().all(|member| member.name != *name)
     }
 
     /// Copies a string. If it holds a JSON document, the steps after `..` search that too.

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use inspect::Inspection;
 use prost::Message as _;
-use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
+use prost_reflect::{DynamicMessage, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor};
 use protox::Compiler;
 use protox::file::{File, FileResolver, GoogleFileResolver};
+use serde_json::value::RawValue;
 use walpost_core::diagnostics::row_error::RowError;
 
 use super::{Mismatch, resembles, write_count};
@@ -97,6 +98,8 @@ impl Encoder {
     pub(super) fn spellings(&self) -> Spellings {
         let mut spellings = Spellings::default();
         for message in self.messages[0].descriptor.parent_pool().all_messages() {
+            spellings.has_integer_keys |=
+                message.is_map_entry() && message.map_entry_key_field().kind() != Kind::String;
             for field in message.fields() {
                 spellings.add_field(&[field.name().to_owned(), field.json_name().to_owned()]);
             }
@@ -107,10 +110,11 @@ impl Encoder {
     /// Appends the encoded payload. Returns the message's name if it is only the default among several.
     pub(super) fn encode(&self, payload: &[u8], name: &str, output: &mut Vec<u8>) -> Result<Option<String>, RowError> {
         let named = self.messages.iter().find(|message| message.is_named(name));
-        let guess = if named.is_some() { None } else { self.check_default(name)? };
+        let payload = json::raw(payload)?;
+        let guess = if named.is_some() { None } else { self.check_default(name, payload)? };
         let message_type = named.unwrap_or(&self.messages[0]);
         let descriptor = &message_type.descriptor;
-        let text = Inspection::prepare(descriptor, json::raw(payload)?)?;
+        let text = Inspection::prepare(descriptor, payload)?;
         let Some(message) = convert(descriptor, &text) else {
             return Err(Inspection::explain(descriptor, json::raw(text.as_bytes())?).into());
         };
@@ -120,24 +124,33 @@ impl Encoder {
     }
 
     /// Rejects the first message if the record name resembles another, and returns its name if there is a choice.
-    fn check_default(&self, name: &str) -> Result<Option<String>, Mismatch> {
+    fn check_default(&self, name: &str, payload: &RawValue) -> Result<Option<String>, Mismatch> {
         let first = &self.messages[0].descriptor;
         if resembles(name, first.full_name()) {
             return Ok(None);
         }
         let mut has_choice = false;
-        for MessageType { descriptor: other, .. } in self.messages[1..].iter().filter(|other| other.path.len() == 1) {
+        for MessageType { descriptor: other, path } in &self.messages[1..] {
+            let is_top_level = path.len() == 1;
             // The first message may be an envelope for the others.
-            if first.fields().any(|field| field.kind().as_message() == Some(other)) {
-                continue;
-            }
-            if resembles(name, other.full_name()) {
+            let mut holders = first.fields().filter(|field| field.kind().as_message() == Some(other));
+            if !resembles(name, other.full_name()) {
+                has_choice |= is_top_level && holders.next().is_none();
+            } else if holders.any(|field| is_set(&field, payload)) {
+                return Ok(None);
+            } else if is_top_level {
                 return Err(Mismatch::ambiguous([first, other].map(|message| message.full_name().to_owned())));
+            } else {
+                has_choice = true;
             }
-            has_choice = true;
         }
         Ok(has_choice.then(|| first.full_name().to_owned()))
     }
+}
+
+fn is_set(field: &FieldDescriptor, payload: &RawValue) -> bool {
+    let members = json::members(payload).unwrap_or_default();
+    members.iter().any(|member| member.name == field.name() || member.name == field.json_name())
 }
 
 /// Lists the messages of a file, breadth first.

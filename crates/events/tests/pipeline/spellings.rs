@@ -177,3 +177,17 @@ fn rule_that_ends_at_a_branch_refuses_a_value_without_its_wrapper() {
     let wrapped = publish(&pipeline, &json!({"pay": {"string": MARKER}}).to_string(), &[]).unwrap();
     assert!(wrapped.value.unwrap().ends_with(b"***"));
 }
+
+#[test]
+fn rule_finds_a_branch_that_shares_its_name_with_a_field_and_a_padded_map_key() {
+    let card = json!({"type": "record", "name": "Card", "fields": [{"name": "number", "type": "string"}]});
+    let avro = json!({"type": "record", "name": "E", "fields": [{"name": "Card", "type": ["null", card]}]});
+    let protobuf = r#"syntax = "proto3"; message M { map<int32, string> m = 1; }"#;
+    for (mut pipeline, path, payload) in [
+        (encoding("AVRO", &avro.to_string()), "$.Card.Card.number", json!({"Card": {"number": MARKER}})),
+        (encoding("PROTOBUF", protobuf), "$.m['1']", json!({"m": {"01": MARKER}})),
+    ] {
+        pipeline.redactor = rule(path, Action::Mask);
+        assert!(publish(&pipeline, &payload.to_string(), &[]).unwrap().value.unwrap().ends_with(b"***"), "{path}");
+    }
+}

@@ -9,8 +9,9 @@ use serde_json::Value;
 /// Bounds the recursion for a long chain of references. The JSON parser accepts no deeper schema anyway.
 const MAX_DEPTH: usize = 128;
 
-/// The attributes that do not affect the encoding.
-const REMARKS: [&str; 5] = ["doc", "aliases", "default", "order", "namespace"];
+/// The attributes that affect the encoding. All others are remarks.
+const ESSENTIAL: [&str; 10] =
+    ["type", "name", "fields", "items", "values", "symbols", "size", "logicalType", "precision", "scale"];
 
 /// Inlines the types that `root` needs.
 ///
@@ -124,8 +125,14 @@ fn remove_remarks(schema: &mut Value) {
     match schema {
         Value::Array(elements) => elements.iter_mut().for_each(remove_remarks),
         Value::Object(attributes) => {
-            attributes.retain(|name, _| !REMARKS.contains(&name.as_str()));
+            attributes.retain(|name, _| ESSENTIAL.contains(&name.as_str()));
             attributes.values_mut().for_each(remove_remarks);
+            // `{"type": "string"}` is the same as `"string"`.
+            if attributes.len() == 1
+                && let Some(name) = attributes.remove("type")
+            {
+                *schema = name;
+            }
         }
         _ => {}
     }

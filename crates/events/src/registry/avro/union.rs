@@ -43,6 +43,10 @@ impl<'a> Writer<'a> {
         if let Some([Member { name, value, .. }]) = json::members(value).as_deref()
             && let Some(index) = wrapped_branch(branches, name)?
         {
+            if let Some(required) = required.filter(|required| *required != index) {
+                let candidates = [required, index].map(|index| names(&branches[index]).swap_remove(0));
+                return Err(Mismatch::ambiguous(candidates));
+            }
             return self
                 .write_branch(branches, index, value)
                 .map_err(|mismatch| mismatch.inside(format!("['{name}']")));
@@ -77,27 +81,35 @@ impl<'a> Writer<'a> {
                 Err(_) => {}
             }
         }
-        if fits.len() == 1 {
+        if branches.iter().filter_map(|branch| self.record(branch)).count() == 1 {
             return Ok(());
         }
         let named = self.named_branch(branches);
         let bytes = match fits.iter().find(|fit| Some(fit.index) == named) {
             Some(fit) => fit.bytes.clone(),
-            None => self.closest_fit(fits, value)?,
+            None => self.closest_fit(fits, value, named.is_some())?,
         };
         self.output.truncate(bytes.end);
         self.output.drain(start..bytes.start);
         Ok(())
     }
 
-    fn closest_fit(&mut self, mut fits: Vec<Fit<'_>>, value: &RawValue) -> Result<Range<usize>, Mismatch> {
+    /// `names_another` says that the record name means a record that does not fit. That is no error, because a nested
+    /// union may hold another event, such as the previous one.
+    fn closest_fit(
+        &mut self,
+        mut fits: Vec<Fit<'_>>,
+        value: &RawValue,
+        names_another: bool,
+    ) -> Result<Range<usize>, Mismatch> {
+        let is_only_fit = fits.len() == 1;
         let fewest_fields = fits.iter().map(|fit| fit.record.fields.len()).min();
         fits.retain(|fit| Some(fit.record.fields.len()) == fewest_fields);
         let [closest] = fits.as_slice() else {
             return Err(Mismatch::ambiguous(fits.iter().map(|fit| fit.record.name.to_string())));
         };
-        let is_exact = json::members(value).map(|members| members.len()) == fewest_fields;
-        if self.depth == 1 || !is_exact {
+        let is_clear = is_only_fit || json::members(value).map(|members| members.len()) == fewest_fields;
+        if self.depth == 1 || names_another || !is_clear {
             self.guess = Some(closest.record.name.to_string());
         }
         Ok(closest.bytes.clone())

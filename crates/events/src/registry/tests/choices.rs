@@ -17,7 +17,14 @@ fn event(name: &str, fields: &[&str]) -> Value {
 #[test]
 fn record_name_selects_the_branch_of_an_avro_union() {
     let schema = json!([event("shop.OrderShipped", &["n"]), event("shop.OrderCancelled", &["n"])]).to_string();
-    for name in ["shop.OrderCancelled", "OrderCancelled", "order.cancelled", "ORDER_CANCELLED", "app.OrderCancelled"] {
+    for name in [
+        "shop.OrderCancelled",
+        "OrderCancelled",
+        "order.cancelled",
+        "ORDER_CANCELLED",
+        "app.OrderCancelled",
+        "com.shop.order.cancelled",
+    ] {
         assert_eq!(choose("AVRO", &schema, name, r#"{"n": 3}"#), Ok((vec![2, 6], None)), "{name}");
     }
     assert_eq!(choose("AVRO", &schema, "", r#"{"shop.OrderCancelled": {"n": 3}}"#), Ok((vec![2, 6], None)));
@@ -29,7 +36,8 @@ fn record_name_selects_the_branch_of_an_avro_union() {
 fn named_event_never_becomes_another_record() {
     let schema = json!([event("A", &["n", "m"]), event("B", &["n"])]).to_string();
     assert!(choose("AVRO", &schema, "B", r#"{"m": 3}"#).unwrap_err().starts_with("[schema_mismatch]"));
-    assert_eq!(choose("AVRO", &schema, "", r#"{"m": 3}"#), Ok((vec![0, 0, 6], None)));
+    assert_eq!(choose("AVRO", &schema, "", r#"{"m": 3}"#), Ok((vec![0, 0, 6], Some("A".to_owned()))));
+    assert!(choose("AVRO", &schema, "B", r#"{"A": {"n": 3}}"#).unwrap_err().contains("could be B or A"));
     assert_eq!(choose("AVRO", &schema, "", r#"{"n": 3}"#), Ok((vec![2, 6], Some("B".to_owned()))));
 }
 
@@ -49,10 +57,20 @@ fn first_protobuf_message_is_the_default_unless_the_type_resembles_another() {
     let schema = r#"syntax = "proto3"; package shop; message OrderShipped {} message OrderCancelled {}"#;
     assert_eq!(choose("PROTOBUF", schema, "order.shipped", "{}"), Ok((vec![0], None)));
     assert_eq!(choose("PROTOBUF", schema, "other", "{}"), Ok((vec![0], Some("shop.OrderShipped".to_owned()))));
-    for name in ["order.cancelled", "shop.order-cancelled", "app.OrderCancelled"] {
+    for name in ["order.cancelled", "shop.order-cancelled", "app.OrderCancelled", "com.shop.order.cancelled"] {
         let reason = choose("PROTOBUF", schema, name, "{}").unwrap_err();
         assert!(reason.contains("could be shop.OrderShipped or shop.OrderCancelled"), "{reason}");
     }
     let envelope = r#"syntax = "proto3"; message Event { OrderShipped shipped = 1; } message OrderShipped {}"#;
     assert_eq!(choose("PROTOBUF", envelope, "order.shipped", r#"{"shipped": {}}"#), Ok((vec![0, 10, 0], None)));
+}
+
+#[test]
+fn envelope_reports_a_choice_that_contradicts_the_record_name() {
+    let avro = record(&json!([{"name": "f", "type": [event("A", &["m"]), event("B", &["n"])]}]));
+    assert_eq!(choose("AVRO", &avro, "B", r#"{"f": {"m": 3}}"#), Ok((vec![0, 6], Some("shop.A".to_owned()))));
+    assert_eq!(choose("AVRO", &avro, "Other", r#"{"f": {"m": 3}}"#), Ok((vec![0, 6], None)));
+    let proto = r#"syntax = "proto3"; message Order { OrderPaid cause = 1; message Lost {} } message OrderPaid {}"#;
+    assert!(choose("PROTOBUF", proto, "order.paid", "{}").unwrap_err().contains("could be Order or OrderPaid"));
+    assert_eq!(choose("PROTOBUF", proto, "Lost", "{}"), Ok((vec![0], Some("Order".to_owned()))));
 }

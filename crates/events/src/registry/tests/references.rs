@@ -62,3 +62,16 @@ fn json_schema_is_draft_7_and_finds_relative_names() {
         assert!(encoder.encode(b"[[1], [1]]", "").is_err());
     }
 }
+
+#[test]
+fn java_annotations_do_not_make_another_version_of_an_avro_type() {
+    let java = holder("M", &json!({"type": "string", "avro.java.string": "String"}));
+    compile("AVRO", r#"["lib.M"]"#, &[("lib.M", java), ("lib.M", holder("M", &json!("string")))]).unwrap();
+}
+
+#[test]
+fn json_reference_may_be_relative_to_another_reference() {
+    let references = [("common/a.json", json!({"$ref": "b.json"})), ("b.json", json!({"type": "integer"}))];
+    let encoder = compile("JSON", r#"{"items": {"$ref": "common/a.json"}}"#, &references).unwrap();
+    assert!(encoder.encode(b"[1]", "").is_ok() && encoder.encode(b"[true]", "").is_err());
+}
