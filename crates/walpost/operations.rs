@@ -10,6 +10,7 @@ pub(crate) mod orphaned_dlq;
 pub(crate) mod patterns;
 pub(crate) mod polled;
 pub(crate) mod prune;
+pub(crate) mod registry_check;
 pub(crate) mod schema_check;
 pub(crate) mod setup;
 pub(crate) mod slot_copy;

@@ -33,8 +33,8 @@ config:
   log: { level: null }
 image: { tag: "1.2", digest: "sha256:0123" }
 fullnameOverride: relay
-init: { enabled: true, args: [--with-outbox] }
-job: { args: [dlq, show, 17], extraEnv: [{ name: PGAPPNAME, value: job }] }
+init: { enabled: true, args: [--with-outbox], extraEnv: [{ name: PGAPPNAME, value: job }], secretName: owner }
+job: { args: [dlq, show, 17] }
 topologySpreadConstraints: [{ maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule }]
 imagePullSecrets: [{ name: registry }]
 extraEnv: [{ name: PGAPPNAME, value: orders }]
@@ -140,6 +140,8 @@ fn packaged_chart_renders_poll_mode_with_every_value() {
     let job = &release.object("Job")["spec"]["template"]["spec"]["containers"][0];
     let names = items(&job["env"]).filter(|variable| variable["name"] == "PGAPPNAME");
     assert_eq!(names.map(|variable| &variable["value"]).collect::<Vec<_>>(), ["job"]);
+    assert!(items(&job["volumeMounts"]).any(|mount| mount["mountPath"] == "/run/secrets/job"), "{job}");
+    assert_eq!(release.0.iter().filter(|object| object.to_string().contains(r#""owner""#)).count(), 1);
     for line in ["in_flight_bytes = 67108864", r#""route.topic.replacement" = "orders.${routedByValue}""#] {
         assert!(release.config().contains(line), "{}", release.config());
     }

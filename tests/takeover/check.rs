@@ -89,17 +89,25 @@ fn standby_finds_a_missing_privilege_and_an_unpublished_outbox() {
     wait_until_failed(&standby, "postgres", "42501");
     rig.sql(&format!("ALTER ROLE {role} REPLICATION"));
     wait_until_failed(&standby, "postgres", "[outbox_not_published]");
+    rig.sql(&format!("REVOKE INSERT ON walpost.dead_letter FROM {role}"));
+    let publication = rig.value("SELECT pubname FROM pg_publication");
+    rig.sql(&format!("ALTER PUBLICATION {publication} ADD TABLE unpublished"));
+    wait_until_failed(&standby, "postgres", "[dlq_table_denied]");
 }
 
 #[test]
-fn poller_is_never_ready_without_kafka() {
+fn poller_is_never_ready_without_its_registry_or_kafka() {
     let mut rig = Events::new("check_poller", Mode::Poll);
     let dead_end = Proxy::to_port(0).unwrap();
+    let assert_never_ready = |relay: Relay, cause: &str| {
+        eventually(cause, || {
+            let (is_ready, _, reasons) = readiness(&relay);
+            assert!(!is_ready);
+            reasons.says(cause)
+        });
+    };
+    rig.configure(|config| config.outbox_key("registry", &format!("{{ url = 'http://{}' }}", dead_end.address())));
+    assert_never_ready(rig.start(), "[registry_unavailable]");
     rig.configure(|config| config.kafka(&dead_end.address().to_string()));
-    let relay = rig.start();
-    eventually("the cause", || {
-        let (is_ready, _, reasons) = readiness(&relay);
-        assert!(!is_ready);
-        reasons.says("[kafka_unreachable]")
-    });
+    assert_never_ready(rig.start(), "[kafka_unreachable]");
 }

@@ -28,8 +28,7 @@ use crate::exit::Exit;
 use crate::operations::polled::Polled;
 use crate::operations::tables::time_column;
 use crate::operations::trial::Trial;
-use crate::operations::{backfill, destination, orphaned_dlq, patterns, prune, schema_check, support};
-use crate::registry::FetchError;
+use crate::operations::{backfill, destination, orphaned_dlq, patterns, prune, registry_check, schema_check, support};
 use crate::telemetry::{events, lock_wait};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,7 +45,7 @@ pub async fn check(settings: Settings) -> Outcome {
     let trial = if is_reachable { try_rows(&settings).await } else { Trial::default() };
     findings.extend(trial.findings);
     findings.extend(sink_findings(&settings, trial.topics).await);
-    findings.extend(registry_findings(&settings).await);
+    findings.extend(registry_check::findings(&settings).await);
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
         let text = finding.to_string();
@@ -245,7 +244,9 @@ async fn start_finding(
         },
     };
     let has_no_table = settings.checkpoint().store() == &settings::Store::Postgres && has_table.is_none();
-    if has_no_table && inspection.slot.is_some() && !settings.source().may_create() {
+    let database = settings.source().connection().database();
+    let has_own_slot = inspection.slot.as_ref().is_some_and(|slot| slot.database.as_deref() == Some(database));
+    if has_no_table && has_own_slot && !settings.source().may_create() {
         let remedy = "run: walpost init, which starts at the slot's position. If you are replacing another relay, \
                       first import its position: walpost import debezium with --offsets or --checkpoint";
         return Ok(Some(Finding::error(
@@ -276,21 +277,6 @@ fn connection_finding(error: &PostgresError) -> Finding {
         error => error.remedy().unwrap_or("try again"),
     };
     Finding::error("source.url", chain(error), remedy)
-}
-
-/// Checks each schema registry. A subject that depends on the row is unknown, so any subject is then requested.
-async fn registry_findings(settings: &Settings) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (outbox, pipeline) in settings.pipelines() {
-        let Some(encoding) = &pipeline.encoding else { continue };
-        let subject = encoding.only_subject(outbox.router.only_topic());
-        match encoding.schemas().probe(subject.as_deref().unwrap_or("walpost-check")).await {
-            Ok(()) => {}
-            Err(FetchError::Missing(_) | FetchError::Forbidden(_)) if subject.is_none() => {}
-            Err(error) => findings.push(Finding::error("outbox.registry", error.to_string(), "")),
-        }
-    }
-    findings
 }
 
 /// Checks the Kafka sink, these topics, and the topics whose names do not depend on a row.

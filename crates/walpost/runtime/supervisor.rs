@@ -49,6 +49,9 @@ use crate::telemetry::recorder::Recorder;
 /// The longest delay between checks of a slot that another process holds.
 const STAND_BY_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest delay after a standby's failed connection, because it adds to the time for a takeover.
+const STANDBY_RETRY_CEILING: Duration = Duration::from_secs(3);
+
 /// Runs one session after another, and keeps the state that outlives a connection.
 #[derive(Debug)]
 pub struct Supervisor {
@@ -157,7 +160,8 @@ impl Supervisor {
                 Decision::Reconnect => {}
                 Decision::Retry(reason) => {
                     self.recorder.reconnecting(cause, &reason);
-                    let wait = self.backoff.next_wait();
+                    let ceiling = if self.is_standby() { STANDBY_RETRY_CEILING } else { Duration::MAX };
+                    let wait = self.backoff.next_wait().min(ceiling);
                     let wait_ms = wait.as_millis();
                     tracing::warn!(
                         code = "reconnecting",

@@ -120,7 +120,7 @@ fn phase_reason(snapshot: &Snapshot, is_backfilling: bool, now: Moment) -> Optio
         Phase::Reconnecting(reason) if is_backfilling => Some(format!("[backfilling] {reason}")),
         Phase::Reconnecting(reason) => {
             let since = now.since(snapshot.down_since).as_secs();
-            Some(format!("[reconnecting] the stream has been down for {since} s: {reason}"))
+            Some(format!("[reconnecting] this instance has been disconnected for {since} s: {reason}"))
         }
         Phase::Stopping => Some("[stopping] the relay is exiting".to_owned()),
     }

@@ -19,7 +19,7 @@ use super::lag::behind;
 use super::measurements::Measurements;
 use super::process::{self, Process};
 use super::server::wall_clock;
-use super::status::{PollSnapshot, SharedStatus, Snapshot};
+use super::status::{Phase, PollSnapshot, SharedStatus, Snapshot};
 use super::takeover::Role;
 
 /// The media type of [`render`]'s text.
@@ -75,7 +75,7 @@ impl<'a> Facts<'a> {
         let mut health = evaluate(snapshot, status.is_backfilling(), facts.now, about.limits);
         // An outage that the sink reports has its own reason.
         if health.is_ready() || snapshot.sink_away.is_none() {
-            health.unready.extend(measurements.takeover.failures());
+            health.unready.splice(..0, measurements.takeover.failures());
         }
         // A rollout of polling instances waits for their readiness.
         if poll.is_some() && health.is_ready() {
@@ -87,6 +87,9 @@ impl<'a> Facts<'a> {
     /// Returns why this instance must not replace another, if there is a reason.
     pub(crate) fn takeover_obstacle(&self) -> Option<String> {
         let takeover = &self.measurements.takeover;
+        if takeover.role == Role::Standby && matches!(self.snapshot.phase, Phase::Reconnecting(_)) {
+            return self.health.unready.first().cloned();
+        }
         self.health.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
     }
 

@@ -42,13 +42,16 @@ secret:
 init:
   # Runs `walpost init` in a Job before each installation and upgrade.
   enabled: false
-  # Its options, such as [--with-outbox].
+  # Its options, such as [--with-outbox, --grant-to, walpost].
   args: []
+  # Further variables, and a Secret to mount at /run/secrets/job, for a role with more privileges than the relay's.
+  extraEnv: []
+  secretName: ""
 job:
   # A command for `helm template -s templates/job.yaml`; see docs/deploy.md. Do not keep it in a values file.
   args: []
-  # Variables for this Job and for `init`, such as the login of a role with more privileges than the relay's.
   extraEnv: []
+  secretName: ""
 
 # Further entries for the container's env and volumeMounts, and for the pod's volumes.
 extraEnv: []

@@ -2,24 +2,24 @@
 //!
 //! A standby repeats it with new connections, because an open connection outlives a changed password. It writes
 //! nothing, so it cannot find a missing Write ACL. An active instance already uses PostgreSQL, and checks only the
-//! broker, until the first success.
+//! broker (and in poll mode the registry), until the first success.
 
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes::{self, Code};
 use walpost_core::position::Timeline;
 use walpost_postgres::Error;
-use walpost_postgres::admin::preflight;
+use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::{replication, sql};
 
 use super::{Supervisor, publications};
 use crate::backends::factory;
 use crate::backends::sink::AnySink;
 use crate::config::settings::{Settings, Sink};
-use crate::operations::{patterns, schema_check};
-use crate::registry::FetchError;
+use crate::operations::{backfill, patterns, registry_check, schema_check};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::{Obstacle, Role, Server};
@@ -31,6 +31,9 @@ const ROLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The SQLSTATE `too_many_connections`.
 const TOO_MANY_CONNECTIONS: &str = "53300";
+
+/// The findings of `walpost check` about the relay's own tables.
+const OWN_TABLE_ERRORS: [Code; 3] = [codes::CHECKPOINT_TABLE_DENIED, codes::DLQ_TABLE_DENIED, codes::DLQ_TABLE_MISSING];
 
 /// Runs the check whenever it is due, forever.
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
@@ -55,7 +58,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
             tokio::select! {
                 biased;
                 () = until(|| status.lock().totals.delivered > 0) => {}
-                () = await_broker(&settings, &status) => {}
+                () = await_first_logins(&settings, &status) => {}
             }
             status.measurements().takeover.obstacles = Some(Vec::new());
         }
@@ -68,12 +71,21 @@ async fn until(condition: impl Fn() -> bool) {
     }
 }
 
-/// Waits until a broker accepts the login, and records each failure.
-async fn await_broker(settings: &Settings, status: &SharedStatus) {
-    while let Err(reason) = check_broker(settings).await {
-        status.measurements().takeover.obstacles = Some(vec![Obstacle { server: Server::Broker, reason }]);
+/// Waits until an active instance passes its check, and records each failure.
+async fn await_first_logins(settings: &Settings, status: &SharedStatus) {
+    while let Err(obstacle) = check_active(settings).await {
+        status.measurements().takeover.obstacles = Some(vec![obstacle]);
         sleep(settings.http().stalled_after() / 2).await;
     }
+}
+
+async fn check_active(settings: &Settings) -> Result<(), Obstacle> {
+    check_broker(settings).await.map_err(|reason| Obstacle { server: Server::Broker, reason })?;
+    // A polling instance replaces another without ever standing by.
+    if settings.is_polling() {
+        check_registries(settings).await.map_err(|reason| Obstacle { server: Server::Registry, reason })?;
+    }
+    Ok(())
 }
 
 fn log_change(status: &SharedStatus, obstacles: &[Obstacle]) {
@@ -104,7 +116,7 @@ async fn check_postgres(settings: &Settings) -> Result<(), String> {
     }
 }
 
-/// Logs in for SQL and for replication, and returns a problem with the outboxes that would stop the first stream.
+/// Logs in for SQL and for replication, and returns a problem with the tables that would stop the first stream.
 async fn postgres_refusal(settings: &Settings) -> Result<Option<Finding>, Error> {
     let connection = settings.source().connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
@@ -123,6 +135,15 @@ async fn postgres_refusal(settings: &Settings) -> Result<Option<Finding>, Error>
     if let Some(mismatch) = schema_check::of_outboxes(&sql, settings, &published).await?.into_iter().next() {
         return Ok(Some(mismatch));
     }
+    if let Some(refusal) = backfill::pending(&sql, settings, false).await?.into_iter().find_map(Result::err) {
+        return Ok(Some(refusal));
+    }
+    let own_tables = factory::subject_of(settings, []);
+    let findings = preflight::findings(&inspect::inspect(&sql, connection, &own_tables).await?, &own_tables);
+    let is_refusal = |finding: &Finding| OWN_TABLE_ERRORS.iter().any(|code| code.is_code_of(&finding.sentence));
+    if let Some(refusal) = findings.into_iter().find(is_refusal) {
+        return Ok(Some(refusal));
+    }
     schema_check::of_references(&sql, settings, &published).await
 }
 
@@ -137,25 +158,18 @@ async fn check_broker(settings: &Settings) -> Result<(), String> {
     }
 }
 
-/// A missing or unusable schema is no obstacle, because it holds the active instance too.
 async fn check_registries(settings: &Settings) -> Result<(), String> {
-    for (outbox, pipeline) in settings.pipelines() {
-        let Some(encoding) = &pipeline.encoding else { continue };
-        let subject = encoding.only_subject(outbox.router.only_topic());
-        match encoding.schemas().probe(subject.as_deref().unwrap_or("walpost-check")).await {
-            Err(FetchError::Unavailable(reason)) => return Err(reason),
-            Err(FetchError::Forbidden(reason)) if subject.is_some() => return Err(reason),
-            _ => {}
-        }
-    }
-    Ok(())
+    registry_check::findings(settings).await.first().map_or(Ok(()), |finding| Err(finding.without_severity()))
 }
 
 impl Supervisor {
+    pub(super) fn is_standby(&self) -> bool {
+        self.recorder.status().measurements().takeover.role == Role::Standby
+    }
+
     /// Replaces a standby's unused Kafka client. It has the password from startup, whose rejection would be fatal.
     pub(super) fn renew_unused_sink(&mut self) {
-        let is_standby = self.recorder.status().measurements().takeover.role == Role::Standby;
-        let is_unused = is_standby && !self.has_taken_slot;
+        let is_unused = self.is_standby() && !self.has_taken_slot;
         self.has_taken_slot = true;
         if is_unused
             && matches!(self.settings.sink(), Sink::Kafka(_))

@@ -64,7 +64,7 @@ metrics! {
     /// 1 for the relay's current state and 0 for the others.
     Gauge "walpost_state" ["state"] = |facts, to| one_of(to, &STATES, facts.health.state);
     /// 1 if the last takeover check failed for this server, otherwise 0: `postgres`, `broker` or `registry`. A standby
-    /// repeats the check. An active instance checks only the broker, until the first success.
+    /// repeats the check. An active instance stops after its first success.
     Gauge "walpost_takeover_check_failed" ["server"] = |facts, to| {
         let Some(obstacles) = &facts.measurements.takeover.obstacles else { return };
         for server in Server::ALL {

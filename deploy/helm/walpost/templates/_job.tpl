@@ -4,7 +4,7 @@ before the installation, and outdated before an upgrade.
 */}}
 {{- define "walpost.job" -}}
 {{- $root := .root -}}
-{{- $job := $root.Values.job | default dict -}}
+{{- $job := .values -}}
 {{- /* With another name, the Deployment, the disruption budget and the PodMonitor do not select the Job's pod. */ -}}
 {{- $labels := set (include "walpost.labels" $root | fromYaml) "app.kubernetes.io/name" "walpost-job" -}}
 {{- $annotations := dict "walpost/config" (include "walpost.config" $root) -}}
@@ -39,10 +39,16 @@ spec:
           args: {{ toStrings .args | toJson }}
           env: {{- concat $env ($job.extraEnv | default list) | toYaml | nindent 12 }}
           {{- include "walpost.container" $root | nindent 10 }}
+            {{- if $job.secretName }}
+            - { name: job-secret, mountPath: /run/secrets/job, readOnly: true }
+            {{- end }}
       volumes:
         - name: config
           downwardAPI:
             items:
               - { path: walpost.toml, fieldRef: { fieldPath: "metadata.annotations['walpost/config']" } }
         {{- include "walpost.volumes" $root | nindent 8 }}
+        {{- with $job.secretName }}
+        - { name: job-secret, secret: { secretName: {{ quote . }}, defaultMode: 288 } }
+        {{- end }}
 {{- end -}}

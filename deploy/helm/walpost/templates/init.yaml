@@ -1,4 +1,5 @@
 {{- if (.Values.init).enabled -}}
 {{- $args := prepend (.Values.init.args | default list) "init" -}}
-{{ include "walpost.job" (dict "root" . "args" $args "suffix" "init" "hook" "pre-install,pre-upgrade") }}
+{{- $hook := "pre-install,pre-upgrade" -}}
+{{ include "walpost.job" (dict "root" . "values" .Values.init "args" $args "suffix" "init" "hook" $hook) }}
 {{- end }}
