@@ -91,3 +91,15 @@ fn small_table_without_an_index_is_sorted_by_its_time() {
     rig.sql("UPDATE outbox SET meta = NULL WHERE aggregatetype = 'order'");
     rig.call(&["init"]).assert_said(0, &["[rows_would_fail] … 200 of the newest 200"]);
 }
+
+#[test]
+fn reports_null_payloads_and_large_objects_in_a_text_column() {
+    let mut rig = rig("trial_payloads", &table("serial PRIMARY KEY", "").replace("jsonb", "text"));
+    rig.configure(Config::stdout);
+    rig.init();
+    let insert = "INSERT INTO outbox (aggregatetype, aggregateid, payload) VALUES";
+    rig.sql(&format!("{insert} ('order', 'k', NULL), ('order', 'k', '17')"));
+    rig.call(&["check"]).assert_said(0, &["[rows_without_payload] … 1 of"]);
+    rig.sql(&format!("{insert} ('order', 'k', lo_from_bytea(0, 'event'))"));
+    rig.call(&["check"]).assert_said(5, &["[payload_large_object]"]);
+}

@@ -115,3 +115,34 @@ fn new_status_among_known_ones_fails_check_and_status_until_it_is_ignored() {
     checked.assert_said(5, &["[poll_status_unlisted]"]);
     assert!(!checked.output.says("secret"));
 }
+
+#[test]
+fn zero_time_is_reported_and_never_pruned() {
+    let mut rig = with_table("poll_zero_time", "id serial PRIMARY KEY, done timestamptz");
+    rig.set("poll.columns", "status", r#""done""#);
+    rig.init();
+    rig.sql("INSERT INTO outbox (payload, done) VALUES (1, '0001-01-01'), (2, 'epoch'), (3, '-infinity'), (4, now())");
+    rig.call(&["check"]).assert_said(5, &["[poll_zero_time] … 3 of"]);
+    rig.call(&["status"]).assert_said(10, &["[poll_zero_time]"]);
+    rig.call(&["prune", "--older-than", "published", "--yes"]).assert_success();
+    assert_eq!(rig.value("SELECT string_agg(payload, ',' ORDER BY id) FROM outbox"), "1,2,3");
+}
+
+#[test]
+fn unlisted_status_is_reported_after_many_newer_rows() {
+    let rig = with_table("poll_old_status", "id serial PRIMARY KEY, status text DEFAULT 'pending'");
+    rig.init();
+    rig.sql(
+        "INSERT INTO outbox (payload, status) \
+         SELECT n, CASE n WHEN 1 THEN 'RETRY' ELSE 'sent' END FROM generate_series(1, 300) AS n",
+    );
+    rig.call(&["check"]).assert_said(5, &["[poll_status_unlisted] … RETRY"]);
+}
+
+#[test]
+fn init_refuses_an_invalid_time_column_before_it_numbers_the_rows() {
+    let mut rig = with_table("poll_bad_time", "millis bigint");
+    rig.configure(|config| config.outbox_key("time_column", r#""millis""#));
+    rig.call(&["init"]).assert_said(4, &["[time_column_invalid]"]);
+    assert!(rig.database.psql("SELECT id FROM outbox").is_err());
+}

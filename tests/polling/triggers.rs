@@ -59,3 +59,21 @@ fn rejected_release_stops_no_other_parked_row() {
 fn rejected_update_stops_no_other_scheduled_row() {
     assert_isolated(&[("batch_rows", "2")], "now()", "[poll_row_rejected]");
 }
+
+#[test]
+#[ignore = "slow: waits for the statement timeout"]
+fn trigger_that_times_out_stops_no_other_row() {
+    let rig = Polling::ready("poll_slow_trigger");
+    rig.write(1, 20, 20);
+    rig.sql(
+        "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NEW; END';
+         CREATE TRIGGER delay BEFORE UPDATE ON outbox FOR EACH ROW WHEN (NEW.id = 7) EXECUTE FUNCTION delay()",
+    );
+    let _relay = rig.start_polling();
+    rig.wait_for_count("status = 'sent'", 19);
+    rig.write(21, 40, 20);
+    rig.wait_for_count("status = 'sent'", 39);
+    rig.sql("DROP TRIGGER delay ON outbox");
+    rig.wait_until_all_sent();
+    rig.assert_in_order(1..=40);
+}

@@ -28,6 +28,24 @@ const MAX_PARTITIONS: usize = 4;
 
 const TIME_LIMITS: &str = "SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = '2s'";
 
+/// An earlier time stands for "not set", like the zero time of Go or .NET, or the Unix epoch in any time zone.
+pub const EARLIEST_REAL_TIME: &str = "1971-01-01";
+
+/// Returns whether the text of a time is before [`EARLIEST_REAL_TIME`]. `-infinity` sorts first too.
+#[must_use]
+pub fn is_zero_time(text: &str) -> bool {
+    text < EARLIEST_REAL_TIME
+}
+
+/// Returns whether any of these numbers identifies a large object.
+///
+/// # Errors
+/// The session has ended.
+pub async fn has_large_object(session: &Session, numbers: &[u32]) -> Result<bool, Error> {
+    let query = "SELECT FROM pg_largeobject_metadata WHERE oid = ANY ($1) LIMIT 1";
+    Ok(!numbers.is_empty() && !session.query(query, &[&numbers]).await?.is_empty())
+}
+
 /// The text of each requested column, or `None` for NULL.
 pub type SampledRow = Vec<Option<String>>;
 

@@ -6,6 +6,7 @@
 mod backfill;
 mod candidates;
 mod choice;
+mod conventions;
 mod draft;
 mod facts;
 mod file;

@@ -367,6 +367,7 @@ section! {
         /// - `kafka`: the cluster configured under `[sink.kafka]`.
         /// - `stdout`: one JSON object per line on standard output, for trying walpost out. A record counts as
         ///   delivered once it is flushed.
+        /// A `position` with timeline 0 is not an LSN: that row was read from its table.
         /// - `null`: discards all records, for benchmarks.
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
         /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.

@@ -56,11 +56,20 @@ impl<'a> Polled<'a> {
             plan = Plan::new(sql, self.outbox, &options, with_outbox).await?;
         }
         let Some(table) = &plan.table else { return Ok(plan) };
+        // Refuse before the existing rows are numbered in the wrong order.
+        if table.kind_of(&self.options.columns.id).is_none() {
+            plan.findings.extend(self.time_column_error(table));
+        }
         // The router can be bound only once the plan has added its columns.
         if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
             plan.findings.extend(schema_check::of_outbox(self.outbox, table, &[]));
         }
         Ok(plan)
+    }
+
+    fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
+        let message = tables::time_column(self.settings, self.outbox, shape, None).err()?;
+        Some(Finding::error("outbox.time_column", message, ""))
     }
 
     /// Returns everything that `walpost check` reports about the database.
@@ -75,6 +84,7 @@ impl<'a> Polled<'a> {
             findings.extend(statuses::findings(sql, self, shape).await?);
         }
         if let Some(shape) = plan.table.filter(|_| is_usable) {
+            findings.extend(self.time_column_error(&shape));
             findings.extend(self.hazards(sql, shape).await?);
         }
         let (slot, database) = (self.settings.source().slot(), self.settings.source().connection().database());

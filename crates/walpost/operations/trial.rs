@@ -21,7 +21,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication, Table};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::sample::{Unsampled, newest_rows};
+use walpost_postgres::internal::sample::{Unsampled, has_large_object, newest_rows};
 
 use super::{coverage, schema_check, tables};
 use crate::config::Settings;
@@ -64,7 +64,10 @@ impl Trial {
             let table = TableTrial { settings, outbox, shape: &shape, subject: format!("outbox {}", outbox.table) };
             trial.findings.extend(table.large_object());
             match table.sample(sql, &publications).await? {
-                Ok(Some(sample)) => table.try_rows(&sample, deadline, &mut trial).await,
+                Ok(Some(sample)) => {
+                    trial.findings.extend(table.large_object_in_text(sql, &sample).await?);
+                    table.try_rows(&sample, deadline, &mut trial).await;
+                }
                 Ok(None) => {}
                 Err(unsampled) => trial.findings.push(table.not_tried(&unsampled)),
             }
@@ -92,6 +95,23 @@ impl TableTrial<'_> {
         );
         let remedy = "store the payload in a text, jsonb or bytea column";
         (description.base_of(column.type_id) == oid::OID).then(|| Finding::error(&self.subject, message, remedy))
+    }
+
+    /// A `@Lob` that is mapped to a text column leaves only its number there.
+    async fn large_object_in_text(
+        &self,
+        sql: &sql::Session,
+        sample: &Sample<'_>,
+    ) -> Result<Option<Finding>, PostgresError> {
+        let name = &self.outbox.router.options().table_field_event_payload;
+        let Some(index) = sample.columns.iter().position(|column| column == name) else { return Ok(None) };
+        let numbers: Vec<u32> = sample.rows.iter().filter_map(|row| row.get(index)?.as_deref()?.parse().ok()).collect();
+        if self.large_object().is_some() || !has_large_object(sql, &numbers).await? {
+            return Ok(None);
+        }
+        let message =
+            format!("[payload_large_object] column \"{name}\" holds the numbers of large objects, not their content");
+        Ok(Some(Finding::error(&self.subject, message, "store the payload in the column; in Hibernate, remove @Lob")))
     }
 
     /// Reads the rows. Returns `None` if a column is missing or unusable, which other checks report.
@@ -138,11 +158,13 @@ impl TableTrial<'_> {
         let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();
         let mut waiting = None;
         let mut passed = 0;
+        let mut tombstones = 0;
         let matches_before = self.rule_matches();
         for result in sample.route(&self.outbox.router, deadline).await {
             match result.and_then(|record| self.within_size_limit(record)) {
                 Ok(record) => {
                     passed += 1;
+                    tombstones += usize::from(record.value.is_none());
                     topics.insert(record.topic.to_string());
                 }
                 Err(RouteError::Rejected(error)) => {
@@ -162,6 +184,17 @@ impl TableTrial<'_> {
             let message = format!("[rows_would_wait] some of {rows} would wait: {}", pending.reason);
             let severity = if pending.is_missing { severity } else { Severity::Warning };
             trial.findings.push(Finding::new(severity, &self.subject, message, ""));
+        }
+        if tombstones > 0 {
+            let message = format!(
+                "[rows_without_payload] {tombstones} of {rows} would have no value, which deletes the key from a \
+                 compacted topic"
+            );
+            trial.findings.push(Finding::warning(
+                &self.subject,
+                message,
+                "fill their payload, unless that is intended",
+            ));
         }
         if passed > 0 {
             let message = format!("[rows_tried] {passed} of {rows} would go to {}", listed(&topics));
@@ -199,7 +232,11 @@ impl TableTrial<'_> {
             } else {
                 continue;
             };
-            findings.push(Finding::warning(&self.subject, message, "check its path in [outbox.json_fields]"));
+            findings.push(Finding::warning(
+                &self.subject,
+                message,
+                "check its path in [outbox.json_fields], unless it is optional",
+            ));
         }
         findings
     }

@@ -168,3 +168,20 @@ fn columns_that_disagree_about_the_published_rows_need_a_decision() {
         generate(&rig, &["--poll"]).assert_decisions(&rig, &[]);
     }
 }
+
+#[test]
+fn scheduled_cancelled_and_falsely_marked_rows_need_a_decision() {
+    let rig = Rig::empty("new_conventions");
+    for (column, row, decisions) in [
+        ("available_at", "NULL, now() + '1 hour'", &["rows"][..]),
+        ("available_at", "NULL, now() - interval '1 hour'", &[]),
+        ("next_attempt_at", "NULL, now() + '1 hour'", &["rows"]),
+        ("cancelled_at", "NULL, now()", &["rows"]),
+        ("cancelled_at", "NULL, NULL", &[]),
+        ("created_at", "'0001-01-01', now()", &["rows"]),
+        ("created_at", "now(), now()", &["rows"]),
+    ] {
+        create(&rig, &format!("processed_at timestamptz, {column} timestamptz"), &[row]);
+        generate(&rig, &["--poll"]).assert_decisions(&rig, decisions);
+    }
+}

@@ -11,6 +11,7 @@ section! {
     ROWS_TRIED = "rows_tried": "The newest rows would be published to the listed topics.";
     ROWS_NOT_TRIED = "rows_not_tried": "The table is empty, or the role may not read it, or reading it took too long.";
     ROWS_WOULD_FAIL = "rows_would_fail": "Some of the newest rows would become dead letters, for the given reason.";
+    ROWS_WITHOUT_PAYLOAD = "rows_without_payload": "Some of the rows that were tried would become tombstones.";
     ROWS_WOULD_WAIT = "rows_would_wait": "Some of the newest rows need a schema that the registry did not supply.";
     REDACTION_UNMATCHED = "redaction_unmatched": "A rule matches nothing in the tried rows or the contracts. Check it.";
     PAYLOAD_LARGE_OBJECT = "payload_large_object":

@@ -21,6 +21,9 @@ section! {
         "New rows get a status that the relay does not read. Set `pending` under `[poll.statuses]`.";
     POLL_STATUS_UNLISTED = "poll_status_unlisted":
         "Rows have a status that the relay ignores. List it under `[poll.statuses]` or `poll.ignored_statuses`.";
+    POLL_ZERO_TIME = "poll_zero_time":
+        "The time that marks published rows is before 1971, so the relay neither publishes nor prunes them. Set it \
+         to NULL.";
     POLL_INDEX_UNUSED = "poll_index_unused":
         "The indexes were built for other settings. Drop them, and run `walpost init`.";
     POLL_ID_ORDER = "poll_id_order": "The IDs may not grow in insertion order. Fill them from one plain sequence.";

@@ -7,8 +7,8 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::Outcomes;
 
 use super::PolledTable;
-use super::rejected::{LONG_WAIT, MAX_REJECTED, SHORT_WAIT, is_row_error};
-use super::sql::{Sql, array};
+use super::rejected::{MAX_REJECTED, is_row_error};
+use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array};
 use super::write::{Unstored, Written, all_rows, arrays, parked_rows, sent_rows};
 use crate::client::error::Error;
 use crate::client::sql::Session;
@@ -126,10 +126,10 @@ impl HeldOutcomes {
         table: &PolledTable,
         session: &Session,
         outcomes: &[Outcomes],
-        lock_timeout: &str,
+        timeouts: &str,
         written: &mut Written,
     ) -> Result<Option<String>, WriteError> {
-        let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty(), lock_timeout).await {
+        let (stored, mut locked) = match table.store(session, outcomes, !self.locked.is_empty(), timeouts).await {
             Ok(result) => result,
             Err(Unstored::Skipped) => return Ok(Some(MARK_SKIPPED.to_owned())),
             Err(Unstored::Failed(error)) if is_row_error(&error, &table.sql, session, &table.mark()).await => {

@@ -1,37 +1,29 @@
 //! Keeps a row whose update fails from stopping the other rows of its statement.
 //!
-//! A trigger can raise any SQLSTATE, or wait for a lock. An error therefore counts as a row's if a change of no rows
-//! succeeds.
+//! A trigger can raise any SQLSTATE, wait for a lock, or time out. An error therefore counts as a row's if a change
+//! of no rows succeeds.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 
-use super::sql::{Sql, array};
+use super::sql::{LONG_WAIT, SHORT_WAIT, Sql, array};
 use crate::client::error::Error;
 use crate::client::sql::{Session, TextRow};
 
 /// With more rejected rows than this, the cause is not in single rows, and the whole statement fails.
 pub(super) const MAX_REJECTED: usize = 16;
 
-/// The lock timeouts of a first attempt, and of each step of a bisection.
-pub(super) const LONG_WAIT: &str = "1s";
-pub(super) const SHORT_WAIT: &str = "100ms";
-
 /// The time between two attempts to update the rejected rows.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A bisection would wait for the statement timeout at each step.
-const QUERY_CANCELED: &str = "57014";
 
 /// Returns whether single rows can have caused the error of `change`, an UPDATE or DELETE without its condition. Waits
 /// while the whole table is locked.
 pub(super) async fn is_row_error(error: &Error, sql: &Sql, session: &Session, change: &str) -> bool {
     // With a constant condition, the statement would lock no partition.
     let without_rows = format!("{change} WHERE {} = (SELECT NULL::int8)", sql.columns.id);
-    error.sqlstate().is_some_and(|state| state != QUERY_CANCELED)
-        && sql.change_rows(session, &without_rows).await.is_ok()
+    error.sqlstate().is_some() && sql.change_rows(session, &without_rows).await.is_ok()
 }
 
 /// A statement that selects rows and updates them.

@@ -17,6 +17,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, TextRow};
 use crate::json_fields;
+use crate::sample::EARLIEST_REAL_TIME;
 
 /// A number that changes whenever the server may have lost commits, and may therefore use their transaction IDs again.
 ///
@@ -27,6 +28,10 @@ const SERVER_HISTORY: &str = "(SELECT hashtextextended(concat(pg_postmaster_star
      CASE WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END), 0))";
 
 pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
+
+/// The timeouts of a first attempt to change rows, and of each step of a bisection.
+pub(super) const LONG_WAIT: &str = "SET LOCAL lock_timeout = '1s'";
+pub(super) const SHORT_WAIT: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
 
 /// How often a change waits a second for a lock before it fails.
 const LOCK_ATTEMPTS: u32 = 30;
@@ -211,7 +216,7 @@ impl Sql {
     /// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
     /// application does not wait for them.
     pub(super) async fn change_rows(&self, session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
-        let statements = self.changing(statement, "1s");
+        let statements = self.changing(statement, LONG_WAIT);
         for _ in 1..LOCK_ATTEMPTS {
             match session.text_rows(&statements).await {
                 Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {
@@ -223,9 +228,9 @@ impl Sql {
         session.text_rows(&statements).await
     }
 
-    /// Returns the statements that run a change with a lock timeout.
-    pub(super) fn changing(&self, statement: &str, lock_timeout: &str) -> String {
-        format!("SET LOCAL lock_timeout = '{lock_timeout}'; {}; {statement}", self.prepare_triggers)
+    /// Returns the statements that run a change with [`LONG_WAIT`] or [`SHORT_WAIT`].
+    pub(super) fn changing(&self, statement: &str, timeouts: &str) -> String {
+        format!("{timeouts}; {}; {statement}", self.prepare_triggers)
     }
 
     /// Returns the seconds since the insert of the oldest row that is first in its bucket, or NULL.
@@ -263,7 +268,12 @@ impl State {
             return Self { set_sent: format!("{is_sent}, {set_time}"), is_open, is_sent, is_dead, set_pending };
         };
         let flag = quote_identifier(name);
-        let (is_unsent, set, unset) = match shape.and_then(|shape| shape.kind_of(name)) {
+        let kind = shape.and_then(|shape| shape.kind_of(name));
+        let is_sent = match kind {
+            Some(Kind::Boolean) => format!("{flag} IS TRUE"),
+            _ => format!("{flag} >= '{EARLIEST_REAL_TIME}'"),
+        };
+        let (is_unsent, set, unset) = match kind {
             Some(Kind::Boolean) => (format!("{flag} IS NOT TRUE"), "true".to_owned(), "false"),
             _ => (format!("{flag} IS NULL"), now(name), "NULL"),
         };
@@ -274,7 +284,7 @@ impl State {
         }
         Self {
             is_open: format!("{is_open} AND {is_unsent}"),
-            is_sent: format!("NOT ({is_unsent})"),
+            is_sent,
             is_dead: format!("({is_dead} AND {is_unsent})"),
             set_sent,
             set_pending: format!("{set_pending}, {flag} = {unset}"),

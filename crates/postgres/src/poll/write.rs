@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::poll::{Failed, Outcomes};
 
-use super::rejected::{LONG_WAIT, SHORT_WAIT};
-use super::sql::{LOCK_NOT_AVAILABLE, Sql, array};
+use super::sql::{LOCK_NOT_AVAILABLE, LONG_WAIT, Sql, array};
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -70,11 +69,12 @@ impl PolledTable {
         session: &Session,
         outcomes: &[Outcomes],
         expects_locks: bool,
-        lock_timeout: &str,
+        timeouts: &str,
     ) -> Result<(Written, Vec<i64>), Unstored> {
         let mut result = None;
         if !expects_locks {
-            let statements = self.sql.changing(&self.write_statement(outcomes, false), SHORT_WAIT);
+            let short_lock_wait = format!("{timeouts}; SET LOCAL lock_timeout = '100ms'");
+            let statements = self.sql.changing(&self.write_statement(outcomes, false), &short_lock_wait);
             let attempt = session.text_rows(&statements).await;
             let has_met_lock = attempt.as_ref().is_err_and(|error| error.sqlstate() == Some(LOCK_NOT_AVAILABLE));
             result = (!has_met_lock).then_some(attempt);
@@ -82,7 +82,7 @@ impl PolledTable {
         let skips_locked = result.is_none();
         let rows = match result {
             Some(result) => result?,
-            None => session.text_rows(&self.sql.changing(&self.write_statement(outcomes, true), lock_timeout)).await?,
+            None => session.text_rows(&self.sql.changing(&self.write_statement(outcomes, true), timeouts)).await?,
         };
         let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
         let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;

@@ -8,7 +8,7 @@ use super::facts::Facts;
 use super::library::Library;
 use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
-use super::{backfill, guess, poll, topic};
+use super::{backfill, conventions, guess, poll, topic};
 use crate::config::time_zone;
 use crate::operations::tables::usual_time_column;
 
@@ -42,6 +42,7 @@ pub(super) fn write(request: &Request<'_>, facts: &Facts, library: Option<&Libra
     source(&mut draft, request);
     outbox_keys(&mut draft, &outbox, request.is_polling);
     router(&mut draft, &outbox, &remarks);
+    conventions::write(&mut draft, &outbox, request.is_polling, request.with_backfill);
     if !request.is_polling {
         backfill::write(&mut draft, &outbox, request.with_backfill);
     }

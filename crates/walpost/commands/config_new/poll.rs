@@ -13,8 +13,8 @@ use crate::operations::tables::{is_timestamp, usual_time_column};
 /// Writes `[poll]`. A file for WAL mode has it too, so that it is ready for a switch.
 pub(super) fn write_settings(draft: &mut Draft, outbox: &Outbox<'_>, is_polling: bool) {
     let comment = match is_polling {
-        true => "A scheduled event carries its due time.",
-        false => "In poll mode, a scheduled event carries its due time. WAL mode ignores this section.",
+        true => "If the router reads a timestamp, a scheduled event carries its due time instead.",
+        false => "Keeps the due time of a scheduled event in poll mode. WAL mode ignores this section.",
     };
     draft.section("[poll]", comment);
     draft.key("due_column", &free_name(outbox.facts, "due_at"));

@@ -39,7 +39,7 @@ fn metadata_lines(listed: &Listed) -> Vec<String> {
         format!("state:      {}", listed.state),
         match &listed.reason {
             Some(reason) => format!("cause:      {}: {}", listed.cause, printable(reason)),
-            None => format!("cause:      {}: waits for an earlier entry with this key", listed.cause),
+            None => format!("cause:      {}: {}", listed.cause, super::table::default_reason(&listed.cause)),
         },
         format!(
             "added:      {} ({} ago), tried {}, last attempt {}",

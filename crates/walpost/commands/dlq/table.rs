@@ -94,8 +94,13 @@ fn wrapped(text: &str) -> Vec<String> {
     lines
 }
 
+/// Explains an entry without a reason. In poll mode, a previous relay may have marked the row as failed.
+pub(super) fn default_reason(cause: &str) -> &'static str {
+    if cause == "parked" { "waits for an earlier entry with this key" } else { "no error was recorded" }
+}
+
 fn row(entry: &Line<'_>) -> Vec<String> {
-    let reason = entry.reason.unwrap_or("waits for an earlier entry with this key");
+    let reason = entry.reason.unwrap_or(default_reason(entry.cause));
     vec![
         entry.id.to_string(),
         entry.state.to_owned(),

@@ -175,7 +175,7 @@ impl GapAnalysis {
             outbox.router.options().table_field_event_timestamp.as_deref().and_then(|name| time_column(name, &shape));
         let name = &outbox.table;
         let by = fill.by.as_deref().filter(|by| *by != BY_COMMIT).map(|by| time_column(by, &shape).ok_or(by));
-        let time = match time_source(name, by, tracked, fallback.as_ref()) {
+        let time = match time_source(name, by, tracked, fallback.as_ref(), tables::usual_time_column(&shape)) {
             Ok(time) => time,
             Err(obstacle) => {
                 self.obstacles.push(obstacle);
@@ -405,6 +405,7 @@ fn time_source(
     by: Option<Result<Time, &str>>,
     tracked: TracksCommits,
     fallback: Option<&Time>,
+    likely_column: Option<&str>,
 ) -> Result<Time, String> {
     match (by, tracked, fallback) {
         (Some(Ok(time)), _, _) => Ok(time),
@@ -416,7 +417,8 @@ fn time_source(
         (None, TracksCommits::No, Some(time)) => Ok(time.clone()),
         (None, TracksCommits::No, None) => Err(format!(
             "[fill_time_column_needed] cannot determine when the rows of {name} were committed: \
-             track_commit_timestamp is off; name the column that holds the insert time with --by COLUMN"
+             track_commit_timestamp is off; name the column that holds the insert time with --by COLUMN{}",
+            likely_column.map(|column| format!(", which is probably {column:?}")).unwrap_or_default()
         )),
     }
 }

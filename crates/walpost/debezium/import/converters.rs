@@ -94,7 +94,10 @@ fn converter(
         class: current_class_name(class.trim()).to_owned(),
         options: own.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
     };
-    match Converter::new(&choice, side) {
+    // The value of a reference is only known at run time.
+    let mut known = choice.clone();
+    known.options.retain(|(_, value)| !has_reference(value));
+    match Converter::new(&choice, side).or_else(|error| Converter::new(&known, side).map_err(|_| error)) {
         Ok(_) => {
             section.comment(&format!("{key}{origin}"));
             section.pair(&key, &literal(&choice.class));

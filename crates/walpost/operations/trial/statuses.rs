@@ -8,7 +8,8 @@ use walpost_core::internal::is_quotable;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::sample::newest_rows;
+use walpost_postgres::internal::discovery;
+use walpost_postgres::internal::sample::{is_zero_time, newest_rows};
 use walpost_postgres::poll::{Options, Statuses};
 
 use super::{MAX_LISTED, newest_first_by};
@@ -18,6 +19,9 @@ use crate::operations::status_words::{Meaning, meaning_of};
 /// If this many of the newest outcomes in a row are dead, the cause is unlikely to be in a single row.
 const DEAD_IN_A_ROW: usize = 5;
 
+const UNLISTED_REMEDY: &str = "if they must not be published, set poll.ignored_statuses; otherwise list the table's \
+                               values under [poll.statuses], and run: walpost init";
+
 /// Reports statuses that the relay ignores, and a run of dead rows.
 pub(crate) async fn findings(
     sql: &sql::Session,
@@ -25,7 +29,10 @@ pub(crate) async fn findings(
     shape: &Table,
 ) -> Result<Vec<Finding>, PostgresError> {
     let sample = StatusSample::read(sql, polled, shape).await?;
-    Ok(sample.unlisted().into_iter().chain(sample.dead_rows()).collect())
+    let unlisted = sample.unlisted();
+    let has_failed = unlisted.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
+    let older = if has_failed { None } else { sample.older_unlisted(sql, polled).await? };
+    Ok([unlisted, older, sample.zero_times(), sample.dead_rows()].into_iter().flatten().collect())
 }
 
 /// Returns the finding that stops `init`, because it would build the indexes for the wrong statuses.
@@ -45,6 +52,8 @@ struct StatusSample {
     description: String,
     /// The status of each row, the newest first.
     values: Vec<Option<String>>,
+    /// The number of rows whose time of publication is set to a zero time.
+    zero_times: usize,
 }
 
 impl StatusSample {
@@ -52,7 +61,7 @@ impl StatusSample {
         let options = polled.options.for_table(shape);
         let subject = format!("outbox {}", polled.outbox.table);
         if shape.kind_of(&options.columns.status).is_none() {
-            return Ok(Self { options, subject, description: String::new(), values: Vec::new() });
+            return Ok(Self { options, subject, description: String::new(), values: Vec::new(), zero_times: 0 });
         }
         let mut columns = vec![options.columns.status.as_str()];
         columns.extend(options.sent_flag.as_deref());
@@ -69,15 +78,41 @@ impl StatusSample {
             Some(if is_padded { value.trim_end_matches(' ') } else { value }.to_owned())
         };
         let values = sampled.rows.iter().map(status).collect();
-        Ok(Self { options, subject, description: sampled.description(), values })
+        let flags = sampled.rows.iter().filter_map(|row| row.get(1)?.as_deref());
+        let zero_times = flags.filter(|flag| is_zero_time(flag)).count();
+        Ok(Self { options, subject, description: sampled.description(), values, zero_times })
+    }
+
+    fn is_listed(&self, value: &String) -> bool {
+        let Statuses { pending, processing, sent, dead, .. } = &self.options.statuses;
+        [pending, processing, sent, dead].contains(&value) || self.options.ignored_statuses.contains(value)
+    }
+
+    fn zero_times(&self) -> Option<Finding> {
+        let column = self.options.sent_flag.as_ref().filter(|_| self.zero_times > 0)?;
+        let message = format!(
+            "[poll_zero_time] the relay ignores {} of {}, because \"{column}\" holds a zero time instead of NULL",
+            self.zero_times, self.description
+        );
+        Some(Finding::error(&self.subject, message, "make the application write NULL, and update those rows"))
+    }
+
+    /// Looks at the start of the table too, where rows that are never published or pruned collect.
+    async fn older_unlisted(&self, sql: &sql::Session, polled: Polled<'_>) -> Result<Option<Finding>, PostgresError> {
+        if self.values.is_empty() || self.options.sent_flag.is_some() {
+            return Ok(None);
+        }
+        let mut values = discovery::values(sql, &polled.outbox.table, &self.options.columns.status).await?.used;
+        values.retain(|value| !self.is_listed(value) && !is_finished(value));
+        let names: Vec<String> = values.iter().take(MAX_LISTED).map(|value| shown(Some(value))).collect();
+        let message =
+            format!("[poll_status_unlisted] the relay ignores older rows, whose status is {}", names.join(" or "));
+        Ok((!names.is_empty()).then(|| Finding::error(&self.subject, message, UNLISTED_REMEDY)))
     }
 
     /// Returns the status of each row for which the configuration does not list it.
     fn unlisted_values(&self) -> Vec<Option<&str>> {
-        let Statuses { pending, processing, sent, dead, .. } = &self.options.statuses;
-        let is_listed = |value: &String| {
-            [pending, processing, sent, dead].contains(&value) || self.options.ignored_statuses.contains(value)
-        };
+        let is_listed = |value: &String| self.is_listed(value);
         self.values.iter().filter(|value| !value.as_ref().is_some_and(is_listed)).map(Option::as_deref).collect()
     }
 
@@ -94,7 +129,6 @@ impl StatusSample {
         if unlisted.is_empty() {
             return None;
         }
-        let is_finished = |value: &str| matches!(meaning_of(value, false), Meaning::Sent | Meaning::Skipped);
         let are_all_finished = unlisted.iter().all(|value| value.is_some_and(is_finished));
         let severity = if are_all_finished && !self.is_misconfigured() { Severity::Warning } else { Severity::Error };
         let names: BTreeSet<String> = unlisted.iter().copied().map(shown).collect();
@@ -105,9 +139,7 @@ impl StatusSample {
             self.description,
             names.join(" or ")
         );
-        let remedy = "if they must not be published, set poll.ignored_statuses; otherwise list the table's values under \
-                      [poll.statuses], and run: walpost init";
-        Some(Finding::new(severity, &self.subject, message, remedy))
+        Some(Finding::new(severity, &self.subject, message, UNLISTED_REMEDY))
     }
 
     /// Reports that several rows are dead, and that the table shows no published row after them.
@@ -126,6 +158,10 @@ impl StatusSample {
         );
         Some(Finding::warning(&self.subject, message, "to see why, run: walpost dlq list"))
     }
+}
+
+fn is_finished(status: &str) -> bool {
+    matches!(meaning_of(status, false), Meaning::Sent | Meaning::Skipped)
 }
 
 fn shown(value: Option<&str>) -> String {

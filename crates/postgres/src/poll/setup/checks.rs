@@ -150,7 +150,10 @@ pub(super) async fn statuses(
         plan.error(
             outbox,
             &format!("[poll_status_invalid] the type or a constraint of column \"{name}\" rejects the value {value:?}"),
-            &format!("set {key} under [poll.statuses] to a value that the column accepts{alternative}"),
+            &format!(
+                "set {key} under [poll.statuses] to a value that the column accepts{alternative}, or allow \
+                 {literal} in its CHECK constraint or type"
+            ),
         );
     }
     Ok(())

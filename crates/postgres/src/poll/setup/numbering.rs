@@ -17,7 +17,8 @@ pub(super) fn add_id(plan: &mut Plan, outbox: &Outbox, options: &Options, shape:
     let Some(time) = &options.order_column else {
         let message = "[poll_rows_unordered] the table has no time column, so its rows are numbered in physical order, \
                        which can reorder the unsent events of a key";
-        let remedy = "set time_column in [[outbox]], or let the old relay publish those rows first";
+        let remedy =
+            "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first";
         plan.findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
         return false;
     };

@@ -167,3 +167,11 @@ fn decoded_messages_become_outboxes_with_a_prefix() {
         assert_valid(&imported);
     }
 }
+
+#[test]
+fn converter_option_may_be_a_variable() {
+    let plain = service("confluentinc/cp-kafka-connect", &variables("      NAME: VALUE"));
+    let with_variable = plain.replace("false", "${SCHEMAS:-false}");
+    assert!(import(&[CONNECTOR, &with_variable]).toml.contains("SCHEMAS:-false"));
+    assert_eq!(settings(&[CONNECTOR, &with_variable]), settings(&[CONNECTOR, &plain]));
+}

@@ -1,4 +1,4 @@
-//! Opens an archive file. The fuzz target includes this file and `encryption.rs`, so they use nothing else of the crate.
+//! Opens an archive file. The fuzz target includes this file and `encryption.rs`, so they use no other module.
 
 use std::io::{BufRead, BufReader, Read};
 
