@@ -161,7 +161,8 @@ fn check(steps: &mut Steps) -> Result<()> {
     steps.step("clippy without Kafka", || clippy(&["--no-default-features", "--lib", "--bench", "hot_path"]))?;
     steps.step("documentation", || {
         // `--examples` has the same effect here as the benchmark above.
-        let arguments = ["doc", "--quiet", "--locked", "--workspace", "--no-deps", "--lib", "--bins", "--examples"];
+        let targets = ["--lib", "--bin=xtask", "--bin=shop", "--examples"];
+        let arguments = [&["doc", "--quiet", "--locked", "--workspace", "--no-deps"][..], &targets].concat();
         run_cargo(&arguments, &[("RUSTDOCFLAGS", "-D warnings")])
     })?;
     steps.step("public items", public_items::check)?;
