@@ -94,18 +94,33 @@ pub async fn serial_column(session: &Session, table: &TableName) -> Result<Optio
 /// # Errors
 /// The session has ended.
 pub async fn values(session: &Session, table: &TableName, column: &str) -> Result<Values, Error> {
-    let texts = |rows: &[Row]| rows.iter().map(|row| field(row, "value")).collect::<Result<Vec<String>, Error>>();
     let constraints = texts(&session.query(CONSTRAINTS, &[&table.schema, &table.table, &column]).await?)?;
+    Ok(Values { used: first_values(session, table, column, MAX_ROWS).await?, constraints })
+}
+
+/// Returns the most common values of a column in the table's first rows, or none if the server refuses the read.
+///
+/// # Errors
+/// The session has ended.
+pub async fn first_values(
+    session: &Session,
+    table: &TableName,
+    column: &str,
+    rows: usize,
+) -> Result<Vec<String>, Error> {
     let query = format!(
-        "SELECT value FROM (SELECT {}::text AS value FROM {} LIMIT {MAX_ROWS}) AS first_rows
+        "SELECT value FROM (SELECT {}::text AS value FROM {} LIMIT {rows}) AS first_rows
          WHERE value IS NOT NULL GROUP BY value ORDER BY count(*) DESC, value LIMIT {MAX_VALUES}",
         quote_identifier(column),
         quote_table(table)
     );
-    let used = match session.query(&query, &[]).await {
-        Ok(rows) => texts(&rows)?,
-        Err(error) if error.sqlstate().is_some() && !session.is_closed() => Vec::new(),
-        Err(error) => return Err(error),
-    };
-    Ok(Values { used, constraints })
+    match session.query(&query, &[]).await {
+        Ok(rows) => texts(&rows),
+        Err(error) if error.sqlstate().is_some() && !session.is_closed() => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn texts(rows: &[Row]) -> Result<Vec<String>, Error> {
+    rows.iter().map(|row| field(row, "value")).collect()
 }

@@ -19,6 +19,9 @@ use crate::operations::status_words::{Meaning, meaning_of};
 /// If this many of the newest outcomes in a row are dead, the cause is unlikely to be in a single row.
 const DEAD_IN_A_ROW: usize = 5;
 
+/// The number of rows to read at the start of the table. A running relay does that once a minute.
+const FIRST_ROWS: usize = 1000;
+
 const UNLISTED_REMEDY: &str = "if they must not be published, set poll.ignored_statuses; otherwise list the table's \
                                values under [poll.statuses], and run: walpost init";
 
@@ -102,7 +105,8 @@ impl StatusSample {
         if self.values.is_empty() || self.options.sent_flag.is_some() {
             return Ok(None);
         }
-        let mut values = discovery::values(sql, &polled.outbox.table, &self.options.columns.status).await?.used;
+        let column = &self.options.columns.status;
+        let mut values = discovery::first_values(sql, &polled.outbox.table, column, FIRST_ROWS).await?;
         values.retain(|value| !self.is_listed(value) && !is_finished(value));
         let names: Vec<String> = values.iter().take(MAX_LISTED).map(|value| shown(Some(value))).collect();
         let message =
