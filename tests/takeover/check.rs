@@ -61,6 +61,29 @@ fn wrong_kafka_password_fails_the_probe_until_its_file_is_corrected() {
 }
 
 #[test]
+fn exactly_once_standby_outlasts_a_rejected_kafka_login() {
+    let mut rig = Rig::with_tables_on(shared_postgres(), guarded_kafka().endpoint(), "check_once", &["public.outbox"]);
+    rig.keep_all_in_kafka();
+    rig.init();
+    let active = rig.start_streaming();
+    let password = rig.walpost.folder().join("password");
+    fs::write(&password, "pearl-of-kafka\n").unwrap();
+    log_in(&mut rig, "walpost", "SCRAM-SHA-512", &format!("${{file:{}}}", password.display()));
+    check_often(&mut rig);
+    let standby = rig.start();
+    wait_until_passed(&standby);
+    fs::write(&password, "too early\n").unwrap();
+    wait_until_failed(&standby, "broker", "[kafka_login_failed]");
+    standby.wait_for_log("[reconnecting]", LIMIT).unwrap();
+
+    fs::write(&password, "pearl-of-kafka\n").unwrap();
+    active.stop(LIMIT).unwrap().assert_success();
+    wait_until_ready(&standby);
+    rig.insert("key", 0, 3);
+    rig.assert_delivered(Repeats::Forbidden);
+}
+
+#[test]
 fn standby_that_loses_its_postgres_login_reports_that_and_no_lag() {
     let (mut rig, role) = guarded("check_postgres");
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());

@@ -344,7 +344,8 @@ impl Supervisor {
     /// Classifies a checkpoint store error. A store that worked before may come back, but one that never worked needs
     /// an operator.
     pub(super) fn classify_store_error(&self, error: checkpoint::Error) -> AttemptEnd {
-        if self.has_streamed && !error.is_retried() && error.is_retried_while_streaming() {
+        let has_worked = self.has_streamed || (self.is_standby() && !self.has_taken_slot);
+        if has_worked && !error.is_retried() && error.is_retried_while_streaming() {
             return AttemptEnd::CheckpointUnavailable(error);
         }
         AttemptEnd::Checkpoint(error)

@@ -171,7 +171,9 @@ impl Supervisor {
     pub(super) fn renew_unused_sink(&mut self) {
         let is_unused = self.is_standby() && !self.has_taken_slot;
         self.has_taken_slot = true;
+        // A transactional sink renews its client when it opens, and holds the DLQ index that the standby has built.
         if is_unused
+            && !self.sink.is_transactional()
             && matches!(self.settings.sink(), Sink::Kafka(_))
             && let Ok(sink) = AnySink::open(&self.settings)
         {
