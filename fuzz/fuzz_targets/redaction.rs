@@ -3,19 +3,43 @@
 
 use libfuzzer_sys::fuzz_target;
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde_json::{Value, json};
 use walpost_events::redact::{Action, MASK, Path, Redactor};
 
-/// Masks every member `e` of a parsed payload, as an independent implementation of `$..e`.
+/// Masks every member `e` of a parsed payload, as an independent implementation of `$..e`. For display, a rule ignores
+/// case and separators.
 fn mask(value: &mut Value) {
     match value {
-        Value::Object(members) => members.iter_mut().for_each(|(name, value)| match name == "e" && !value.is_null() {
-            true => *value = MASK.into(),
-            false => mask(value),
-        }),
+        Value::Object(members) => {
+            for (name, value) in members {
+                let letters = name.replace(|character: char| !character.is_alphanumeric(), "");
+                if letters.eq_ignore_ascii_case("e") && !value.is_null() { *value = MASK.into() } else { mask(value) }
+            }
+        }
         Value::Array(elements) => elements.iter_mut().for_each(mask),
         _ => {}
     }
+}
+
+/// Parses JSON, and also the JSON inside its strings, which `..` searches too.
+fn parse(text: &[u8]) -> Option<Value> {
+    let mut value = serde_json::from_slice(text).ok()?;
+    parse_strings(&mut value)?;
+    Some(value)
+}
+
+fn parse_strings(value: &mut Value) -> Option<()> {
+    match value {
+        Value::Object(members) => members.values_mut().try_for_each(parse_strings)?,
+        Value::Array(elements) => elements.iter_mut().try_for_each(parse_strings)?,
+        Value::String(text) if is_document(text) => *value = json!({ "string": parse(text.as_bytes())? }),
+        _ => {}
+    }
+    Some(())
+}
+
+fn is_document(text: &str) -> bool {
+    text.trim_start().starts_with(['{', '[', '"']) && serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
 fuzz_target!(|data: &str| {
@@ -24,11 +48,11 @@ fuzz_target!(|data: &str| {
     let redactor = Redactor::new(vec![(parsed, Action::Mask)], Vec::new());
     let Ok(masked) = redactor.masked(payload.as_bytes()) else { return };
     assert!(serde_json::from_slice::<IgnoredAny>(&masked).is_ok());
-    if let Ok(mut expected) = serde_json::from_str::<Value>(payload)
+    if let Some(mut expected) = parse(payload.as_bytes())
         && path == "$..e"
         && !payload.contains("serde_json")
     {
         mask(&mut expected);
-        assert_eq!(serde_json::from_slice::<Value>(&masked).ok(), Some(expected));
+        assert_eq!(parse(&masked), Some(expected));
     }
 });
