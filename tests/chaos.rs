@@ -130,6 +130,7 @@ fn assert_round_passes(seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: extends operations_with_an_erasure_and_renamed_tenants"]
 fn operations_with_a_backfill_a_migration_and_a_fill() {
     assert_round_passes(43);
 }

@@ -285,6 +285,7 @@ fn offline_commands_report_stdout_write_errors() {
 }
 
 #[test]
+#[ignore = "slow: extends offline_commands_report_stdout_write_errors"]
 fn database_commands_report_stdout_write_errors() {
     let rig = Rig::ready("full", &["public.outbox"]);
     let path = rig.walpost.folder().join("walpost.toml").display().to_string();

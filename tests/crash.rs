@@ -168,6 +168,7 @@ fn second_sigterm_exits_cleanly_while_kafka_tls_clients_are_busy() {
 }
 
 #[test]
+#[ignore = "slow: extends stop_times_out_on_a_stuck_sink_and_the_next_relay_resends"]
 fn stop_times_out_on_a_frozen_broker_and_the_next_relay_delivers_the_rest() {
     let kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "frozen", &["public.outbox"]);

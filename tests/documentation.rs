@@ -290,9 +290,11 @@ fn flags(command: &str) -> impl Iterator<Item = &str> {
 fn documented_commands_and_flags_exist() {
     let commands = invocations("walpost");
     assert!(commands.len() > 8, "{commands:?}");
+    let mut pages = std::collections::BTreeMap::new();
     for (path, command) in commands {
         let words: Vec<&str> = command.split_whitespace().take_while(is_subcommand).collect();
-        let help = help(&words).unwrap_or_else(|| panic!("{}: walpost {command}", path.display()));
+        let page = pages.entry(words.join(" ")).or_insert_with(|| help(&words));
+        let help = page.as_ref().unwrap_or_else(|| panic!("{}: walpost {command}", path.display()));
         for flag in flags(&command) {
             assert!(help.contains(flag), "{}: walpost {command}: {flag}", path.display());
         }

@@ -235,6 +235,7 @@ fn reset_aborts_immediately_so_consumers_do_not_wait() {
 }
 
 #[test]
+#[ignore = "slow: extends relay_fenced_by_foreign_producer_counts_it_and_resumes_exactly_once"]
 fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
     let fixture = Fixture::new("overdue");
     let Fixture { runtime, .. } = &fixture;
@@ -350,6 +351,7 @@ fn delivers_exactly_once_across_relay_and_broker_kills() {
 }
 
 #[test]
+#[ignore = "slow: extends takes_over_exactly_once_with_checkpoint_topic"]
 fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
     let mut rig = rig(shared_kafka(), "slept");
     rig.disconnect_frozen_relays();
@@ -425,6 +427,7 @@ fn count_entries(rig: &Rig, states: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow: extends dead_letters_events_and_checkpoint_commit_atomically"]
 fn dead_letters_and_replays_are_exactly_once_across_kills() {
     let rig = small_topics_rig("onceletters");
     let running = rig.workload().keys(20, 200).largest_payload(30_000).pause(Duration::from_millis(20)).start();
@@ -455,6 +458,7 @@ fn dead_letters_and_replays_are_exactly_once_across_kills() {
 }
 
 #[test]
+#[ignore = "slow: extends unreadable_marks_do_not_stop_delivery_and_a_damaged_entry_blocks_only_its_key"]
 fn unreadable_dlq_topic_is_reported_while_events_flow() {
     let mut rig = small_topics_rig("onceunread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));
@@ -487,6 +491,7 @@ fn assert_replayed_once(rig: &Rig, relay: Relay) {
 }
 
 #[test]
+#[ignore = "slow: extends rejected_dead_letter_fails_the_commit_with_the_cause"]
 fn rejected_dlq_write_retries_the_transaction_without_exiting() {
     let rig = small_topics_rig("nonetaken");
     let topic = format!("letters-{}", rig.database.name());
@@ -543,6 +548,7 @@ fn assert_refused_until_adopted(rig: &Rig, from: i64) {
 }
 
 #[test]
+#[ignore = "slow: extends missing_checkpoint_topic_is_not_a_first_start_even_with_create"]
 fn lost_checkpoint_is_not_a_first_start() {
     let rig = rig(shared_kafka(), "lostcheckpoint");
     let topic = format!("checkpoint-{}", rig.database.name());

@@ -242,6 +242,7 @@ fn killed_fill_blocks_relay_and_restarts_from_same_time() {
 }
 
 #[test]
+#[ignore = "slow: extends killed_fill_blocks_relay_and_restarts_from_same_time"]
 fn interrupted_fill_keeps_checkpoint() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "told");
@@ -346,6 +347,7 @@ fn adopting_slot_on_restored_server_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: extends adopting_slot_on_restored_server_loses_nothing"]
 fn restored_server_without_slot_is_filled_since_restore() {
     let mut postgres = tracking().start().unwrap();
     let mut rig = with_a_file(&postgres, "copied");

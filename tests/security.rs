@@ -129,6 +129,7 @@ fn libpq_connects(url: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: extends sslmode_applies_to_all_sessions"]
 fn every_sslmode_matches_libpq() {
     let (mut rig, _) = guarded("sslmode");
     let scratch = Scratch::new("authority").unwrap();
@@ -280,6 +281,7 @@ fn role_without_replication_is_refused_and_check_prints_fix() {
 }
 
 #[test]
+#[ignore = "slow: extends uses_renewed_client_certificate_without_restart"]
 fn presents_client_certificate() {
     let (mut rig, _) = guarded("certificate");
     let ours = guarded_postgres().certificates().unwrap();

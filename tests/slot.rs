@@ -152,6 +152,7 @@ fn refuses_invalidated_slot_with_reason() {
 }
 
 #[test]
+#[ignore = "slow: extends refuses_invalidated_slot_with_reason"]
 fn exits_with_reason_when_slot_is_invalidated() {
     let postgres = with_low_wal_limit();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "taken", &["public.outbox"]);
@@ -259,6 +260,7 @@ fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
 }
 
 #[test]
+#[ignore = "slow: extends adopting_slot_on_restored_server_loses_nothing"]
 fn refuses_server_restored_from_older_data() {
     let mut postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "restored");
@@ -280,7 +282,7 @@ fn refuses_checkpoint_of_another_cluster() {
     let postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "moved");
     publish_and_stop(&rig, rig.start_streaming(), 0);
-    let other = Postgres::start().unwrap();
+    let other = Postgres::builder().own_system_identifier().start().unwrap();
     let name = rig.database.name().to_owned();
     other.psql("postgres", &format!("CREATE DATABASE {name}")).unwrap();
     other

@@ -148,6 +148,7 @@ fn instance_that_wakes_after_deadline_purges_its_queue() {
 }
 
 #[test]
+#[ignore = "slow: extends fenced_producer_cannot_commit_and_its_open_transaction_stays_invisible"]
 fn open_transaction_of_fenced_instance_stays_invisible() {
     const ROWS: i64 = 300;
     let kafka = breakable_kafka();

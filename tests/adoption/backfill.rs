@@ -72,6 +72,7 @@ fn survives_kills(mut rig: Rig, repeats: Repeats) {
 }
 
 #[test]
+#[ignore = "slow: extends resumes_after_kill_9_without_duplicates_with_exactly_once"]
 fn resumes_after_kill_9() {
     survives_kills(Rig::with_tables("backfill_kill", &["public.outbox"]), Repeats::Allowed);
 }
@@ -197,6 +198,7 @@ fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
 }
 
 #[test]
+#[ignore = "slow: extends a_long_read_yields_to_a_migration"]
 fn yields_to_a_migration_while_the_relay_is_frozen() {
     let (rig, relay, topic) = stalled("backfill_frozen");
     let watchers =

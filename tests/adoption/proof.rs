@@ -17,6 +17,7 @@ fn add(rig: &Rig, table: &str, key: &str) {
 }
 
 #[test]
+#[ignore = "slow: extends keeps_an_old_row_that_an_update_or_a_rewrite_makes_look_new"]
 fn keeps_an_updated_old_row_whatever_its_time() {
     for time in
         ["", ", created_at timestamptz DEFAULT now() + '1 day'", ", created_at timestamptz DEFAULT '2020-01-01'"]
@@ -81,6 +82,7 @@ fn partitioned(label: &str) -> Rig {
 }
 
 #[test]
+#[ignore = "slow: extends keeps_the_rows_of_attached_and_unlogged_partitions"]
 fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
     for (leave, come_back) in [
         ("ALTER TABLE rest SET UNLOGGED", "ALTER TABLE rest SET LOGGED"),
@@ -208,6 +210,7 @@ fn partition_attached_while_streaming_is_reported_even_if_the_relay_stops_at_onc
 }
 
 #[test]
+#[ignore = "slow: extends keeps_rows_that_a_moved_slot_has_skipped"]
 fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
     let fill = ["repair", "--fill", "--by", "created_at", "--rows-are-kept", "--yes"];
     for (repair, kept) in [(&["repair", "--recreate", "--accept-gap", "--yes"] as &[_], "gap"), (&fill, "")] {

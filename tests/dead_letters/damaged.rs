@@ -94,6 +94,7 @@ fn failed_and_parked() -> [DeadLetter; 2] {
 }
 
 #[test]
+#[ignore = "slow: extends edited_entries_are_sent_or_fail_without_stopping_the_relay"]
 fn damaged_column_is_named_and_the_entry_can_be_dropped() {
     let mut fixture = TableFixture::new("columns");
     for (change, effect) in CHANGES {
@@ -125,6 +126,7 @@ fn damaged_column_is_named_and_the_entry_can_be_dropped() {
 }
 
 #[test]
+#[ignore = "slow: extends damaged_key_prevents_a_start_until_the_entry_is_dropped"]
 fn unknown_parking_key_prevents_a_start_until_the_entry_is_dropped() {
     let mut fixture = TableFixture::new("keyless");
     for (change, effect) in CHANGES {

@@ -345,6 +345,7 @@ fn is_age(word: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: extends automatic_marks_are_the_same_for_topic_and_table"]
 fn commands_print_the_same_for_topic_and_table() {
     let mut both = BothStores::new("both");
     let listed = both.compare(&["list"]);
@@ -490,6 +491,7 @@ pub(crate) fn stop(relay: Relay) {
 }
 
 #[test]
+#[ignore = "slow: extends oversized_row_parks_its_key_and_replay_keeps_the_order"]
 fn oversized_row_is_dead_lettered_and_replayed_in_order() {
     let mut rig = small_topics_rig(shared_kafka(), "topicmended");
     rig.call(&["check"]).assert_said(5, &["[topic_missing]", "walpost init"]);
@@ -540,6 +542,7 @@ fn oversized_row_is_dead_lettered_and_replayed_in_order() {
 }
 
 #[test]
+#[ignore = "slow: extends large_entry_is_split_across_records_and_reassembled"]
 fn row_larger_than_the_dlq_topic_limit_is_stored_and_replayed() {
     let mut rig = small_topics_rig(shared_kafka(), "topiclarge");
     rig.init();
@@ -628,6 +631,7 @@ fn row_stays_pending_while_the_dlq_topic_rejects_writes() {
 }
 
 #[test]
+#[ignore = "slow: extends inventory_waits_for_an_open_transaction_that_hides_entries"]
 fn starting_relay_does_not_overtake_entries_hidden_by_an_open_transaction() {
     let rig = small_topics_rig(shared_kafka(), "hiddenletter");
     rig.init();

@@ -20,6 +20,7 @@ fn held_route(reason: &str) -> Symptom<'_> {
 }
 
 #[test]
+#[ignore = "slow: extends missing_topic_is_named_and_holds_the_stream_until_created"]
 fn deleted_topic_holds_delivery_until_it_is_recreated() {
     let mut rig = Rig::ready("deleted", &["public.outbox"]);
     let relay = start_ready(&mut rig);

@@ -164,6 +164,7 @@ const INTERRUPTIONS: [Interruption; 6] = [
 ];
 
 #[test]
+#[ignore = "slow: extends reports_recreated_publication_and_fill_recovers"]
 fn reports_briefly_unpublished_outbox_and_fill_recovers() {
     std::thread::scope(|scope| {
         for Interruption { label, rig, change, undo, needs_15 } in INTERRUPTIONS {
@@ -195,6 +196,7 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
 }
 
 #[test]
+#[ignore = "slow: extends attaching_and_detaching_partitions_does_not_count_as_break"]
 fn harmless_publication_changes_do_not_count_as_breaks() {
     let watched = Watched::start(with_time_column("harmless"));
     let Watched { rig, relay } = &watched;

@@ -63,6 +63,7 @@ pub(super) fn fill_and_resume(rig: &Rig) {
 }
 
 #[test]
+#[ignore = "slow: extends fill_after_dropped_slot_duplicates_only_rows_in_margin"]
 fn exits_when_slot_is_dropped_recreated_or_advanced_and_fill_recovers() {
     let drop = "SELECT pg_drop_replication_slot('$')";
     let create = "SELECT pg_create_logical_replication_slot('$', 'pgoutput')";

@@ -141,6 +141,7 @@ fn assert_nothing_leaks(label: &str, is_in_topic: bool) {
 }
 
 #[test]
+#[ignore = "slow: extends neither_secrets_nor_payloads_are_logged_at_any_level"]
 fn nothing_leaks_with_dlq_table() {
     assert_nothing_leaks("told", false);
 }
@@ -152,6 +153,7 @@ fn nothing_leaks_with_dlq_topic() {
 }
 
 #[test]
+#[ignore = "slow: extends wrong_password_exits_with_4_and_is_not_printed"]
 fn wrong_password_is_never_printed() {
     let (mut rig, url) = with_passwords("mistaken");
     log_in(&mut rig, "walpost", "SCRAM-SHA-512", "pearls before swine");

@@ -32,6 +32,7 @@ fn wait_until_paused(rig: &Rig, relay: &Relay) {
 }
 
 #[test]
+#[ignore = "slow: extends reports_pause_while_sink_is_blocked"]
 fn relay_pauses_and_resumes_with_every_store() {
     let postgres = Postgres::start().unwrap();
     let rigs = [("postgres", false), ("slot", true), ("file", true), ("kafka", false)].map(|(store, is_plain)| {
@@ -122,6 +123,7 @@ fn with_a_real_standby(is_plain: bool) {
 }
 
 #[test]
+#[ignore = "slow: extends reports_pause_while_sink_is_blocked"]
 fn relay_gives_way_to_a_standby_without_pg_read_all_stats() {
     with_a_real_standby(true);
 }

@@ -261,8 +261,6 @@ impl Stop {
 fn spawn(layout: &Layout, account: Option<&Account>, lifetime: Lifetime) -> Result<Process> {
     let mut command = command(layout.programs.join("postgres"), lifetime, account);
     command.arg("-D").arg(&layout.data).current_dir("/");
-    // Tests start thousands of short-lived backends, which spend much of their time growing the heap page by page.
-    command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=4194304");
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)
 }
@@ -358,7 +356,7 @@ mod tests {
 
     #[test]
     fn copy_keeps_system_identifier() {
-        let mut original = Postgres::start().unwrap();
+        let mut original = Postgres::builder().own_system_identifier().start().unwrap();
         let system = "SELECT system_identifier FROM pg_control_system()";
         let identifier = original.psql("postgres", system).unwrap();
         original.stop(Stop::Fast, Duration::from_secs(20)).unwrap();

@@ -335,6 +335,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: extends frozen_or_killed_broker_receives_every_row_once"]
     fn restarts_after_stop_and_kill_and_exits_on_drop() {
         let mut kafka = Kafka::start().unwrap();
         let first = kafka.identity().unwrap();

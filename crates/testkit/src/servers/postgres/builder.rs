@@ -5,13 +5,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use super::{Layout, Postgres, PostgresEndpoint, SERVER, spawn, wait_until_ready};
 use crate::servers::account::Account;
 use crate::servers::daemon::{self, Daemon};
 use crate::servers::install::{install_dependencies, postgres_programs};
 use crate::servers::process::{Lifetime, Signal, command, run};
-use crate::servers::scratch::{ServerDir, write_file};
+use crate::servers::scratch::{Scratch, ServerDir, write_file};
 use crate::servers::{Certificates, Error, Need, Result, ports};
 
 /// Default settings, with limits high enough that tests do not hit them.
@@ -75,6 +76,7 @@ pub struct PostgresBuilder {
     tls: bool,
     original: Option<PathBuf>,
     is_standby: bool,
+    has_own_identifier: bool,
     kept: Option<PathBuf>,
 }
 
@@ -89,6 +91,7 @@ impl Default for PostgresBuilder {
             tls: false,
             original: None,
             is_standby: false,
+            has_own_identifier: false,
             kept: None,
         }
     }
@@ -134,6 +137,13 @@ impl PostgresBuilder {
     #[must_use]
     pub fn programs(mut self, dir: &Path) -> Self {
         self.programs = Some(dir.to_owned());
+        self
+    }
+
+    /// Gives the server its own system identifier. Otherwise it may be a copy of the same template as other servers.
+    #[must_use]
+    pub fn own_system_identifier(mut self) -> Self {
+        self.has_own_identifier = true;
         self
     }
 
@@ -195,9 +205,7 @@ impl PostgresBuilder {
 
     fn make_data(&self, layout: &Layout, dir: &Path, account: Option<&Account>) -> Result<()> {
         if let Some(original) = &self.original {
-            let mut copy = Command::new("cp");
-            copy.arg("-a").arg(original).arg(&layout.data);
-            run(copy, "cp -a of a data directory")?;
+            copy_data(original, &layout.data)?;
             if self.is_standby {
                 write_file(&layout.data.join("standby.signal"), "")?;
                 // Omit the slots, as a base backup does. A local slot with the same name would block slot
@@ -208,6 +216,30 @@ impl PostgresBuilder {
             }
             return Ok(());
         }
+        if self.has_own_identifier || self.programs.is_some() || self.authentication != Authentication::Trust {
+            return self.initdb(layout, dir, account);
+        }
+        copy_data(&self.template(account)?, &layout.data)
+    }
+
+    /// Returns an unused data directory. `initdb` runs once per process, because it is much slower than a copy.
+    fn template(&self, account: Option<&Account>) -> Result<PathBuf> {
+        static TEMPLATE: Mutex<Option<Scratch>> = Mutex::new(None);
+        let mut template = TEMPLATE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(scratch) = template.as_ref() {
+            return Ok(self.layout(scratch.path())?.data);
+        }
+        let scratch = Scratch::new("template")?;
+        if let Some(account) = account {
+            account.make_owner_of(scratch.path())?;
+        }
+        let layout = self.layout(scratch.path())?;
+        self.initdb(&layout, scratch.path(), account)?;
+        *template = Some(scratch);
+        Ok(layout.data)
+    }
+
+    fn initdb(&self, layout: &Layout, dir: &Path, account: Option<&Account>) -> Result<()> {
         let mut initdb = command(layout.programs.join("initdb"), Lifetime::Dependent, account);
         initdb.args(["--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync"]).current_dir("/");
         initdb.arg("--auth").arg(self.authentication.method()).arg("--pgdata").arg(&layout.data);
@@ -288,6 +320,12 @@ impl PostgresBuilder {
         let lines: Vec<String> = self.hba.iter().cloned().chain(defaults).collect();
         lines.join("\n") + "\n"
     }
+}
+
+fn copy_data(from: &Path, to: &Path) -> Result<()> {
+    let mut copy = Command::new("cp");
+    copy.arg("-a").arg(from).arg(to);
+    run(copy, "cp -a of a data directory").map(drop)
 }
 
 /// Checks the PostgreSQL installation once per process instead of once per server.
