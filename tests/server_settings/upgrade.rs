@@ -23,7 +23,8 @@ fn pg_upgrade(old: &Postgres, new: &Postgres) {
 #[test]
 #[ignore = "slow: runs pg_upgrade"]
 fn documented_upgrade_steps_cause_no_loss_or_duplicates() {
-    let (mut old, mut new) = (Postgres::start().unwrap(), Postgres::start().unwrap());
+    let mut old = Postgres::start().unwrap();
+    let mut new = Postgres::builder().own_system_identifier().start().unwrap();
     let mut rig = Rig::ready_on(old.endpoint(), shared_kafka(), "upgrade", &["public.outbox"]);
     let name = rig.database.name().to_owned();
     rig.insert("before", 0, 10);
