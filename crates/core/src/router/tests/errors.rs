@@ -186,8 +186,15 @@ fn any_type() -> impl Strategy<Value = u32> {
 proptest! {
     #[test]
     fn routing_never_panics_and_passes_text_as_frame_slices(
-        cells in proptest::collection::vec((any_type(), any_cell()), 6),
+        mut cells in proptest::collection::vec((any_type(), any_cell()), 6),
+        is_routable: bool,
     ) {
+        // A wholly random row hardly ever becomes a record.
+        if is_routable {
+            for (index, type_id, text) in [(0, UUID, U), (1, TEXT, "Order"), (4, INT8, "5"), (5, INT4, "1")] {
+                cells[index] = (type_id, Some(text.into()));
+            }
+        }
         let names = ["id", "aggregatetype", "aggregateid", "payload", "at", "part"];
         let fields: Vec<Field<'_>> = names.iter().zip(&cells).map(|(name, cell)| (*name, cell.0, None)).collect();
         let frame: Bytes = cells.iter().filter_map(|cell| cell.1.clone()).flatten().collect();
@@ -207,8 +214,12 @@ proptest! {
         if let Ok(Routed::Record(record)) = router.route(&mut binding, &event(&tuple, &frame)) {
             for (index, part) in [(2, &record.key), (3, &record.value), (2, &record.headers[1].value)] {
                 let (type_id, input) = &cells[index];
+                // Other types are converted, as the recorded cases show: a numeric becomes a struct, for example.
+                if ![TEXT, JSON, BPCHAR, VARCHAR, UUID, JSONB, ENUM].contains(type_id) {
+                    continue;
+                }
                 prop_assert_eq!(part.is_none(), input.is_none());
-                if let (Some(part), Some(input), false) = (part, input, [BOOL, BYTEA].contains(type_id)) {
+                if let (Some(part), Some(input)) = (part, input) {
                     prop_assert_eq!(&part[..], &input[..]);
                     prop_assert!(part.is_empty() || frame.as_ptr_range().contains(&part.as_ptr()));
                 }
