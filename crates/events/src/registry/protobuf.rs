@@ -1,6 +1,7 @@
 //! Encodes JSON as a Protobuf message, by the canonical JSON mapping.
 
 mod inspect;
+mod versions;
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,7 @@ impl Encoder {
         // Of several versions of one file, the first is used.
         let mut sources: BTreeMap<_, _> = references.iter().rev().cloned().collect();
         sources.insert(ROOT.to_owned(), text.to_owned());
-        if sources.values().any(|text| nesting(text) > MAX_NESTING) {
+        if nesting(text) > MAX_NESTING || references.iter().any(|(_, text)| nesting(text) > MAX_NESTING) {
             return Err(format!("it has more than {MAX_NESTING} levels of nesting"));
         }
         let mut compiler = Compiler::with_file_resolver(Sources(sources));
@@ -92,6 +93,7 @@ impl Encoder {
         if messages.is_empty() {
             return Err("it defines no message".to_owned());
         }
+        versions::check(references, messages.iter().map(|message| message.descriptor.clone()).collect())?;
         Ok(Self { messages })
     }
 

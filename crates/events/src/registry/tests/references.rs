@@ -75,3 +75,29 @@ fn json_reference_may_be_relative_to_another_reference() {
     let encoder = compile("JSON", r#"{"items": {"$ref": "common/a.json"}}"#, &references).unwrap();
     assert!(encoder.encode(b"[1]", "").is_ok() && encoder.encode(b"[true]", "").is_err());
 }
+
+#[test]
+fn versions_of_a_protobuf_import_must_agree_on_the_wire() {
+    let first = r#"syntax = "proto3"; package lib; message Unused { int32 x = 1; }
+        message M { int32 a = 1; State s = 2; map<string, float> m = 3; enum State { NEW = 0; PAID = 1; } }"#;
+    let schema = r#"syntax = "proto3"; import "lib.proto"; message Event { lib.M m = 1; }"#;
+    for (old, new, conflict) in [
+        ("int32 a = 1;", "int64 renamed = 1; string added = 9;", None),
+        ("State s", ".lib.M.State s", None),
+        ("PAID = 1;", "PAID = 1; SENT = 2;", None),
+        ("int32 x", "string x", None),
+        ("int32 a = 1", "int32 a = 9", Some("lib.M.a ")),
+        ("int32 a", "sint32 a", Some("lib.M.a ")),
+        ("int32 a", "repeated int32 a", Some("lib.M.a ")),
+        ("State s", "Unused s", Some("lib.M.s ")),
+        ("PAID = 1", "PAID = 2", Some("lib.M.State.PAID ")),
+        ("float", "double", Some("lib.M.MEntry.value ")),
+    ] {
+        let references = [first.to_owned(), first.replace(old, new)].map(|text| ("lib.proto".to_owned(), text));
+        let compiled = Encoder::new(1, "PROTOBUF", schema, &references);
+        match conflict {
+            Some(member) => assert!(compiled.unwrap_err().contains(member), "{new}"),
+            None => assert_eq!(compiled.unwrap().encode(br#"{"m": {"a": 7}}"#, "").unwrap()[5..], [0, 10, 2, 8, 7]),
+        }
+    }
+}
