@@ -6,14 +6,12 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use walpost_events::redact::{Action, MASK, Path, Redactor};
 
-/// Masks every member `e` of a parsed payload, as an independent implementation of `$..e`. For display, a rule ignores
-/// case and separators.
+/// Masks every member `e` of a parsed payload, as an independent implementation of `$..e`.
 fn mask(value: &mut Value) {
     match value {
         Value::Object(members) => {
             for (name, value) in members {
-                let letters = name.replace(|character: char| !character.is_alphanumeric(), "");
-                if letters.eq_ignore_ascii_case("e") && !value.is_null() { *value = MASK.into() } else { mask(value) }
+                if name == "e" && !value.is_null() { *value = MASK.into() } else { mask(value) }
             }
         }
         Value::Array(elements) => elements.iter_mut().for_each(mask),

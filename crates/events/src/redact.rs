@@ -91,7 +91,7 @@ impl Redactor {
     /// The payload cannot be redacted.
     pub fn masked(&self, payload: &[u8]) -> Result<Vec<u8>, RowError> {
         let paths = self.paths.iter().map(|(path, _)| (path.clone(), Action::Mask)).collect();
-        let masked = Self::new(paths, Vec::new()).start(&Spellings::for_display()).payload(payload)?;
+        let masked = Self::new(paths, Vec::new()).start(&Spellings::default()).payload(payload)?;
         Ok(masked.map_or_else(|| payload.to_vec(), String::into_bytes))
     }
 

@@ -11,15 +11,9 @@ pub(crate) struct Spellings {
     branches: BTreeMap<String, BTreeSet<String>>,
     /// Whether the schema has a Protobuf map in which `"01"` is the key 1.
     pub(crate) has_integer_keys: bool,
-    is_guessed: bool,
 }
 
 impl Spellings {
-    /// Returns the usual spellings, for showing a payload without its schema.
-    pub(crate) fn for_display() -> Self {
-        Self { is_guessed: true, ..Self::default() }
-    }
-
     pub(crate) fn add_field(&mut self, names: &[String]) {
         add(&mut self.fields, names);
     }
@@ -30,9 +24,6 @@ impl Spellings {
 
     /// Returns whether a member of a payload is the one that a rule names.
     pub(crate) fn is_same(&self, wanted: &str, name: &str) -> bool {
-        if self.is_guessed {
-            return is_same_word(wanted, name);
-        }
         if self.has_integer_keys && wanted.parse::<i128>().is_ok_and(|number| name.parse() == Ok(number)) {
             return true;
         }
@@ -41,14 +32,11 @@ impl Spellings {
     }
 
     pub(crate) fn is_branch(&self, name: &str) -> bool {
-        if self.is_guessed {
-            return name.contains('.') || name.starts_with(char::is_uppercase) || matches!(name, "map" | "array");
-        }
         self.branches.contains_key(name)
     }
 
     pub(crate) fn is_field(&self, name: &str) -> bool {
-        self.is_guessed || self.fields.contains_key(name)
+        self.fields.contains_key(name)
     }
 }
 

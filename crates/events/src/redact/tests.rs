@@ -136,7 +136,7 @@ fn each_rule_counts_its_matches() {
 }
 
 #[test]
-fn display_masks_the_usual_spellings_without_a_schema() {
-    let masked = redactor(&[("$.a.birth_date", Action::Drop)]).masked(br#"{"a": {"shop.A": {"birthDate": 1}}}"#);
-    assert_eq!(masked.unwrap(), br#"{"a":{"shop.A":{"birthDate":"***"}}}"#);
+fn display_masks_only_what_a_rule_matches() {
+    let masked = redactor(&[("$.a.birth_date", Action::Drop)]).masked(br#"{"a": {"birth_date": 1, "birthDate": 2}}"#);
+    assert_eq!(masked.unwrap(), br#"{"a":{"birth_date":"***","birthDate":2}}"#);
 }
