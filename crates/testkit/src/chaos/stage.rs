@@ -153,7 +153,7 @@ impl Stage {
 
     /// Returns a checkpoint that matches this relay's configuration but belongs to another PostgreSQL cluster.
     pub(super) fn foreign_checkpoint(&self) -> Result<Vec<u8>, Error> {
-        let other = Postgres::start()?;
+        let other = Postgres::builder().own_system_identifier().start()?;
         other.psql("postgres", &format!("CREATE DATABASE {NAME}"))?;
         Workload::new(&other.url(NAME), &self.outboxes).create()?;
         let file = self.walpost.folder().join("foreign");
