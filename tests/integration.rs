@@ -52,6 +52,7 @@ mod setup;
 mod shards;
 mod slot;
 mod status_page;
+mod streaming;
 mod takeover;
 mod telemetry;
 mod traces;

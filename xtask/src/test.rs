@@ -36,6 +36,7 @@ const ON_OTHER_VERSIONS: &[&str] = &[
     "adoption::beside",
     "adoption::proof::partition_attached_while_streaming",
     "slot::",
+    "streaming::",
     "polling::",
     "--skip",
     "events_arrive_by_every_codec",

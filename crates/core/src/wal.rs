@@ -6,6 +6,7 @@ pub mod inserts;
 #[doc(hidden)]
 pub mod internal;
 pub mod preview;
+mod reassembly;
 pub(crate) mod resume;
 pub mod session;
 pub mod startup;

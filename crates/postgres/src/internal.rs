@@ -65,3 +65,8 @@ pub mod reads {
     pub use crate::snapshot::held::HeldRows;
     pub use crate::snapshot::preparation::{estimated_rows, wall_time};
 }
+
+/// Large transactions that the server sends before they commit.
+pub mod streaming {
+    pub use crate::wal::streaming::*;
+}

@@ -3,4 +3,5 @@
 pub mod describe;
 pub(crate) mod slot;
 pub mod stream;
+pub(crate) mod streaming;
 pub mod temporary;

@@ -10,6 +10,7 @@
 //! truth.
 
 pub mod connection;
+pub mod interleaved;
 mod misfit;
 pub(crate) mod random;
 mod tables;

@@ -205,6 +205,10 @@ section! {
         ///   slower, supports neither MD5 passwords nor `channel_binding`, and needs each row to arrive within
         ///   `wal_sender_timeout_ms`.
         engine: Engine = Engine::Native, "\"native\"" | "\"library\"";
+        /// Whether the server sends large transactions while they run, so that a bulk load does not delay events. Rows
+        /// are still published only after their commit. Disable it to use pgoutput protocol 1 throughout, as the
+        /// `library` engine does.
+        streaming: bool = true, "false" | "true";
     }
 }
 

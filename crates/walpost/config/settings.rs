@@ -154,9 +154,15 @@ pub struct Source {
     is_for_standbys: bool,
     wal_sender_timeout: Duration,
     engine: Engine,
+    is_streaming: bool,
 }
 
 impl Source {
+    /// Returns whether the relay asks for large transactions before they commit (`source.streaming`).
+    pub(crate) fn is_streaming(&self) -> bool {
+        self.is_streaming && self.engine == Engine::Native
+    }
+
     /// Returns the PostgreSQL connection settings.
     #[must_use]
     pub fn connection(&self) -> &ConnectionSettings {

@@ -14,6 +14,7 @@ mod horizon;
 mod login;
 mod maintenance;
 mod progress;
+mod protocol;
 mod publications;
 mod stream;
 mod synchronous;
@@ -93,6 +94,8 @@ pub struct Supervisor {
     last_conflict: Option<(Conflict, Instant)>,
     /// How long a busy walsender may stay silent.
     busy_limit: Duration,
+    /// Set while the relay uses protocol 1 for a transaction, to a position within that transaction.
+    fallback_position: Option<Lsn>,
 }
 
 impl Supervisor {
@@ -137,6 +140,7 @@ impl Supervisor {
             walsender_pid: None,
             last_conflict: None,
             busy_limit: busy::INITIAL_LIMIT,
+            fallback_position: None,
         }
     }
 

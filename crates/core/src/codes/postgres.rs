@@ -60,6 +60,9 @@ section! {
     LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored": "A libpq environment variable is ignored.";
     LIBRARY_ENGINE_WEAKER = "library_engine_weaker":
         "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
+    STREAMING_SUSPENDED = "streaming_suspended":
+        "The relay reads a [large transaction](scaling.md#large-transactions) with protocol 1. Nothing is lost.";
+    STREAMING_RESUMED = "streaming_resumed": "That transaction has passed, and the relay uses protocol 2 again.";
     LIBRARY_ENGINE_WITHOUT_TLS = "library_engine_without_tls":
         "This build lacks the feature `library-tls`, so the relay uses the native engine for a TLS connection.";
     TLS_FALLBACK = "tls_fallback": "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";

@@ -37,6 +37,15 @@ impl Outbox {
     pub fn matches(&self, schema: &str, table: &str) -> bool {
         self.input() == Input::Pattern && matches(&self.table.schema, schema) && matches(&self.table.table, table)
     }
+
+    /// Returns whether a table with this name would belong to this outbox in the right schema.
+    pub(crate) fn fits_table_name(&self, table: &str) -> bool {
+        match self.input() {
+            Input::Table => self.table.table == table,
+            Input::Pattern => matches(&self.table.table, table),
+            Input::Messages => false,
+        }
+    }
 }
 
 /// Matches a name against a pattern in which `*` stands for any text.

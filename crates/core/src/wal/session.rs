@@ -64,7 +64,7 @@ mod renames;
 mod schema_wait;
 mod shutdown;
 #[cfg(test)]
-mod simulation;
+pub(super) mod simulation;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -39,6 +39,8 @@ pub struct StreamSettings {
     wal_sender_timeout: Duration,
     engine: Engine,
     has_transaction_timeout: bool,
+    /// Whether the native engine asks for large transactions before they commit.
+    pub(super) is_streaming: bool,
 }
 
 impl StreamSettings {
@@ -58,6 +60,7 @@ impl StreamSettings {
             wal_sender_timeout: Self::DEFAULT_WAL_SENDER_TIMEOUT,
             engine: Engine::Native,
             has_transaction_timeout: false,
+            is_streaming: false,
         }
     }
 

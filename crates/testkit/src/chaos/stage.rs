@@ -70,7 +70,10 @@ impl Stage {
     pub(super) fn set(options: &Options, has_disk: bool) -> Result<Self, Error> {
         let (program, store) = (&options.program, options.store);
         let kafka = if options.is_cluster { Cluster::start()? } else { Cluster::single()? };
-        let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start()?;
+        let postgres = Postgres::builder()
+            .setting("track_commit_timestamp", "on")
+            .setting("logical_decoding_work_mem", "64kB")
+            .start()?;
         let source = Proxy::to_port(postgres.endpoint().port());
         let source = source.map_err(Error::io("listen for the relay's connections to PostgreSQL"))?;
         let outboxes = ["public.outbox", "public.other_outbox", "public.third_outbox"];

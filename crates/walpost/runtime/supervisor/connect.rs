@@ -14,13 +14,14 @@ use walpost_core::dlq::Inventory;
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::internal::Reassembler;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_core::wal::{session, startup};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
 use walpost_postgres::internal::horizon::{self, Sample};
 use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::internal::{erased, streaming};
 use walpost_postgres::wal::stream::Stream;
 
 use super::decide::AttemptEnd;
@@ -43,6 +44,8 @@ pub(super) struct Connection {
     /// The SQL session, which also detects a server shutdown.
     pub(super) sql: Arc<sql::Session>,
     pub(super) stream: Stream,
+    /// Set if the stream uses protocol 2.
+    pub(super) reassembler: Option<Reassembler>,
     pub(super) store: AnyStore,
     /// The DLQ store, if the policy uses one.
     pub(super) dlq_store: Option<AnyDlq>,
@@ -114,7 +117,7 @@ impl Supervisor {
         let attachments =
             attachments::at_start(&observed.sql, &self.settings, system, observed.position, &self.attached);
         let attachments = attachments.await.map_err(AttemptEnd::Postgres)?;
-        let stream = self.take_slot(&observed).await?;
+        let (stream, reassembler) = self.take_slot(&observed).await?;
         self.renew_unused_sink();
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
@@ -155,7 +158,19 @@ impl Supervisor {
         let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
         let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
         let backfill = pending.into_iter().next().map(Box::new);
-        Ok(Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, attachments, backfill })
+        Ok(Connection {
+            sql,
+            stream,
+            reassembler,
+            store,
+            dlq_store,
+            checkpoint,
+            beginning,
+            server,
+            sample,
+            attachments,
+            backfill,
+        })
     }
 
     /// Creates the missing objects once, if `source.create` is set.
@@ -276,17 +291,19 @@ impl Supervisor {
     }
 
     /// Starts the stream, which acquires the slot.
-    async fn take_slot(&mut self, observed: &Observed) -> Result<Stream, AttemptEnd> {
+    async fn take_slot(&mut self, observed: &Observed) -> Result<(Stream, Option<Reassembler>), AttemptEnd> {
         let Observed { sql, position, acknowledged, .. } = observed;
         let source = self.settings.source();
         let version = inspect::version(sql).await.map_err(AttemptEnd::Postgres)?;
         let settings =
             source.stream(observed.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
+        let reassembler = self.reassembler(version);
+        let settings = if reassembler.is_some() { streaming::enable(settings) } else { settings };
         let stream =
             Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(AttemptEnd::Postgres)?;
         let reading = inspect::slot_state(sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
         self.walsender_pid = reading.and_then(|slot| slot.active_pid);
-        Ok(stream)
+        Ok((stream, reassembler))
     }
 
     /// Claims the checkpoint, provided that it is unchanged since it was observed.

@@ -79,6 +79,8 @@ pub(super) enum AttemptEnd {
     Backfilled,
     /// A partition was attached to an outbox. The relay closed its stream, because only a new stream includes it.
     PartitionAttached,
+    /// The relay closed its stream to go on with the other pgoutput protocol.
+    ProtocolChanged,
     /// A backfill cannot go on without an operator.
     BackfillFailed(CommandError),
     /// A session ended.
@@ -89,7 +91,11 @@ impl AttemptEnd {
     /// Returns the `cause` label for `walpost_reconnects_total`.
     pub(super) fn metric_label(&self) -> &'static str {
         match self {
-            Self::StoppedBefore(_) | Self::Backfilled | Self::PartitionAttached | Self::BackfillFailed(_) => "stopped",
+            Self::StoppedBefore(_)
+            | Self::Backfilled
+            | Self::PartitionAttached
+            | Self::ProtocolChanged
+            | Self::BackfillFailed(_) => "stopped",
             Self::Postgres(_) => "postgres",
             Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
             Self::Fenced(_) => "fenced",
@@ -261,7 +267,7 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::Transaction(failure) => transaction_failed(failure, sink_refusal),
         AttemptEnd::Dlq(error) => dlq_failed(&error, sink_refusal),
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
-        AttemptEnd::Backfilled | AttemptEnd::PartitionAttached => Decision::Reconnect,
+        AttemptEnd::Backfilled | AttemptEnd::PartitionAttached | AttemptEnd::ProtocolChanged => Decision::Reconnect,
         AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
         AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))

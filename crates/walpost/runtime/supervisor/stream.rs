@@ -14,12 +14,12 @@ use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention::Attachments;
-use walpost_postgres::wal::stream::Stream;
 
 use super::connect::Connection;
 use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
+use super::protocol::{Reassembled, Switch};
 use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq;
@@ -34,8 +34,19 @@ impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
         self.announce(&connection, on_first_stream);
-        let Connection { sql, stream, store, dlq_store, checkpoint, beginning, server, sample, attachments, .. } =
-            connection;
+        let Connection {
+            sql,
+            stream,
+            reassembler,
+            store,
+            dlq_store,
+            checkpoint,
+            beginning,
+            server,
+            sample,
+            attachments,
+            ..
+        } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let mut session = Session::new(
@@ -49,6 +60,8 @@ impl Supervisor {
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);
         let attached_before = self.attached.len();
+        let switch = Switch::default();
+        let stream = Reassembled::new(stream, reassembler, &sql, &switch);
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon, &attachments).await;
         let has_passed_attachment = self.attached.len() > attached_before;
         if !has_passed_attachment {
@@ -65,7 +78,11 @@ impl Supervisor {
         }
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
+        let has_switched = self.switch_protocol(&switch, &sql).await && conflict.is_none() && !self.stop.is_asked();
         match main_cause(driven, is_fenced, lost_sink, gap) {
+            AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. } if has_switched => {
+                AttemptEnd::ProtocolChanged
+            }
             AttemptEnd::Session { cause: Cause::Stopped, .. } if has_passed_attachment && !self.stop.is_asked() => {
                 AttemptEnd::PartitionAttached
             }
@@ -128,7 +145,7 @@ impl Supervisor {
     async fn drive(
         &mut self,
         session: &mut Session,
-        stream: Stream,
+        stream: Reassembled<'_>,
         workers: Workers,
         sql: &sql::Session,
         horizon: &mut HorizonKeeper<'_>,
@@ -161,6 +178,7 @@ impl Supervisor {
         let mut gap = None;
         let coverage = &mut self.coverage;
         let bypasses = &mut self.bypasses;
+        let can_resume_streaming = stream.switch.await_resumption(sql, source.slot(), self.fallback_position);
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}
@@ -168,6 +186,7 @@ impl Supervisor {
                     gap = Some(finding);
                 }
                 attached = attachments::watch(sql, &self.settings, attachments, &status) => self.attached.push(attached),
+                () = can_resume_streaming => {}
                 never = self.maintenance.run(sql, &self.settings, &status) => match never {},
                 never = horizon.run(&status) => match never {},
             }

@@ -116,12 +116,7 @@ impl Catalog {
 
     /// Returns whether a table's rows would be handled differently if its schema had another name.
     fn depends_on_schema(&self, name: &TableName, index: Option<usize>) -> bool {
-        let fits = |outbox: &Outbox| match outbox.input() {
-            Input::Table => outbox.table.table == name.table,
-            // A pattern always matches its own text, so this compares only the table names.
-            Input::Pattern => outbox.matches(&outbox.table.schema, &name.table),
-            Input::Messages => false,
-        };
+        let fits = |outbox: &Outbox| outbox.fits_table_name(&name.table);
         let is_own = |position: usize, outbox: &Outbox| {
             Some(position) == index && outbox.input() == Input::Table && outbox.table == *name
         };

@@ -25,6 +25,7 @@ use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::Timestamp;
 use crate::wal::catalog::{Catalog, Lookup};
+use crate::wal::reassembly::Skipped;
 use crate::wal::traffic::Traffic;
 
 /// The maximum number of rows (5 MB) to remember as settled ahead of the watermark. Each lost connection can add as
@@ -130,7 +131,7 @@ impl Decoder {
             Ok(Message::Logical(message)) => return self.on_message(message, frame),
             Ok(Message::Type(message)) => self.catalog.learn_type(message),
             Ok(Message::Origin(_)) => {}
-            Ok(Message::Unknown(tag)) => self.on_unknown(*tag),
+            Ok(Message::Unknown(tag)) => self.on_unknown(*tag, &frame.data),
             Err(error) => return Err(SessionError::Unreadable(*error)),
         }
         Ok(None)
@@ -498,7 +499,17 @@ impl Decoder {
         Ok(())
     }
 
-    fn on_unknown(&mut self, tag: u8) {
+    #[cold]
+    fn on_unknown(&mut self, tag: u8, data: &[u8]) {
+        if let Some(skipped) = Skipped::parse(data)
+            && let Some(open) = &mut self.open
+        {
+            open.ordinal += skipped.inserts;
+            self.counters.other_inserts += if open.is_skipped { 0 } else { skipped.inserts };
+            self.counters.other_changes += skipped.other_changes;
+            self.counters.logical_messages += skipped.logical_messages;
+            return;
+        }
         self.counters.unknown_messages += 1;
         if self.counters.unknown_messages == 1 {
             self.notices.push_back(Notice::UnknownMessage(tag));

@@ -8,6 +8,7 @@
 //! | [`world`] | drives the session in at-least-once mode |
 //! | [`exactly_once`] | drives the session in exactly-once mode |
 //! | [`server`] | simulates PostgreSQL, and checks that no confirmed position skips an unsettled event |
+//! | [`streaming`] | sends some of its transactions with protocol 2, through the reassembler |
 //! | [`broker`] | simulates the sink |
 //! | [`dlq_store`] | simulates the DLQ store and its operator, and checks each dead letter |
 //! | [`oracle`] | checks what consumers read against what was committed |
@@ -25,8 +26,9 @@ mod idle;
 mod model;
 mod oracle;
 mod scenario;
-pub(super) mod server;
-pub(super) mod world;
+pub(in crate::wal) mod server;
+mod streaming;
+pub(in crate::wal) mod world;
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

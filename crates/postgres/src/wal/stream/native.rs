@@ -171,7 +171,8 @@ impl Drop for Stream {
 fn command(settings: &StreamSettings) -> String {
     let StreamSettings { slot, start, .. } = settings;
     let publications = settings.quoted_publications().collect::<Vec<_>>().join(",").replace('\'', "''");
-    let options = format!("proto_version '1', publication_names '{publications}', messages 'true'");
+    let protocol = if settings.is_streaming { "proto_version '2', streaming 'on'" } else { "proto_version '1'" };
+    let options = format!("{protocol}, publication_names '{publications}', messages 'true'");
     format!("START_REPLICATION SLOT \"{slot}\" LOGICAL {start} ({options})")
 }
 

@@ -250,7 +250,9 @@ impl Application {
         if transaction.has_savepoints {
             discarded = self.new_ids(transaction.rows);
             let released = self.new_ids(transaction.rows);
-            sql += &format!("SAVEPOINT a; {} ROLLBACK TO a;", self.insert(transaction, &discarded));
+            // This exceeds `logical_decoding_work_mem`, so the server streams the transaction.
+            let filler = "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 66000));";
+            sql += &format!("SAVEPOINT a; {} {filler} ROLLBACK TO a;", self.insert(transaction, &discarded));
             sql += &format!("SAVEPOINT b; {} RELEASE b;", self.insert(transaction, &released));
             kept.extend(released);
         }

@@ -20,7 +20,10 @@ pub(super) struct Template {
 
 impl Template {
     pub(super) fn create(version: Option<u32>) -> Result<Self, Error> {
-        let mut builder = Postgres::builder().setting("shared_buffers", "16MB").setting("max_connections", "100");
+        let mut builder = Postgres::builder()
+            .setting("shared_buffers", "16MB")
+            .setting("max_connections", "100")
+            .setting("logical_decoding_work_mem", "64kB");
         if let Some(major) = version.filter(|major| postgres_versions().any(|other| other == *major)) {
             builder = builder.programs(&postgres_of(major)?);
         }

@@ -44,6 +44,7 @@ impl Conversion<'_> {
             may_create: source.create.value,
             is_for_standbys: source.failover.value,
             wal_sender_timeout: wal_sender_timeout?,
+            is_streaming: source.streaming.value,
             engine: match source.engine.value {
                 raw::Engine::Native => Engine::Native,
                 raw::Engine::Library => Engine::Library,

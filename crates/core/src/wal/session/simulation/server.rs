@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::oracle::{Defect, Event, Oracle};
+use super::streaming::Streaming;
 use crate::position::{Identity, Timeline};
 use crate::protocol::frame::{Frame, Keepalive, StatusUpdate, XLogData};
 use crate::protocol::lsn::Lsn;
@@ -18,7 +19,7 @@ use crate::time::Timestamp;
 use crate::util::random::Random;
 
 /// The tables of the publication. The first two are outboxes.
-pub(in crate::wal::session) const TABLES: [(u32, &str, &str); 4] = [
+pub(in crate::wal) const TABLES: [(u32, &str, &str); 4] = [
     (16_401, "public", "outbox"),
     (16_402, "Shop", "Order.Outbox"),
     (16_403, "public", "orders"),
@@ -116,6 +117,9 @@ pub(super) struct Stream {
     replies: VecDeque<()>,
     /// Whether the connection has stopped delivering frames without closing.
     pub(super) is_silent: bool,
+    streaming: Streaming,
+    /// The shape of each table in the last `Relation` message that has reached the session.
+    received_shapes: [u8; TABLES.len()],
 }
 
 impl Server {
@@ -208,6 +212,8 @@ impl Server {
             read: start - random.pick(&[0, 0, 8, 100_000]),
             replies: VecDeque::new(),
             is_silent: false,
+            streaming: Streaming::new(start ^ self.insert.rotate_left(32)),
+            received_shapes: [0; TABLES.len()],
         }
     }
 
@@ -222,6 +228,25 @@ impl Server {
         if stream.is_silent {
             return None;
         }
+        loop {
+            if let Some(frame) = stream.streaming.output.pop_front() {
+                stream.note_shape(&frame);
+                return Some(frame);
+            }
+            let frame = self.next_unstreamed_frame(stream, oracle, random, keepalive_rate)?;
+            if stream.streaming.send(frame) {
+                stream.shapes = [None; TABLES.len()];
+            }
+        }
+    }
+
+    fn next_unstreamed_frame(
+        &self,
+        stream: &mut Stream,
+        oracle: &Oracle,
+        random: &mut Random,
+        keepalive_rate: u64,
+    ) -> Option<Frame> {
         let has_more = stream.transaction < self.log.len();
         let is_reply = !stream.replies.is_empty() && (!has_more || random.one_in(2));
         if is_reply || random.one_in(keepalive_rate) {
@@ -349,12 +374,22 @@ impl Stream {
     /// Returns the catalog's description of a table, with the shape of its last `Relation` message, or shape 0.
     pub(super) fn description(&self, relation: u32) -> Description {
         let table = TABLES.iter().position(|table| table.0 == relation).expect("a table of the publication");
-        description(table, self.shapes[table].unwrap_or(0))
+        description(table, self.received_shapes[table])
+    }
+
+    fn note_shape(&mut self, frame: &Frame) {
+        if let Frame::XLogData(XLogData { data, .. }) = frame
+            && data.starts_with(b"R")
+            && let Ok(message @ Message::Relation(Relation { id, .. })) = Message::parse(data)
+        {
+            let table = TABLES.iter().position(|table| table.0 == id).unwrap();
+            self.received_shapes[table] = (0..=NARROW).find(|shape| relation(table, *shape) == message).unwrap();
+        }
     }
 
     /// Returns whether the stream has no more changes and no requested keepalives to send.
     pub(super) fn has_read_all(&self, server: &Server) -> bool {
-        self.transaction >= server.log.len() && self.replies.is_empty()
+        self.transaction >= server.log.len() && self.replies.is_empty() && self.streaming.output.is_empty()
     }
 }
 
@@ -415,7 +450,7 @@ impl Change {
     }
 }
 
-pub(in crate::wal::session) fn frame(wal: u64, message: &Message<'_>) -> Frame {
+pub(in crate::wal) fn frame(wal: u64, message: &Message<'_>) -> Frame {
     let mut data = BytesMut::with_capacity(128);
     message.encode(&mut data);
     let wal = Lsn::new(wal);
@@ -423,7 +458,7 @@ pub(in crate::wal::session) fn frame(wal: u64, message: &Message<'_>) -> Frame {
 }
 
 /// Returns the `Relation` message of a table with one of the [`SHAPES`]. A change of shape simulates ALTER TABLE.
-pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'static> {
+pub(in crate::wal) fn relation(table: usize, shape: u8) -> Message<'static> {
     let (id, namespace, name) = TABLES[table];
     let column = |name, type_id| Column { flags: 0, name, type_id, type_modifier: -1 };
     let mut columns = SmallVec::new();
@@ -439,7 +474,7 @@ pub(in crate::wal::session) fn relation(table: usize, shape: u8) -> Message<'sta
 }
 
 /// Returns the catalog's description of a table with this shape.
-pub(in crate::wal::session) fn description(table: usize, shape: u8) -> Description {
+pub(in crate::wal) fn description(table: usize, shape: u8) -> Description {
     let Message::Relation(message) = relation(table, shape) else { unreachable!("always a Relation message") };
     let column = |column: &Column<'_>| ColumnDescription {
         name: column.name.to_owned(),
@@ -461,13 +496,7 @@ fn hexadecimal(bytes: &[u8]) -> Bytes {
     b"\\x".iter().copied().chain(digits).collect()
 }
 
-pub(in crate::wal::session) fn row<'a>(
-    shape: u8,
-    id: &'a str,
-    topic: &'a str,
-    key: &'a str,
-    payload: &'a Bytes,
-) -> Tuple<'a> {
+pub(in crate::wal) fn row<'a>(shape: u8, id: &'a str, topic: &'a str, key: &'a str, payload: &'a Bytes) -> Tuple<'a> {
     let mut cells = SmallVec::new();
     if shape == 1 {
         cells.push(Cell::Text(b"a note"));
@@ -480,7 +509,7 @@ pub(in crate::wal::session) fn row<'a>(
     Tuple { cells }
 }
 
-pub(in crate::wal::session) fn foreign_row(shape: u8) -> Tuple<'static> {
+pub(in crate::wal) fn foreign_row(shape: u8) -> Tuple<'static> {
     static PAYLOAD: Bytes = Bytes::from_static(b"999999 is no event");
     row(shape, "00000000-0000-4000-8000-ffffffffffff", TOPICS[0], KEYS[0], &PAYLOAD)
 }

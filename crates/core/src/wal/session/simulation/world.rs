@@ -575,7 +575,7 @@ impl Store {
 }
 
 /// Returns two outboxes with the default router.
-pub(in crate::wal::session) fn outboxes() -> Outboxes {
+pub(in crate::wal) fn outboxes() -> Outboxes {
     static OUTBOXES: OnceLock<Outboxes> = OnceLock::new();
     Arc::clone(OUTBOXES.get_or_init(|| with_options(&[])))
 }
