@@ -19,6 +19,8 @@ pub(crate) enum Contestant {
     Kafka,
     /// walpost publishing to Kafka, with the checkpoint in the same Kafka transactions as the events.
     ExactlyOnce,
+    /// walpost publishing to Kafka, with `source.streaming = false`.
+    Unstreamed,
     /// Two walpost relays publishing to Kafka, each with half of the keys.
     TwoShards,
     /// walpost publishing the same rows from the table, as a backfill.
@@ -87,6 +89,7 @@ impl fmt::Display for Contestant {
             Self::Null => "walpost, null sink",
             Self::Kafka => "walpost, Kafka",
             Self::ExactlyOnce => "walpost, exactly once",
+            Self::Unstreamed => "walpost, protocol 1",
             Self::TwoShards => "walpost, two shards",
             Self::Backfill => "walpost, backfill",
             Self::Reconcile => "walpost reconcile",

@@ -7,6 +7,7 @@
 //!
 //! Each turn verifies the events that were published, and fails if any are missing.
 
+mod bulk;
 mod contestant;
 mod contracts;
 mod drain;
@@ -182,6 +183,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Co
             rounds(&|contestant, round| drain::killed(testbed, &backlog, contestant, round))?
         }
         Task::Steady(pace) => rounds(&|contestant, _| steady::turn(testbed, pace, contestant, network))?,
+        Task::Bulk(load) => rounds(&|contestant, _| bulk::turn(testbed, load, contestant))?,
         Task::Instructions(events) => {
             let backlogs = instructions::Backlogs::load(testbed, events)?;
             rounds(&|contestant, _| backlogs.count(testbed, contestant))?

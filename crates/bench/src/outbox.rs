@@ -57,7 +57,7 @@ impl Outbox {
 
     /// Creates an outbox and runs `statements`. The template slot is created last, because a slot cannot be read
     /// through a publication that is newer than the slot.
-    fn create_with(testbed: &Testbed, statements: &str) -> Result<Self> {
+    pub(crate) fn create_with(testbed: &Testbed, statements: &str) -> Result<Self> {
         let database = testbed.postgres.endpoint().fresh_database("bench")?;
         let config = Config::new(&database.url(), PUBLICATION).outbox(TABLE, &[]).stdout();
         succeed(&Walpost::new(&testbed.walpost, &config)?, "init --with-outbox")?;

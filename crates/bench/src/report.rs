@@ -9,6 +9,7 @@ mod network;
 mod page;
 mod polling;
 mod spread;
+mod summary;
 
 use std::collections::BTreeSet;
 use std::fs;

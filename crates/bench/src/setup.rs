@@ -105,7 +105,10 @@ impl<'a> Setup<'a> {
     /// Starts draining a backlog. Every contestant except Debezium exits at the LSN `end`.
     pub(crate) fn drain(&self, end: &str) -> Result<Running> {
         match self.contestant {
-            Contestant::PgRecvlogical => Ok(Running::Baseline(spawn_dependent(self.pg_recvlogical(end))?.into())),
+            Contestant::PgRecvlogical => {
+                let command = self.pg_recvlogical(&["--file=/dev/null", "--option=proto_version=1", "--endpos", end]);
+                Ok(Running::Baseline(spawn_dependent(command)?.into()))
+            }
             // It exits with an error unless the topics match the table.
             Contestant::Reconcile => self.start(&["reconcile", "--since", "1d"], Tuning::None),
             _ => self.start(&["run", "--until", end], Tuning::for_drain(self.network)),
@@ -195,6 +198,9 @@ impl<'a> Setup<'a> {
         if self.contestant == Contestant::Backfill {
             return config.outbox_key("backfill", r#"{ order_by = "created_at" }"#);
         }
+        if self.contestant == Contestant::Unstreamed {
+            return config.set("source", "streaming", "false");
+        }
         if self.contestant != Contestant::ExactlyOnce {
             return config;
         }
@@ -205,13 +211,13 @@ impl<'a> Setup<'a> {
         )
     }
 
-    fn pg_recvlogical(&self, end: &str) -> Command {
+    pub(crate) fn pg_recvlogical(&self, options: &[&str]) -> Command {
         // Some PostgreSQL builds do not include the client programs.
         let bundled = self.testbed.postgres.programs().join("pg_recvlogical");
         let mut command = if bundled.is_file() { dependent(bundled) } else { dependent("pg_recvlogical") };
-        command.args(["--start", "--file=/dev/null", "--no-loop", "--no-password", "--option=proto_version=1"]);
+        command.args(["--start", "--no-loop", "--no-password"]).args(options);
         command.arg(format!("--option=publication_names={PUBLICATION}"));
-        command.args(["--slot", &self.slot(PUBLICATION), "--endpos", end, "--dbname", &self.outbox.database.url()]);
+        command.args(["--slot", &self.slot(PUBLICATION), "--dbname", &self.outbox.database.url()]);
         command.stderr(Stdio::piped());
         command
     }

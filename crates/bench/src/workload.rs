@@ -35,6 +35,8 @@ pub(crate) enum Workload {
     #[value(name = "latency-5000")]
     BusyLatency,
     OtherWalLive,
+    BulkLoad,
+    BulkLoadAllTables,
     Network,
     NetworkLatency,
     Instructions,
@@ -73,12 +75,22 @@ pub(crate) enum Task {
     Kill(Shape),
     /// Keep up with writers.
     Steady(Pace),
+    /// Keep up with a writer during a bulk load.
+    Bulk(BulkLoad),
     /// Under callgrind, drain two backlogs that differ by this many events.
     Instructions(u32),
     /// Drain a backlog by polling.
     Poll(Rows),
     /// Poll an empty table for this many seconds.
     Idle(u32),
+}
+
+/// One transaction that inserts into another table.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct BulkLoad {
+    pub(crate) rows: u32,
+    /// Whether the publication is `FOR ALL TABLES`.
+    pub(crate) is_published: bool,
 }
 
 /// The contents of a polled table.
@@ -150,6 +162,9 @@ impl Workload {
             Self::Latency | Self::NetworkLatency | Self::PollLatency => steady(Pace::new(500, 8)),
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
             Self::OtherWalLive => steady(Pace { other_rows: 99, ..Pace::new(10, 20) }),
+            Self::BulkLoad | Self::BulkLoadAllTables => {
+                Task::Bulk(BulkLoad { rows: scaled(5_000_000, scale), is_published: self == Self::BulkLoadAllTables })
+            }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
             Self::PollDrain => Task::Poll(rows),
@@ -167,7 +182,11 @@ impl Workload {
         match self {
             Self::Singles | Self::Fifties => vec![Null, Kafka, ExactlyOnce, PgRecvlogical, DebeziumTuned, Debezium],
             Self::Large | Self::OtherWal | Self::SomeTopics => vec![PgRecvlogical, Kafka],
-            Self::VeryLarge | Self::OneTransaction | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
+            Self::OneTransaction => vec![PgRecvlogical, Kafka, Contestant::Unstreamed, ExactlyOnce],
+            Self::BulkLoad | Self::BulkLoadAllTables => {
+                vec![PgRecvlogical, Kafka, Contestant::Unstreamed, DebeziumTuned]
+            }
+            Self::VeryLarge | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
             Self::Table => vec![Kafka, Contestant::Backfill, Contestant::Reconcile],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
@@ -245,6 +264,10 @@ impl fmt::Display for Task {
             Self::Shards(shape) => write!(f, "Two shards compared with one relay: {shape}"),
             Self::Kill(shape) => write!(f, "Recovery from kill -9: {shape}"),
             Self::Steady(pace) => pace.fmt(f),
+            Self::Bulk(load) => {
+                let table = if load.is_published { "a published" } else { "an unpublished" };
+                write!(f, "50 events per second while {} rows are loaded into {table} table", number(load.rows, 0))
+            }
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),

@@ -6,10 +6,13 @@ use std::{fmt, iter};
 use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
+use super::summary::Summary;
 use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart, network};
 use crate::contestant::Contestant;
 use crate::workload::Task;
 
+const BEGIN_SUMMARY: &str = "<!-- Begin generated summary. Do not edit. -->";
+const END_SUMMARY: &str = "<!-- End generated summary. -->";
 const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
 const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
@@ -21,7 +24,7 @@ const NO_RESULTS: &str = "There are no results yet.\n\n";
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
     "ratio",
-    "events/s relative to pg_recvlogical in the same round; for shards, to one relay; over a network, to the faster Debezium",
+    "events/s or longest wait relative to pg_recvlogical in the same round; for shards, to one relay; over a network, to the faster Debezium",
 );
 
 /// Returns the page with the report between its markers.
@@ -29,6 +32,7 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let polling = report.polling.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
+    let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
     replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
 }
 
@@ -71,8 +75,10 @@ impl fmt::Display for Report {
 impl fmt::Display for Contest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let metrics: BTreeSet<Metric> = self.turns.iter().flat_map(|turn| turn.figures.known()).collect();
+        let compared =
+            if matches!(self.task, Task::Bulk(_)) { Metric::LongestWaitSeconds } else { Metric::EventsPerSecond };
         let baseline = match self.task {
-            Task::Drain(_) => Some(Contestant::PgRecvlogical),
+            Task::Drain(_) | Task::Bulk(_) => Some(Contestant::PgRecvlogical),
             Task::Shards(_) | Task::Contracts(_) => Some(Contestant::Kafka),
             Task::Kill(_) | Task::Steady(_) | Task::Instructions(_) | Task::Poll(_) | Task::Idle(_) => None,
         };
@@ -83,7 +89,7 @@ impl fmt::Display for Contest {
         let row = |contestant: Contestant| {
             let rounds = self.turns.iter().filter(|turn| turn.contestant == contestant).count();
             let mut cells = vec![contestant.to_string(), rounds.to_string()];
-            cells.extend(baseline.map(|baseline| cell(self.ratio(contestant, baseline, Metric::EventsPerSecond), 2)));
+            cells.extend(baseline.map(|baseline| cell(self.ratio(contestant, baseline, compared), 2)));
             cells.extend(metrics.iter().map(|metric| cell(self.spread(contestant, *metric), metric.decimals())));
             cells
         };
@@ -115,7 +121,12 @@ mod tests {
 
     #[test]
     fn replaces_results_and_keeps_prose() {
-        let markers = [(BEGIN, END), (BEGIN_POLLING, END_POLLING), (BEGIN_CONTRACTS, END_CONTRACTS)];
+        let markers = [
+            (BEGIN_SUMMARY, END_SUMMARY),
+            (BEGIN, END),
+            (BEGIN_POLLING, END_POLLING),
+            (BEGIN_CONTRACTS, END_CONTRACTS),
+        ];
         let page =
             format!("before\n{}after\n", markers.map(|(begin, end)| format!("{begin}\nolder\n{end}\n")).concat());
         let page = fill(&page, &Report::default()).unwrap();

@@ -1,0 +1,48 @@
+//! Renders the table at the top of the page. Each row links to its workload's full table.
+
+use std::fmt;
+
+use super::page::table;
+use super::{Metric, Report, number};
+use crate::contestant::Contestant;
+use crate::workload::Workload;
+
+const CONTESTANTS: [Contestant; 4] =
+    [Contestant::Kafka, Contestant::PgRecvlogical, Contestant::Debezium, Contestant::DebeziumTuned];
+
+const ROWS: [(&str, Workload, Metric); 9] = [
+    ("Backlog, one event per transaction", Workload::Singles, Metric::EventsPerSecond),
+    ("Backlog, one event per transaction", Workload::Singles, Metric::PeakMb),
+    ("Backlog, 50 events per transaction", Workload::Fifties, Metric::EventsPerSecond),
+    ("Backlog, events of 20 kB", Workload::VeryLarge, Metric::EventsPerSecond),
+    ("Backlog, 500 topics", Workload::ManyTopics, Metric::EventsPerSecond),
+    ("500 events per second", Workload::Latency, Metric::P50Ms),
+    ("500 events per second", Workload::Latency, Metric::CpuPercent),
+    ("Bulk load into another table", Workload::BulkLoad, Metric::LongestWaitSeconds),
+    ("Restart after kill -9", Workload::Kill, Metric::FirstNewEventMs),
+];
+
+pub(super) struct Summary<'a>(pub(super) &'a Report);
+
+impl fmt::Display for Summary<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = CONTESTANTS.map(|contestant| contestant.to_string());
+        let mut headings = vec!["workload", "median of"];
+        headings.extend(names.iter().map(String::as_str));
+        let rows = ROWS.into_iter().filter_map(|(label, workload, metric)| {
+            let contest = self.0.contest(workload)?;
+            let link = format!("[{label}](#{})", anchor(&contest.task.to_string()));
+            let mut cells = vec![link, metric.heading().to_owned()];
+            for contestant in CONTESTANTS {
+                let spread = contest.spread(contestant, metric);
+                cells.push(spread.map(|spread| number(spread.median, metric.decimals())).unwrap_or_default());
+            }
+            Some(cells)
+        });
+        table(f, &headings, rows)
+    }
+}
+
+fn anchor(heading: &str) -> String {
+    heading.to_lowercase().replace([',', ':'], "").replace(' ', "-")
+}
