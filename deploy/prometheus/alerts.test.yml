@@ -373,3 +373,17 @@ tests:
             exp_annotations:
               summary: Rows of orders keep failing, and may become dead letters
               runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+  - name: a dump that holds its snapshot for long
+    interval: 1m
+    input_series:
+      - { series: 'walpost_poll_old_snapshot{namespace="shop", job="orders", holder="process 7 (pg_dump)"}', values: 1x20 }
+    alert_rule_test:
+      - { alertname: WalpostOldSnapshot, eval_time: 10m, exp_alerts: [] }
+      - alertname: WalpostOldSnapshot
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: { severity: warning, namespace: shop, job: orders, holder: process 7 (pg_dump) }
+            exp_annotations:
+              summary: The snapshot of process 7 (pg_dump) slows orders
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain

@@ -205,3 +205,11 @@ groups:
         annotations:
           summary: "Rows of {{ $labels.job }} keep failing, and may become dead letters"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+      - alert: WalpostOldSnapshot
+        expr: max by (namespace, job, holder) (walpost_poll_old_snapshot) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The snapshot of {{ $labels.holder }} slows {{ $labels.job }}"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain

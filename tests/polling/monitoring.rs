@@ -7,7 +7,7 @@ use walpost_testkit::relay::Says as _;
 
 use super::Polling;
 use crate::diagnosis::event_fields;
-use crate::rig::eventually;
+use crate::rig::{eventually, while_locked};
 use crate::telemetry::{value, wait_for_status, wait_for_value};
 
 #[test]
@@ -73,4 +73,23 @@ fn retrying_row_has_an_age_and_its_parked_rows_count_for_the_guard() {
         report["findings"].to_string().says("[guard_pending_rows]") && report["endpoint"]["warnings"][0].is_string()
     });
     assert!(value(&relay, "walpost_oldest_pending_age_seconds", &[]) >= 3600.0);
+}
+
+#[test]
+#[ignore = "slow: the relay checks once a minute"]
+fn status_and_metric_name_an_old_snapshot() {
+    let rig = Polling::ready("poll_snapshot");
+    let relay = rig.start_polling();
+    let dump = "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SET application_name = pg_dump";
+    while_locked(&rig.database, dump, || {
+        let pid = rig.value("SELECT pid FROM pg_stat_activity WHERE application_name = 'pg_dump'");
+        let holder = format!("process {pid} (pg_dump)");
+        rig.write(1, 55_000, 50);
+        rig.wait_until_all_sent();
+        eventually("the metric", || {
+            super::metric(&relay, "walpost_poll_old_snapshot", &[("holder", &holder)]).is_some()
+        });
+        rig.call(&["status"]).assert_said(0, &["[poll_old_snapshot]", &holder]);
+    });
+    eventually("the note to end", || !rig.call(&["status"]).output.says("[poll_old_snapshot]"));
 }

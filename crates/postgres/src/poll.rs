@@ -26,6 +26,7 @@ mod id_order;
 pub mod internal;
 mod join;
 mod lease;
+mod old_snapshot;
 mod progress;
 mod prune;
 mod read;

@@ -56,7 +56,7 @@ pub(crate) async fn run(
     if polled.settings.http().listen().is_some() || polled.settings.guard().max.is_some() {
         tokio::task::spawn_local(backlog::count(polled.settings.clone(), table.clone(), recorder.status().clone()));
     }
-    tokio::task::spawn_local(hazards::watch(polled.settings.clone(), table.clone()));
+    tokio::task::spawn_local(hazards::watch(polled.settings.clone(), table.clone(), recorder.status().clone()));
     let database = Database::start(polled.settings, table, membership);
     tracing::info!(code = "polling", instance = instance(), table = %polled.outbox.table, "polling");
     on_start();

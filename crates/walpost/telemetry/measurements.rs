@@ -41,6 +41,8 @@ pub(crate) struct Measurements {
     pub(super) publishing: Publishing,
     /// In poll mode, the table's pending rows, and when they were counted.
     pub(crate) pending_rows: Option<(u64, Moment)>,
+    /// In poll mode, the holder of a snapshot that slows the reads.
+    pub(crate) old_snapshot: Option<String>,
     /// Set while the guard is on and has a current measurement.
     pub(crate) guard: Option<Assessment>,
     /// The redaction rules of each outbox that has any.

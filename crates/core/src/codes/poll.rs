@@ -26,6 +26,7 @@ section! {
          to NULL.";
     POLL_INDEX_UNUSED = "poll_index_unused":
         "The indexes were built for other settings. Drop them, and run `walpost init`.";
+    POLL_OLD_SNAPSHOT = "poll_old_snapshot": "An old snapshot slows each read. End its holder if events are late.";
     POLL_ID_ORDER = "poll_id_order": "The IDs may not grow in insertion order. Fill them from one plain sequence.";
     POLL_ROWS_UNORDERED = "poll_rows_unordered":
         "`init` cannot know the order of existing rows that have no time, or the same time. Let the old relay publish \

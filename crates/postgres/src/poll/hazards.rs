@@ -1,4 +1,4 @@
-//! Finds the ways in which a polled table can lose events without any error.
+//! Finds the ways in which a polled table can lose or delay events without any error.
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
@@ -46,6 +46,12 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         let message = "[poll_index_unused] the indexes were built for other settings, so each read scans the table";
         let remedy = "stop all instances, drop the indexes whose names contain _walpost_, and run: walpost init";
         findings.push(Finding::warning(&subject, message, remedy));
+    }
+
+    if let Some(holder) = super::old_snapshot::old_snapshot(session, table).await? {
+        let message =
+            format!("[poll_old_snapshot] {holder} holds an old snapshot, so each read visits the rows published since");
+        findings.push(Finding::warning(&subject, message, "let it finish, or end it if events are late"));
     }
 
     for former in abandoned_tables(session, table).await? {

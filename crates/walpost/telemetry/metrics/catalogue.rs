@@ -230,6 +230,12 @@ metrics! {
     Counter "walpost_poll_lost_leases_total" [] = |facts, to| {
         to.put_known(facts.poll.map(|poll| number(poll.fenced_writes)));
     };
+    /// In poll mode, 1 for the session, prepared transaction or slot whose old snapshot slows each read, if there is one.
+    Gauge "walpost_poll_old_snapshot" ["holder"] = |facts, to| {
+        if let Some(holder) = &facts.measurements.old_snapshot {
+            to.of(&[holder], 1.0);
+        }
+    };
     /// In poll mode, the table's rows that have failed and wait for another attempt.
     Gauge "walpost_poll_retrying_rows" [] = |facts, to| {
         to.put_known(facts.poll.and_then(|poll| poll.retrying_rows).map(number));

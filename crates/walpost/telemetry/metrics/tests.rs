@@ -99,6 +99,7 @@ fn full_snapshot_renders_every_metric() {
         Some(Assessment { backlog: Backlog::Rows, amount: 1, max: 1, is_exceeded: true, drops_slot: false, time_left });
     let redactor = Redactor::new(Vec::new(), vec![("ip".to_owned(), Action::Drop)]);
     facts.measurements.redactions = vec![("public.outbox".to_owned(), redactor.matches().clone())];
+    facts.measurements.old_snapshot = Some("process 7 (pg_dump)".to_owned());
     facts.measurements.spans = Some(Default::default());
     facts.measurements.takeover.obstacles = Some(Vec::new());
     facts.measurements.kept_rows = Some(Default::default());
