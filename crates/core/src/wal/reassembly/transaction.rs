@@ -84,7 +84,7 @@ impl Transaction {
     /// Keeps or counts an Insert, Update or Delete. The whole transaction may use `room` bytes.
     pub(super) fn add_row(&mut self, change: &Change<'_>, room: usize) -> Result<(), Fallback> {
         let may_be_outbox = change.relation().and_then(|relation| self.may_be_outbox.get(&relation));
-        if !may_be_outbox.ok_or(Fallback::Unexpected)? {
+        if !may_be_outbox.copied().ok_or(Fallback::Unexpected)? {
             self.skip(change);
             return Ok(());
         }

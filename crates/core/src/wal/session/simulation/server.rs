@@ -377,13 +377,13 @@ impl Stream {
         description(table, self.received_shapes[table])
     }
 
-    fn note_shape(&mut self, frame: &Frame) {
-        if let Frame::XLogData(XLogData { data, .. }) = frame
+    fn note_shape(&mut self, received: &Frame) {
+        if let Frame::XLogData(XLogData { data, .. }) = received
             && data.starts_with(b"R")
-            && let Ok(message @ Message::Relation(Relation { id, .. })) = Message::parse(data)
         {
-            let table = TABLES.iter().position(|table| table.0 == id).unwrap();
-            self.received_shapes[table] = (0..=NARROW).find(|shape| relation(table, *shape) == message).unwrap();
+            let table = TABLES.iter().position(|table| data[1..5] == table.0.to_be_bytes()).unwrap();
+            let is_received = |shape: &u8| frame(0, &relation(table, *shape)) == *received;
+            self.received_shapes[table] = (0..=NARROW).find(is_received).unwrap();
         }
     }
 
