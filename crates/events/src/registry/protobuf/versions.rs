@@ -5,129 +5,128 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
-use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto};
-use prost_reflect::{Kind, MessageDescriptor};
-use protox::file::File;
+use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use protox::Compiler;
 
-/// The members of each message and enum of a file, by the type's full name.
-type Types = BTreeMap<String, Vec<Member>>;
-
-/// A field or an enum value.
-struct Member {
-    name: String,
-    number: i32,
-    encoding: Encoding,
-}
-
-#[derive(PartialEq, Eq)]
-enum Encoding {
-    /// One type stands for all that are compatible with it.
-    Number {
-        family: Type,
-        is_repeated: bool,
-    },
-    Bytes,
-    /// A message or an enum, without its qualifiers.
-    Named(String),
-    EnumValue,
-}
+use super::Sources;
 
 /// Fails if two versions disagree about a type that `roots` use.
 pub(super) fn check(references: &[(String, String)], roots: Vec<MessageDescriptor>) -> Result<(), String> {
     let used = used_types(roots);
-    let mut first_texts = BTreeMap::new();
-    for (file, text) in references {
-        let first_text = *first_texts.entry(file).or_insert(text);
-        if first_text == text {
+    let first_versions: BTreeMap<_, _> = references.iter().rev().cloned().collect();
+    for (index, (file, text)) in references.iter().enumerate() {
+        if first_versions.get(file) == Some(text) {
             continue;
         }
-        let first = parse(file, first_text)?;
-        let other = parse(file, text)?;
-        for name in &used {
-            if let Some(members) = first.get(name)
-                && let Some(others) = other.get(name)
-                && let Some(member) = members.iter().find(|member| member.conflicts_with(others))
-            {
-                return Err(format!(
-                    "it refers to two versions of {file}, which give {name}.{} different numbers or types; make all \
-                     references use the same version",
-                    member.name
-                ));
-            }
+        // The file's own imports follow it in the list, unless an earlier file has the same ones.
+        let mut sources = first_versions.clone();
+        sources.insert(file.clone(), text.clone());
+        let pool = compile(file, sources.clone()).or_else(|_| {
+            sources.extend(references[index..].iter().rev().cloned());
+            compile(file, sources)
+        })?;
+        if let Some(name) = find_conflict(&used, &pool) {
+            return Err(format!(
+                "it refers to two versions of {file}, which encode {name} differently; make all references use the same \
+                 version"
+            ));
         }
     }
     Ok(())
 }
 
-impl Member {
-    fn conflicts_with(&self, others: &[Self]) -> bool {
-        let is_renumbered = others.iter().any(|other| other.name == self.name && other.number != self.number);
-        let is_retyped = others.iter().any(|other| other.number == self.number && other.encoding != self.encoding);
-        is_renumbered || is_retyped
-    }
+fn compile(file: &str, sources: BTreeMap<String, String>) -> Result<DescriptorPool, String> {
+    let mut compiler = Compiler::with_file_resolver(Sources(sources));
+    compiler.open_file(file).map_err(|error| error.to_string())?;
+    Ok(compiler.descriptor_pool())
 }
 
-fn used_types(mut unvisited: Vec<MessageDescriptor>) -> BTreeSet<String> {
-    let mut used = BTreeSet::new();
-    while let Some(message) = unvisited.pop() {
-        if !used.insert(message.full_name().to_owned()) {
-            continue;
-        }
-        for field in message.fields() {
-            match field.kind() {
-                Kind::Message(child) => unvisited.push(child),
-                Kind::Enum(child) => {
-                    used.insert(child.full_name().to_owned());
-                }
-                _ => {}
+/// Returns the messages and enums that `roots` use, by their full names.
+fn used_types(roots: Vec<MessageDescriptor>) -> BTreeMap<String, Kind> {
+    let mut unvisited: Vec<Kind> = roots.into_iter().map(Kind::Message).collect();
+    let mut used = BTreeMap::new();
+    while let Some(kind) = unvisited.pop() {
+        let name = match &kind {
+            Kind::Message(message) if !used.contains_key(message.full_name()) => {
+                unvisited.extend(message.fields().map(|field| field.kind()));
+                message.full_name()
             }
-        }
+            Kind::Enum(definition) => definition.full_name(),
+            _ => continue,
+        };
+        used.insert(name.to_owned(), kind);
     }
     used
 }
 
-fn parse(name: &str, text: &str) -> Result<Types, String> {
-    let file = File::from_source(name, text).map_err(|error| error.to_string())?;
-    let file = file.file_descriptor_proto();
-    let mut types = Types::new();
-    collect(file.package(), &file.message_type, &file.enum_type, &mut types);
-    Ok(types)
+/// Returns a type or field that a consumer with this pool would misread. Type names are not on the wire, so fields are
+/// compared by structure.
+fn find_conflict(used: &BTreeMap<String, Kind>, pool: &DescriptorPool) -> Option<String> {
+    let mut pairs = Vec::new();
+    for (name, kind) in used {
+        let message = pool.get_message_by_name(name).map(Kind::Message);
+        let other = message.or_else(|| pool.get_enum_by_name(name).map(Kind::Enum));
+        pairs.extend(other.map(|other| (name.clone(), kind.clone(), other)));
+    }
+    let mut compared = BTreeSet::new();
+    while let Some((name, written, read)) = pairs.pop() {
+        let (Kind::Message(written), Kind::Message(read)) = (&written, &read) else {
+            if is_readable(&written, &read) {
+                continue;
+            }
+            return Some(name);
+        };
+        if !compared.insert([written, read].map(|message| message.full_name().to_owned())) {
+            continue;
+        }
+        for field in written.fields() {
+            let name = field.full_name().to_owned();
+            if has_moved(&field, read) {
+                return Some(name);
+            }
+            pairs.extend(read.get_field(field.number()).map(|other| (name, field.kind(), other.kind())));
+        }
+    }
+    None
 }
 
-fn collect(scope: &str, messages: &[DescriptorProto], enums: &[EnumDescriptorProto], types: &mut Types) {
-    let qualify = |name: &str| if scope.is_empty() { name.to_owned() } else { format!("{scope}.{name}") };
-    for definition in enums {
-        let values = definition.value.iter().map(|value| Member {
-            name: value.name().to_owned(),
-            number: value.number(),
-            encoding: Encoding::EnumValue,
-        });
-        types.insert(qualify(definition.name()), values.collect());
+/// Returns whether the reader has a field under another number, holds only one of its values, or lets it replace another.
+fn has_moved(field: &FieldDescriptor, read: &MessageDescriptor) -> bool {
+    if read.get_field_by_name(field.name()).is_some_and(|other| other.number() != field.number()) {
+        return true;
     }
-    for message in messages {
-        let fields = message.field.iter().map(|field| Member {
-            name: field.name().to_owned(),
-            number: field.number(),
-            encoding: encoding(field),
-        });
-        let name = qualify(message.name());
-        collect(&name, &message.nested_type, &message.enum_type, types);
-        types.insert(name, fields.collect());
+    let Some(other) = read.get_field(field.number()) else { return false };
+    let is_repeated = |field: &FieldDescriptor| field.is_list() || field.is_map();
+    if is_repeated(field) && !is_repeated(&other) {
+        return true;
+    }
+    let Some(oneof) = other.containing_oneof() else { return false };
+    let own_oneof = field.containing_oneof();
+    let mut members = oneof.fields().filter_map(|member| field.parent_message().get_field(member.number()));
+    members.any(|member| member != *field && (own_oneof.is_none() || member.containing_oneof() != own_oneof))
+}
+
+fn is_readable(written: &Kind, read: &Kind) -> bool {
+    match (written, read) {
+        (Kind::Enum(written), Kind::Enum(read)) => has_same_numbers(written, read),
+        (Kind::Bytes, other) | (other, Kind::Bytes) => matches!(other, Kind::Bytes | Kind::String | Kind::Message(_)),
+        _ => widest(written) == widest(read),
     }
 }
 
-fn encoding(field: &FieldDescriptorProto) -> Encoding {
-    if let Some(name) = &field.type_name {
-        return Encoding::Named(name.rsplit('.').next().unwrap_or(name).to_owned());
+fn has_same_numbers(written: &EnumDescriptor, read: &EnumDescriptor) -> bool {
+    written
+        .values()
+        .all(|value| read.get_value_by_name(value.name()).is_none_or(|other| other.number() == value.number()))
+}
+
+/// Returns the type that stands for all types with this one's encoding.
+fn widest(kind: &Kind) -> Kind {
+    match kind {
+        Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
+        Kind::Sint32 => Kind::Sint64,
+        Kind::Sfixed32 => Kind::Fixed32,
+        Kind::Sfixed64 => Kind::Fixed64,
+        other => other.clone(),
     }
-    let family = match field.r#type() {
-        Type::String | Type::Bytes => return Encoding::Bytes,
-        Type::Int32 | Type::Uint32 | Type::Uint64 | Type::Bool => Type::Int64,
-        Type::Sint32 => Type::Sint64,
-        Type::Sfixed32 => Type::Fixed32,
-        Type::Sfixed64 => Type::Fixed64,
-        other => other,
-    };
-    Encoding::Number { family, is_repeated: field.label() == Label::Repeated }
 }

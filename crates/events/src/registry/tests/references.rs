@@ -88,9 +88,13 @@ fn versions_of_a_protobuf_import_must_agree_on_the_wire() {
         ("int32 x", "string x", None),
         ("int32 a = 1", "int32 a = 9", Some("lib.M.a ")),
         ("int32 a", "sint32 a", Some("lib.M.a ")),
-        ("int32 a", "repeated int32 a", Some("lib.M.a ")),
+        ("State s", "int32 s", None),
+        ("State", "Status", None),
+        ("> m = 3", "> renamed = 3", None),
+        ("map<string, float>", "bytes", Some("lib.M.m ")),
+        ("int32 a = 1; State s = 2;", "oneof o { int32 a = 1; State s = 2; }", Some("lib.M.a ")),
         ("State s", "Unused s", Some("lib.M.s ")),
-        ("PAID = 1", "PAID = 2", Some("lib.M.State.PAID ")),
+        ("PAID = 1", "PAID = 2", Some("lib.M.State ")),
         ("float", "double", Some("lib.M.MEntry.value ")),
     ] {
         let references = [first.to_owned(), first.replace(old, new)].map(|text| ("lib.proto".to_owned(), text));
