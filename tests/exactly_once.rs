@@ -458,7 +458,6 @@ fn dead_letters_and_replays_are_exactly_once_across_kills() {
 }
 
 #[test]
-#[ignore = "slow: extends unreadable_marks_do_not_stop_delivery_and_a_damaged_entry_blocks_only_its_key"]
 fn unreadable_dlq_topic_is_reported_while_events_flow() {
     let mut rig = small_topics_rig("onceunread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));

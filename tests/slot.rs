@@ -260,7 +260,6 @@ fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
 }
 
 #[test]
-#[ignore = "slow: extends adopting_slot_on_restored_server_loses_nothing"]
 fn refuses_server_restored_from_older_data() {
     let mut postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "restored");

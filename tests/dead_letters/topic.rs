@@ -345,7 +345,6 @@ fn is_age(word: &str) -> bool {
 }
 
 #[test]
-#[ignore = "slow: extends automatic_marks_are_the_same_for_topic_and_table"]
 fn commands_print_the_same_for_topic_and_table() {
     let mut both = BothStores::new("both");
     let listed = both.compare(&["list"]);

@@ -77,7 +77,6 @@ fn assert_key_stays_parked(rig: &Rig) {
 }
 
 #[test]
-#[ignore = "slow: extends failed_replay_returns_to_waiting_and_keeps_its_key_parked"]
 fn key_stays_parked_across_restarts_with_the_table_store() {
     assert_key_stays_parked(&small_topics_rig("cameback"));
 }

@@ -60,7 +60,6 @@ fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
 }
 
 #[test]
-#[ignore = "slow: extends row_stays_pending_while_the_dlq_topic_rejects_writes"]
 fn locked_dlq_table_keeps_the_row_pending_while_other_keys_flow() {
     let mut rig = small_topics_rig("locked");
     rig.configure(|config| config.set("http", "stalled_after_ms", "2000"));

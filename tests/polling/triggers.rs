@@ -47,7 +47,6 @@ fn rejected_mark_stops_no_other_row() {
 }
 
 #[test]
-#[ignore = "slow: extends rejected_release_stops_no_other_parked_row"]
 fn rejected_claim_stops_no_other_row() {
     assert_isolated(&[("ordering", r#""none""#)], "NULL", "[poll_row_rejected]");
 }
@@ -58,7 +57,6 @@ fn rejected_release_stops_no_other_parked_row() {
 }
 
 #[test]
-#[ignore = "slow: extends rejected_release_stops_no_other_parked_row"]
 fn rejected_update_stops_no_other_scheduled_row() {
     assert_isolated(&[("batch_rows", "2")], "now()", "[poll_row_rejected]");
 }

@@ -22,7 +22,6 @@ fn sql_session(rig: &Rig) -> Option<Identity> {
 }
 
 #[test]
-#[ignore = "slow: extends silent_connection_is_abandoned_and_replaced"]
 fn reconnects_when_only_the_sql_session_hangs() {
     let postgres = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "beside", &["public.outbox"]);

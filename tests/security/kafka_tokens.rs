@@ -67,7 +67,6 @@ fn oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged() {
 }
 
 #[test]
-#[ignore = "slow: extends oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged"]
 fn one_token_serves_all_clients_of_an_exactly_once_relay() {
     let mut rig = Rig::with_tables_on(shared_postgres(), guarded_kafka().endpoint(), "oidc_once", &["public.outbox"]);
     let endpoint = use_oidc(&mut rig, LONG);
@@ -93,7 +92,6 @@ fn wrong_client_secret_or_untrusted_endpoint_exits_with_6() {
 }
 
 #[test]
-#[ignore = "slow: extends oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged"]
 fn outage_of_the_token_endpoint_only_delays_events() {
     let mut rig = rig("oidc_outage");
     let endpoint = use_oidc(&mut rig, SHORT);

@@ -123,7 +123,6 @@ fn with_a_real_standby(is_plain: bool) {
 }
 
 #[test]
-#[ignore = "slow: extends reports_pause_while_sink_is_blocked"]
 fn relay_gives_way_to_a_standby_without_pg_read_all_stats() {
     with_a_real_standby(true);
 }
