@@ -178,7 +178,7 @@ fn log_rename(rename: &Rename) {
             code = "skipped_table_renamed",
             table = %before,
             "skipping rows of a table that is not an outbox, but that was dropped or whose schema was changed before \
-             the relay read them; PostgreSQL 14 and 15 do not report a schema's earlier names. If the schema had an \
+             the relay read them; PostgreSQL does not always report a schema's earlier names. If the schema had an \
              outbox's name for a while, the rows from that time were not published, so insert them into an outbox again"
         ),
         Rename::Adopted { now } => tracing::warn!(

@@ -66,6 +66,8 @@ struct Watched {
     generation: Option<u64>,
     /// For a skipped table that has kept its name, the `xmin` of its schema. Cleared once it has been reported.
     schema_xmin: Option<u32>,
+    /// The transaction for which the server sent the `Relation` message.
+    first_xid: Option<u32>,
 }
 
 impl Names {
@@ -82,11 +84,17 @@ impl Names {
     }
 
     /// Reports a skipped table whose schema was changed after this transaction began. The schema may have had an
-    /// outbox's name and been renamed back.
+    /// outbox's name and been renamed back, or have lost it while the transaction was open.
     fn report_later_change(&mut self, relation: u32, xid: u32) {
-        let Validity::Within(snapshot) = &self.validity else { return };
         let Some(watched) = self.watched.get_mut(&relation) else { return };
-        if watched.schema_xmin.take_if(|xmin| snapshot.is_later(*xmin, xid)).is_some() {
+        let first_xid = *watched.first_xid.get_or_insert(xid);
+        let distance = |later: u32| later.wrapping_sub(xid).cast_signed();
+        let is_later = |xmin: &mut u32| match &self.validity {
+            Validity::Within(snapshot) => snapshot.is_later(*xmin, xid),
+            // The server does not go back to the earlier name for an older transaction that commits later.
+            Validity::Always | Validity::Unknown => (1..=distance(first_xid)).contains(&distance(*xmin)),
+        };
+        if watched.schema_xmin.take_if(is_later).is_some() {
             self.renames.extend(watched.name.clone().map(|before| Rename::Untraceable { before }));
         }
     }
@@ -109,6 +117,7 @@ impl Catalog {
                 name: Some(name),
                 generation: None,
                 schema_xmin: None,
+                first_xid: None,
             };
             self.current_names.watched.insert(relation.id, watched);
         }

@@ -214,3 +214,13 @@ fn snapshot_includes_only_transactions_that_had_become_visible() {
         assert_eq!(snapshot.includes(xid, Lsn::new(commit_lsn)), expected, "{xid} at {commit_lsn}");
     }
 }
+
+#[test]
+fn transaction_that_was_open_during_a_reported_rename_is_reported() {
+    let mut fixture = Fixture { reports_renames: true, schema_xmin: 20, ..Fixture::new(&["tenant_*.outbox"]) };
+    fixture.send(1, "old.outbox");
+    assert_eq!([fixture.read(1, 22), fixture.read(1, 21)], ["-", "-"]);
+    assert_eq!(fixture.catalog.take_renames(), []);
+    assert_eq!(fixture.read(1, 19), "-");
+    assert_eq!(fixture.catalog.take_renames(), [Rename::Untraceable { before: name("old.outbox") }]);
+}
