@@ -137,6 +137,7 @@ fn idle_relay_advances_slot_without_duplicates_or_reconnects() {
     for seed in 0..SEEDS {
         let rates = Rates { keepalive_rate: 4, describe: 1, ..Rates::default() };
         let mut world = World::of(Random::new(seed), Settings::default(), rates, None);
+        world.stream.as_mut().unwrap().streaming.is_enabled = false;
         world.broker.faults = Faults::default();
         world.perform();
         world.deliver_some();

@@ -117,7 +117,7 @@ pub(super) struct Stream {
     replies: VecDeque<()>,
     /// Whether the connection has stopped delivering frames without closing.
     pub(super) is_silent: bool,
-    streaming: Streaming,
+    pub(super) streaming: Streaming,
     /// The shape of each table in the last `Relation` message that has reached the session.
     received_shapes: [u8; TABLES.len()],
 }

@@ -13,6 +13,7 @@ use crate::wal::reassembly::tests::{abort, insert, shape, start, stop, streamed}
 
 #[derive(Debug)]
 pub(super) struct Streaming {
+    pub(super) is_enabled: bool,
     random: Random,
     reassembler: Reassembler,
     /// The transaction that is being streamed.
@@ -26,6 +27,7 @@ pub(super) struct Streaming {
 impl Streaming {
     pub(super) fn new(seed: u64) -> Self {
         Self {
+            is_enabled: true,
             random: Random::new(seed),
             reassembler: Reassembler::new(outboxes(), BTreeSet::new(), usize::MAX, 140_000),
             open: None,
@@ -44,7 +46,9 @@ impl Streaming {
                 self.push([Frame::Keepalive(Keepalive { wal_end, ..*keepalive })]);
             }
             (Some(begin), Frame::XLogData(data)) => self.stream(begin.xid, data),
-            (None, Frame::XLogData(data)) if data.data.starts_with(b"B") && self.random.one_in(4) => {
+            (None, Frame::XLogData(data))
+                if self.is_enabled && data.data.starts_with(b"B") && self.random.one_in(4) =>
+            {
                 let Ok(Message::Begin(begin)) = Message::parse(&data.data) else { unreachable!("it has that tag") };
                 self.open = Some(begin);
                 self.push([start(begin.xid, true), stop()]);
