@@ -131,7 +131,10 @@ impl Client {
                 return Err(unusable(format!("it has more than {MAX_REFERENCES} references")));
             }
             let referenced = match self.get(server, &reference.subject, reference.version.try_into().ok()).await {
-                Err(FetchError::Missing(_)) => Err(unusable(format!("its reference {name:?} is not registered"))),
+                Err(FetchError::Missing(_)) => Err(unusable(format!(
+                    "its reference {name:?} is not registered as version {} of the subject {:?}",
+                    reference.version, reference.subject
+                ))),
                 result => result,
             }?;
             refuse_encryption(&referenced, &reference.subject)?;

@@ -50,7 +50,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
 
     if let Some(holder) = super::old_snapshot::old_snapshot(session, table).await? {
         let message =
-            format!("[poll_old_snapshot] {holder} holds an old snapshot, so each read visits the rows published since");
+            format!("[poll_old_snapshot] {holder} holds an old snapshot, which makes each read of the outbox slower");
         findings.push(Finding::warning(&subject, message, "let it finish, or end it if events are late"));
     }
 

@@ -23,11 +23,13 @@ impl<'a> Masking<'a> {
     /// Returns a table's rules if it has any, and then prints a note that the output is masked.
     pub(super) fn announce(settings: &'a Settings, table: &TableName) -> Option<Self> {
         let (router, redactor) = settings.redaction(table)?;
-        complain!(
-            "note: this outbox has redaction rules, so the payload is the row's own, with {MASK} for whatever may be \
-             personal data; to see the original, query the outbox"
-        );
         let hides_payload = redactor.has_paths() && settings.is_encoded(table);
+        let shown = if hides_payload {
+            format!(" and a schema registry, so {MASK} replaces the whole payload")
+        } else {
+            format!(", so the payload is the row's own, with {MASK} for whatever may be personal data")
+        };
+        complain!("note: this outbox has redaction rules{shown}; to see the original, query the outbox");
         Some(Self { router, redactor, hides_payload })
     }
 

@@ -82,6 +82,7 @@ impl Supervisor {
                     code = "streaming_suspended",
                     %position,
                     reason,
+                    remedy = "if this happens often, see \"Large transactions\" in docs/scaling.md",
                     "reconnecting with protocol 1 for a large transaction; events may wait while the server decodes it"
                 );
                 self.fallback_position = Some(*position);
