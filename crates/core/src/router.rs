@@ -252,17 +252,19 @@ impl Router {
     #[inline]
     fn route_complete(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
         match &self.transform {
-            None => Ok(Self::record(binding, event)?),
+            None => Self::record(binding, event),
             Some(transform) => self.route_transformed(&*transform.0, binding, event),
         }
     }
 
-    fn record(binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RowError> {
+    /// Returns the caller's error type, because converting the result would copy the record.
+    fn record<E: From<RowError>>(binding: &mut Binding, event: &Event<'_>) -> Result<Routed, E> {
         if event.cells.len() != binding.width {
             let (cells, width, table) = (event.cells.len(), binding.width, &binding.table);
             return Err(RowError::new(format!(
                 "[row_width_mismatch] the row has {cells} values, but {table} has {width} columns"
-            )));
+            ))
+            .into());
         }
         let Binding { body, timestamp, due, time_zone, context, placed, version, key, route, topics, .. } = binding;
         let body = body.as_mut().map_err(|error| error.clone())?;
@@ -272,7 +274,10 @@ impl Router {
             let due_ms = due.timestamp_ms(time_zone.as_ref(), event).unwrap_or_default();
             column_ms = due_ms.max(Some(written_ms));
         }
-        let mut placements = Placements { headers: context.iter().cloned().collect(), ..Placements::default() };
+        let mut placements = Placements::default();
+        for header in context.iter() {
+            placements.headers.push(header.clone());
+        }
         for placed in placed {
             placements.add(placed, event)?;
         }

@@ -506,9 +506,8 @@ impl<P: Copy + Ord> Ledger<P> {
 
     /// Drops the settled prefix, and moves the watermark past the transactions that have no pending row.
     fn advance(&mut self) {
-        let settled = self.entries.iter().take_while(|entry| entry.item.is_none()).count();
-        if settled > 0 {
-            self.entries.drain(..settled);
+        while self.entries.front().is_some_and(|entry| entry.item.is_none()) {
+            self.entries.pop_front();
         }
         self.head = self.entries.front().map_or(self.next, |entry| entry.number);
         self.cursor = self.cursor.max(self.head);
@@ -541,6 +540,7 @@ impl<P: Copy + Ord> Ledger<P> {
     }
 
     /// Returns the index of a ticket's entry. Gaps in the ticket numbers are rare, so a search is seldom needed.
+    #[inline]
     fn index(&self, Ticket(number): Ticket) -> Option<usize> {
         if number >= self.next {
             return None;
@@ -549,6 +549,11 @@ impl<P: Copy + Ord> Ledger<P> {
         if self.next - self.head == self.entries.len() as u64 {
             return Some(index);
         }
+        self.search(number)
+    }
+
+    #[cold]
+    fn search(&self, number: u64) -> Option<usize> {
         self.entries.binary_search_by_key(&number, |entry| entry.number).ok()
     }
 }

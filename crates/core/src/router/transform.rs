@@ -109,7 +109,8 @@ impl Router {
         let columns =
             binding.attributes.clone().ok_or_else(|| RowError::new("[unexpected] the row has another binding"))?;
         let AttributeColumns { id, payload: column, event_type, version } = present(&*columns)?;
-        let mut route = |event: &Event<'_>| Self::record(binding, event).map(|Routed::Record(record)| record);
+        let mut route =
+            |event: &Event<'_>| Self::record::<RowError>(binding, event).map(|Routed::Record(record)| record);
         let text = |column: &Option<Column>| column.as_ref().map_or(Ok(None), |column| column.text(event));
         let is_bytea = column.kind == Kind::Bytea;
         let bytes = if is_bytea { column.parse(event, parse_bytea)? } else { None };

@@ -332,11 +332,11 @@ impl Decoder {
             self.deferred = Some(frame.clone());
             return Ok(None);
         }
-        let item = self.item_of(insert, frame)?;
-        if let Some(open) = self.open.as_mut().filter(|_| self.schema_wait.is_none()) {
+        let item = self.item_of(insert, frame);
+        if let Some(open) = self.open.as_mut().filter(|_| item.is_ok() && self.schema_wait.is_none()) {
             open.ordinal += 1;
         }
-        Ok(item)
+        item
     }
 
     /// Returns whether a row of the open transaction must wait, because its table may have been renamed.
