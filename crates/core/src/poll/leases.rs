@@ -24,11 +24,21 @@ pub(super) struct Leases {
     /// When the outstanding request was made.
     requested_at: Option<Moment>,
     next_at: Moment,
+    /// The token that each bucket has lost since the last request. The answer may be older, and still contain it.
+    lost: BTreeMap<u8, i64>,
 }
 
 impl Leases {
     pub(super) fn new(duration: Duration, now: Moment) -> Self {
-        Self { duration, tokens: BTreeMap::new(), valid_until: now, share: 0, requested_at: None, next_at: now }
+        Self {
+            duration,
+            tokens: BTreeMap::new(),
+            valid_until: now,
+            share: 0,
+            requested_at: None,
+            next_at: now,
+            lost: BTreeMap::new(),
+        }
     }
 
     /// Returns the token of a bucket whose rows may be published now.
@@ -56,6 +66,7 @@ impl Leases {
         let released: Vec<u8> = surplus().filter(|bucket| is_idle(*bucket)).collect();
         self.tokens.retain(|bucket, _| !released.contains(bucket));
         self.requested_at = Some(now);
+        self.lost.clear();
         Some(released)
     }
 
@@ -64,7 +75,8 @@ impl Leases {
         let Some(requested_at) = self.requested_at.take() else { return };
         self.next_at = requested_at.after(RENEW_INTERVAL.min(self.duration / 4));
         if let Some(Grant { leases, share }) = grant {
-            (self.tokens, self.share) = (leases.into_iter().collect(), share);
+            self.tokens = leases.into_iter().filter(|(bucket, token)| self.lost.get(bucket) != Some(token)).collect();
+            self.share = share;
             self.valid_until = valid_until(requested_at, self.duration);
         }
     }
@@ -72,10 +84,27 @@ impl Leases {
     /// Forgets a lease that another instance has taken.
     pub(super) fn lost(&mut self, bucket: u8, token: i64) {
         self.tokens.retain(|held, current| (*held, *current) != (bucket, token));
+        self.lost.insert(bucket, token);
     }
 
     /// Returns when the next request is due, and when the leases stop being valid.
     pub(super) fn deadlines(&self) -> [Option<Moment>; 2] {
         [self.requested_at.is_none().then_some(self.next_at), Some(self.valid_until)]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_renewal_does_not_restore_a_lost_lease() {
+        let now = Moment::since_origin(Duration::ZERO);
+        let mut leases = Leases::new(Duration::from_secs(10), now);
+        leases.request(now, |_| true).unwrap();
+        leases.lost(0, 7);
+        leases.lost(1, 7);
+        leases.granted(Some(Grant { leases: vec![(0, 7), (1, 9), (2, 7)], share: 3 }));
+        assert_eq!(Vec::from_iter(leases.readable(now)), [(1, 9), (2, 7)]);
     }
 }
