@@ -91,7 +91,9 @@ fn savepoint_that_the_server_does_not_report_is_rolled_back() {
     let large = "INSERT INTO bulk (filler) VALUES (repeat('x', 900000));";
     let message = r#"SELECT pg_logical_emit_message(true, 'outbox',
         '{"id": "9", "aggregatetype": "order", "aggregateid": "a", "payload": 1}');"#;
-    for (discarded, needs_protocol_1) in [(event(9), false), (message.to_owned(), true)] {
+    // PostgreSQL 18 discards a subtransaction that has already aborted, instead of spilling it.
+    let is_message_sent = rig.value("SELECT current_setting('server_version_num')::int < 180000") == "t";
+    for (discarded, needs_protocol_1) in [(event(9), false), (message.to_owned(), is_message_sent)] {
         let savepoint = format!("SAVEPOINT a; {discarded} {BULK} {large} ROLLBACK TO a;");
         // This fills the walsender's caches. A catalog lookup in an aborted subtransaction would end the block early.
         rig.sql("INSERT INTO bulk (filler) VALUES (repeat('x', 9000))");
