@@ -8,13 +8,14 @@ Benchmark options:
   --peers            Also measure Debezium, with default and tuned settings, and namastack outbox
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
-                     latency-5000, other-wal-live, network, network-latency, instructions,
-                     contracts, poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
-                     poll selects the last five
+                     latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
+                     network-latency, instructions, contracts, poll-drain, poll-10-keys,
+                     poll-sent-rows, poll-latency, poll-idle; poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
-                     exactly-once, two-shards, backfill, reconcile, debezium, debezium-tuned,
-                     poll, textbook, textbook-parallel, namastack, validation, avro, protobuf,
-                     json-schema, cloudevents-binary, cloudevents-structured, mask, hash, encrypt
+                     exactly-once, unstreamed, two-shards, backfill, reconcile, debezium,
+                     debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
+                     protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
+                     encrypt
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
