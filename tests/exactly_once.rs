@@ -235,7 +235,7 @@ fn reset_aborts_immediately_so_consumers_do_not_wait() {
 }
 
 #[test]
-#[ignore = "slow: extends relay_fenced_by_foreign_producer_counts_it_and_resumes_exactly_once"]
+#[ignore = "slow: extends fencing_is_reported_as_its_own_error"]
 fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
     let fixture = Fixture::new("overdue");
     let Fixture { runtime, .. } = &fixture;
@@ -351,7 +351,7 @@ fn delivers_exactly_once_across_relay_and_broker_kills() {
 }
 
 #[test]
-#[ignore = "slow: extends takes_over_exactly_once_with_checkpoint_topic"]
+#[ignore = "slow: extends instance_that_wakes_after_deadline_purges_its_queue"]
 fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
     let mut rig = rig(shared_kafka(), "slept");
     rig.disconnect_frozen_relays();

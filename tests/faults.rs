@@ -210,7 +210,7 @@ fn silent_connection_is_abandoned_and_replaced() {
 }
 
 #[test]
-#[ignore = "slow: extends slow_network_only_causes_lag"]
+#[ignore = "slow: extends row_slower_than_the_timeout_keeps_the_connection"]
 fn slow_network_loses_nothing() {
     let (proxy, mut rig) = behind_a_proxy("slow");
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));

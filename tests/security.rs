@@ -129,7 +129,7 @@ fn libpq_connects(url: &str) -> bool {
 }
 
 #[test]
-#[ignore = "slow: extends sslmode_applies_to_all_sessions"]
+#[ignore = "slow: extends server_certificate_checks_match_psql"]
 fn every_sslmode_matches_libpq() {
     let (mut rig, _) = guarded("sslmode");
     let scratch = Scratch::new("authority").unwrap();

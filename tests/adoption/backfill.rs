@@ -198,7 +198,7 @@ fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
 }
 
 #[test]
-#[ignore = "slow: extends a_long_read_yields_to_a_migration"]
+#[ignore = "slow: extends shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table"]
 fn yields_to_a_migration_while_the_relay_is_frozen() {
     let (rig, relay, topic) = stalled("backfill_frozen");
     let watchers =

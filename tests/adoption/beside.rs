@@ -14,7 +14,6 @@ fn use_relay(rig: &mut Rig, suffix: &str) {
 }
 
 #[test]
-#[ignore = "slow: extends each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs"]
 fn keeps_the_rows_that_a_second_relay_has_not_published() {
     let (mut rig, topic) = events_rig("beside_relay");
     rig.init();

@@ -82,7 +82,7 @@ fn partitioned(label: &str) -> Rig {
 }
 
 #[test]
-#[ignore = "slow: extends keeps_the_rows_of_attached_and_unlogged_partitions"]
+#[ignore = "slow: extends keeps_rows_that_were_loaded_into_a_new_unlogged_partition"]
 fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
     for (leave, come_back) in [
         ("ALTER TABLE rest SET UNLOGGED", "ALTER TABLE rest SET LOGGED"),

@@ -58,7 +58,6 @@ fn previews_and_publishes_the_missing_events() {
 }
 
 #[test]
-#[ignore = "slow: extends reports_each_kind_of_difference"]
 fn finds_no_difference_while_writers_and_the_relay_run() {
     let rig = Rig::with_tables("reconcile_busy", &["public.outbox"]);
     rig.sql("ALTER TABLE outbox ADD created_at timestamptz NOT NULL DEFAULT now()");

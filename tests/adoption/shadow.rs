@@ -75,7 +75,6 @@ fn names_the_partitioner_that_keeps_the_keys_in_place() {
 }
 
 #[test]
-#[ignore = "slow: extends reports_each_kind_of_difference_and_leaves_nothing_behind"]
 fn says_why_nothing_matches_and_matches_on_another_header() {
     let (mut rig, topic) = events_rig("shadow_header");
     rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));

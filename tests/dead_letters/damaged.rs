@@ -94,7 +94,7 @@ fn failed_and_parked() -> [DeadLetter; 2] {
 }
 
 #[test]
-#[ignore = "slow: extends edited_entries_are_sent_or_fail_without_stopping_the_relay"]
+#[ignore = "slow: extends damaged_entry_is_reported_blocks_only_its_key_and_can_be_dropped"]
 fn damaged_column_is_named_and_the_entry_can_be_dropped() {
     let mut fixture = TableFixture::new("columns");
     for (change, effect) in CHANGES {

@@ -129,7 +129,6 @@ fn row_that_keeps_changing_is_reported_until_it_rests() {
 }
 
 #[test]
-#[ignore = "slow: extends row_that_took_the_id_of_a_published_one_is_published"]
 fn row_with_the_same_id_and_transaction_id_after_a_failover_is_published() {
     let mut primary = Postgres::builder().setting("autovacuum", "off").start().unwrap();
     let mut rig = Polling::empty_on(primary.endpoint(), shared_kafka(), "poll_failover", &[]);

@@ -196,7 +196,7 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
 }
 
 #[test]
-#[ignore = "slow: extends attaching_and_detaching_partitions_does_not_count_as_break"]
+#[ignore = "slow: extends detects_interrupted_publication_from_rewritten_catalog_rows"]
 fn harmless_publication_changes_do_not_count_as_breaks() {
     let watched = Watched::start(with_time_column("harmless"));
     let Watched { rig, relay } = &watched;

@@ -89,7 +89,7 @@ fn set_hba_rejection(rig: &Rig, role: &str, is_rejected: bool) {
 }
 
 #[test]
-#[ignore = "slow: extends role_without_replication_is_refused_and_check_prints_fix"]
+#[ignore = "slow: extends uses_rotated_password_without_restart"]
 fn revoked_access_fails_at_the_next_connection() {
     std::thread::scope(|scope| {
         for revocation in REVOCATIONS {

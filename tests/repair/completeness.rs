@@ -148,7 +148,7 @@ fn arrived(rig: &Rig) -> Vec<i64> {
 }
 
 #[test]
-#[ignore = "slow: extends fill_skips_dead_letters_in_table"]
+#[ignore = "slow: extends publishes_reread_rows_that_precede_first_dead_letter"]
 fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
     let postgres = tracking().start().unwrap();
     assert_keeps_order_around_dead_letter(&postgres, "around_commit", "0", &[]);
@@ -157,7 +157,6 @@ fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
 }
 
 #[test]
-#[ignore = "slow: extends repeated_fills_dead_letter_bad_row_once"]
 fn dead_letter_from_fill_keeps_its_order_in_stream_and_next_fill() {
     let postgres = Postgres::start().unwrap();
     for (label, ahead) in [("filled_now", "0"), ("filled_ahead", "1 hour")] {

@@ -49,7 +49,7 @@ fn filled(rig: &Rig, options: &[&str]) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "slow: extends a_key_ends_with_its_newest_event_although_an_old_row_was_updated"]
+#[ignore = "slow: extends fill_by_timestamp_column_omits_no_backdated_row"]
 fn updated_rows_keep_their_order_or_the_fill_is_refused() {
     let postgres = tracking().start().unwrap();
     let in_order = ["Created", "Cancelled"];

@@ -165,7 +165,6 @@ fn server_certificate_checks_match_psql() {
 }
 
 #[test]
-#[ignore = "slow: extends reads_password_from_url_passfile_or_password_file"]
 fn libpq_files_variables_and_fallbacks_work_as_in_psql() {
     let mut matrix = Matrix::start("libpq");
     matrix.assert(&[

@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: extends wrong_kafka_password_exits_with_6_and_is_not_printed"]
+    #[ignore = "slow: extends events_arrive_by_sasl_over_tls"]
     fn scram_over_tls_accepts_only_the_right_password() {
         let kafka = Kafka::builder().scram("relay", "pearl").start().unwrap();
         let authority = kafka.certificates().unwrap().authority.display().to_string();
