@@ -85,7 +85,9 @@ pub struct Producer {
     pub(crate) reports: Vec<Reported>,
     /// When to collect the reports in the inbox. `None` while the inbox may be empty.
     collect_at: Option<Instant>,
-    /// Whether the client has accepted a record since the last flush.
+    /// Whether the client's batch size is one record.
+    sends_at_once: bool,
+    /// Whether the client holds back a record until the next flush.
     is_unflushed: bool,
     /// Completes when all flushes so far have ended.
     flush: Option<JoinHandle<bool>>,
@@ -142,6 +144,7 @@ impl Producer {
             collected: Vec::new(),
             reports: Vec::new(),
             collect_at: None,
+            sends_at_once: false,
             is_unflushed: false,
             flush: None,
             stall_logged_at: None,
@@ -303,6 +306,7 @@ impl Producer {
     fn replace_client(&mut self, fresh: Client) {
         let old = std::mem::replace(&mut self.client, fresh);
         *self.topics = ByTopic::default();
+        self.sends_at_once = false;
         self.is_purged = false;
         self.is_fatal_signaled = false;
         self.probe.reset();

@@ -29,7 +29,7 @@ use crate::oauth::Authenticated;
 const ZERO_COPY_MIN_BYTES: usize = 1024;
 
 /// The requests in flight per connection. It matches the producer's limit on batches.
-const REQUESTS_PER_CONNECTION: &CStr = c"100";
+const REQUESTS_PER_CONNECTION: usize = 100;
 
 /// A client and its event queue.
 pub(crate) struct Handle {
@@ -91,20 +91,29 @@ impl Handle {
     /// librdkafka does not promise that its configuration can change after creation. The test
     /// `batches_of_many_partitions_share_a_round_trip` fails if a new version ignores the change.
     pub(crate) fn raise_requests_per_connection(&self) {
+        self.set_limit(c"max.in.flight.requests.per.connection", REQUESTS_PER_CONNECTION);
+    }
+
+    /// Sets `batch.num.messages`, which a broker thread reads whenever it serves a partition. The partition's lock makes
+    /// the new limit visible together with the next record.
+    ///
+    /// The test `single_record_is_sent_without_a_flush` fails if a new version of librdkafka ignores the change.
+    pub(crate) fn set_records_per_request(&self, records: usize) {
+        self.set_limit(c"batch.num.messages", records);
+    }
+
+    /// Changes an integer property of the running client. The limit must be within the property's range.
+    fn set_limit(&self, name: &CStr, limit: usize) {
+        let value = format!("{limit}\0");
         let mut text = [0; 128];
-        // SAFETY: the configuration is a mutable part of the client. Setting this property stores one aligned `int` and
-        // allocates nothing. A broker thread that reads it meanwhile gets the old limit or the new one, and both are
-        // valid. If the call fails, the old limit stays.
-        unsafe {
-            let (config, name) = (c::rd_kafka_conf(self.native()).cast_mut(), c"max.in.flight.requests.per.connection");
-            c::rd_kafka_conf_set(
-                config,
-                name.as_ptr(),
-                REQUESTS_PER_CONNECTION.as_ptr(),
-                text.as_mut_ptr(),
-                text.len(),
-            );
-        }
+        // SAFETY: the configuration is a mutable part of the client. Setting an integer property stores one aligned
+        // `int` and allocates nothing. A broker thread that reads it meanwhile gets the old limit or the new one, and
+        // both are valid. Both strings are NUL-terminated.
+        let result = unsafe {
+            let config = c::rd_kafka_conf(self.native()).cast_mut();
+            c::rd_kafka_conf_set(config, name.as_ptr(), value.as_ptr().cast(), text.as_mut_ptr(), text.len())
+        };
+        debug_assert_eq!(result, c::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK, "{name:?}={limit}");
     }
 
     /// Adds brokers to the client, without resolving names or waiting for a connection.
@@ -246,4 +255,42 @@ fn millis(limit: Duration) -> i32 {
 
 fn outcome(error: RDKafkaRespErr) -> Result<(), Code> {
     if error == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR { Ok(()) } else { Err(error.into()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+    use std::time::Instant;
+
+    use rdkafka::mocking::MockCluster;
+    use rdkafka::producer::BaseRecord;
+
+    use super::*;
+    use crate::{Limits, Settings};
+
+    #[test]
+    fn single_record_is_sent_without_a_flush() {
+        let cluster = MockCluster::new(1).unwrap();
+        cluster.create_topic("orders", 1, 1).unwrap();
+        let servers = cluster.bootstrap_servers();
+        let limits = Limits { records: 10, bytes: 16 << 20 };
+        let settings = Settings::from_properties([("bootstrap.servers", servers.as_str())], limits).unwrap();
+        let mut config = settings.producer_config();
+        config.set("linger.ms", "600000");
+        let producer: BaseProducer<Context> = config.create_with_context(Context::new(&settings)).unwrap();
+        let producer = Authenticated::new(&settings, producer, |producer| producer.client().native_ptr()).unwrap();
+        let handle = Handle::new(producer, sync_channel(1).0);
+
+        handle.set_records_per_request(1);
+        let record = BaseRecord::<(), _, _>::with_opaque_to("orders", Token { number: 0, retained: None });
+        assert!(handle.producer().send(record.payload("event")).is_ok());
+
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut reports = Vec::new();
+        while handle.producer().context().inbox().take(&mut reports) == 0 {
+            assert!(Instant::now() < deadline, "the record is waiting for linger.ms");
+            handle.producer().poll(Duration::from_millis(10));
+        }
+        assert!(reports[0].outcome.is_ok());
+    }
 }

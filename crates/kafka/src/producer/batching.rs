@@ -130,6 +130,15 @@ impl<T> Batcher<T> {
         self.waiting.records > 0
     }
 
+    pub(crate) fn max_batch_records(&self) -> usize {
+        self.options.max_batch.records
+    }
+
+    /// Returns whether no partition has more than one record in flight.
+    pub(crate) fn has_only_single_records_in_flight(&self) -> bool {
+        self.sent.records == self.in_flight.len()
+    }
+
     /// Returns whether a failure has been reported, or no record is in flight.
     pub(crate) fn has_failed_or_drained(&self) -> bool {
         self.has_failed || self.sent.records == 0

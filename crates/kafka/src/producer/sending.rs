@@ -2,6 +2,9 @@
 //!
 //! librdkafka has no call that takes a whole batch with headers. The producer passes the records in one by one while
 //! the client's `linger.ms` holds them back, and then flushes.
+//!
+//! A flush wakes two threads twice, which costs more than sending one record. So while every batch in flight is a single
+//! record, the producer lowers the client's batch size to one instead. The client then sends each record at once.
 
 use std::time::Duration;
 
@@ -160,6 +163,7 @@ impl Producer {
     /// Passes a batch to the client. If the client rejects a record, that record and all later ones fail.
     fn send(&mut self, batch: Batch<Message>) {
         let Batch { queue, topic, partition, entries } = batch;
+        self.adjust_batch_size();
         let mut is_rejected = false;
         for (position, Entry { record: message, .. }) in entries.into_iter().enumerate() {
             let slot = Slot { queue, position };
@@ -174,12 +178,22 @@ impl Producer {
         }
     }
 
+    /// Must run before the client gets a batch's first record, or it would split the batch into several requests.
+    fn adjust_batch_size(&mut self) {
+        let sends_at_once = self.batcher.has_only_single_records_in_flight();
+        if sends_at_once != self.sends_at_once {
+            self.sends_at_once = sends_at_once;
+            let records = if sends_at_once { 1 } else { self.batcher.max_batch_records() };
+            self.client.raw().set_records_per_request(records);
+        }
+    }
+
     fn produce(&mut self, topic: usize, partition: Option<i32>, slot: Slot, message: &Message) -> Result<(), Code> {
         let tag =
             Tag { slot, asks_for_partition: message.partition.is_some(), is_dated_by_row: message.is_dated_by_row };
         let handle = self.topics.get_mut(topic).ok_or(Code::UnknownTopic)?;
         handle.produce(message, partition.or(message.partition), tag.to_opaque())?;
-        self.is_unflushed = true;
+        self.is_unflushed |= !self.sends_at_once;
         self.retention.on_sent(slot, topic, message.timestamp_ms);
         if partition.is_none() {
             self.counts.request(topic);

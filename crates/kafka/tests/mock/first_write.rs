@@ -48,6 +48,24 @@ async fn rejected_first_record_is_not_overtaken() {
     assert_eq!(values(&cluster, "orders", 3), [3, 4, 5]);
 }
 
+/// A rejection shows which records shared the request. A suspended thread can split any batch, hence the attempts.
+#[tokio::test]
+async fn batch_after_a_single_record_is_one_request() {
+    let cluster = cluster(&["orders"]);
+    let mut producer = producer(&cluster, &[]);
+    for _ in 0..5 {
+        producer.publish("orders", 0..1).await;
+        producer.deliveries(1).await;
+        cluster.request_errors(RDKafkaApiKey::Produce, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE]);
+        producer.publish("orders", 1..4).await;
+        if classes(&producer.deliveries(3).await).into_values().all(|class| class == Some(Class::Row)) {
+            return;
+        }
+        producer.reset().await;
+    }
+    panic!("every batch was split into several requests");
+}
+
 /// Returns the partition that a plain librdkafka producer chooses for each key.
 fn partitions_of_librdkafka(servers: &str, partitioner: &str, keys: &[String]) -> BTreeMap<String, i32> {
     #[derive(Default)]
