@@ -24,7 +24,7 @@ use walpost_core::wal::startup::{Switch, parse_history};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::{ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
-use crate::client::socket::{self, Connected, KeepaliveStreak, Socket};
+use crate::client::socket::{self, Connected, Socket, TransactionBoundary};
 
 /// Disables the timeouts that would end a slow but healthy stream.
 const NO_TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0";
@@ -35,7 +35,7 @@ pub(crate) struct Session {
     pub(crate) outgoing: Outgoing,
     /// Whether the connection uses TCP loopback on Linux.
     pub(crate) is_loopback: bool,
-    pub(crate) keepalives: KeepaliveStreak,
+    pub(crate) boundary: TransactionBoundary,
 }
 
 /// The read half of a session.
@@ -67,12 +67,12 @@ impl Session {
         options: &str,
         attempt: Attempt,
     ) -> Result<Self, Error> {
-        let keepalives = KeepaliveStreak::default();
+        let boundary = TransactionBoundary::default();
         let Connected { socket, certificate_hash, is_loopback, .. } =
-            socket::connect(settings, endpoint, &attempt, Some(keepalives.clone())).await?;
+            socket::connect(settings, endpoint, &attempt, Some(boundary.clone())).await?;
         let (incoming, outgoing) = tokio::io::split(socket);
         let mut session =
-            Self { incoming: MessageReader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, keepalives };
+            Self { incoming: MessageReader::new(incoming), outgoing: Outgoing(outgoing), is_loopback, boundary };
         let options = server_options(settings, options);
         let parameters = [
             ("user", settings.user()),

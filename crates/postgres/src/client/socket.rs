@@ -5,8 +5,8 @@ mod low_water;
 use std::io;
 
 use bytes::BytesMut;
-pub(crate) use low_water::KeepaliveStreak;
 use low_water::LowWaterStream;
+pub(crate) use low_water::TransactionBoundary;
 use postgres_protocol::message::frontend;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -44,12 +44,12 @@ impl Connected {
     }
 }
 
-/// Connects and negotiates TLS. A replication session passes `keepalives`, which tunes the socket for streaming.
+/// Connects and negotiates TLS. A replication session passes `boundary`, which tunes the socket for streaming.
 pub(crate) async fn connect(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
     attempt: &Attempt,
-    keepalives: Option<KeepaliveStreak>,
+    boundary: Option<TransactionBoundary>,
 ) -> Result<Connected, Error> {
     let host = match &endpoint.host {
         Host::Name(host) => host,
@@ -66,12 +66,12 @@ pub(crate) async fn connect(
     let mut tcp = tcp.map_err(failed)?;
     set_options(&tcp, settings.keepalive()).map_err(failed)?;
     let is_loopback = cfg!(target_os = "linux") && tcp.peer_addr().map_err(failed)?.ip().is_loopback();
-    if is_loopback && keepalives.is_some() {
+    if is_loopback && boundary.is_some() {
         SockRef::from(&tcp).set_recv_buffer_size(LOOPBACK_BUFFER).map_err(failed)?;
     }
     let uses_tls = attempt.requests_tls && offers_tls(&mut tcp).await?;
-    let socket: Box<dyn Socket> = match keepalives {
-        Some(keepalives) => Box::new(LowWaterStream::new(tcp, keepalives)),
+    let socket: Box<dyn Socket> = match boundary {
+        Some(boundary) => Box::new(LowWaterStream::new(tcp, boundary)),
         None => Box::new(tcp),
     };
     if uses_tls {

@@ -11,7 +11,7 @@ use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,11 +22,9 @@ use tokio::time::{Instant, Sleep, sleep};
 
 /// The mark at high data rates.
 const BULK_MARK: Mark = Mark { bytes: 64 << 10, max_wait: Duration::from_millis(1) };
-/// The mark during a [`KeepaliveStreak`]. It covers eight keepalives but is smaller than a transaction with one typical
-/// row, so it delays no event.
+/// The mark between transactions. It covers seven keepalives, or a keepalive and a Begin. It is smaller than a
+/// transaction with one outbox row, so it delays no event.
 const KEEPALIVE_MARK: Mark = Mark { bytes: 180, max_wait: Duration::from_millis(10) };
-/// The number of consecutive keepalive-only reads that make a streak. A few occur between any two events.
-const STREAK_READS: u8 = 4;
 /// The data rate that counts as high: about 4,000 small events per second.
 const HIGH_RATE_BYTES_PER_MS: u128 = 1_600;
 /// The window over which the rate is measured, so that one large row does not count as a high rate.
@@ -40,13 +38,13 @@ pub(super) struct LowWaterStream {
     /// The number of bytes read since the last wait.
     bytes_since_wait: usize,
     rate: Rate,
-    keepalives: KeepaliveStreak,
+    boundary: TransactionBoundary,
 }
 
-/// Tracks whether the server is sending only keepalives, as it does for each commit that touches no outbox
-/// (`WalSndWaitForWal`). The frame reader updates it, because the bytes may still be encrypted at this layer.
+/// Tracks whether the stream is between transactions. The server then sends a keepalive for each commit, even one that
+/// touches no outbox (`WalSndWaitForWal`). The frame reader updates it, because the bytes may still be encrypted here.
 #[derive(Clone, Default)]
-pub(crate) struct KeepaliveStreak(Arc<AtomicU8>);
+pub(crate) struct TransactionBoundary(Arc<AtomicBool>);
 
 /// How many bytes to wait for, and for how long. The runtime's timers can add up to a millisecond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +71,7 @@ struct Rate {
 }
 
 impl LowWaterStream {
-    pub(super) fn new(tcp: TcpStream, keepalives: KeepaliveStreak) -> Self {
+    pub(super) fn new(tcp: TcpStream, boundary: TransactionBoundary) -> Self {
         // The timer is reused. It is reset and polled only while the mark is raised.
         Self {
             tcp,
@@ -81,7 +79,7 @@ impl LowWaterStream {
             timer: Box::pin(sleep(BULK_MARK.max_wait)),
             bytes_since_wait: 0,
             rate: Rate::new(Instant::now()),
-            keepalives,
+            boundary,
         }
     }
 
@@ -97,7 +95,7 @@ impl LowWaterStream {
             match self.state {
                 State::Lowered => return Poll::Pending,
                 // The rest of a transaction may be smaller than the mark, so do not wait for the timer.
-                State::Raised(KEEPALIVE_MARK) if !self.keepalives.is_active() => {}
+                State::Raised(KEEPALIVE_MARK) if !self.boundary.is_reached() => {}
                 _ => ready!(self.timer.as_mut().poll(context)),
             }
             set_mark(&self.tcp, 1)?;
@@ -120,12 +118,12 @@ impl LowWaterStream {
         Ok(read > 0)
     }
 
-    /// Raises the mark at a high data rate or during a keepalive streak, if the system supports `SO_RCVLOWAT`.
+    /// Raises the mark at a high data rate or between transactions, if the system supports `SO_RCVLOWAT`.
     fn raise_if_worth_it(&mut self) {
         let (bytes_since_wait, now) = (std::mem::take(&mut self.bytes_since_wait), Instant::now());
         let mark = match bytes_since_wait {
             1.. if self.rate.is_high_after(bytes_since_wait, now) => BULK_MARK,
-            1.. if self.keepalives.is_active() => KEEPALIVE_MARK,
+            1.. if self.boundary.is_reached() => KEEPALIVE_MARK,
             _ => return,
         };
         if self.state == State::Raised(mark) || set_mark(&self.tcp, mark.bytes).is_ok() {
@@ -135,15 +133,14 @@ impl LowWaterStream {
     }
 }
 
-impl KeepaliveStreak {
-    /// Records one read.
-    pub(crate) fn record(&self, has_only_keepalives: bool) {
-        let reads = if has_only_keepalives { self.0.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
-        self.0.store(reads, Ordering::Relaxed);
+impl TransactionBoundary {
+    /// Records where the last read ended.
+    pub(crate) fn record(&self, is_reached: bool) {
+        self.0.store(is_reached, Ordering::Relaxed);
     }
 
-    fn is_active(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= STREAK_READS
+    fn is_reached(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
     }
 }
 
@@ -214,9 +211,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut ours = LowWaterStream::new(
             TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(),
-            KeepaliveStreak::default(),
+            TransactionBoundary::default(),
         );
-        (0..STREAK_READS).for_each(|_| ours.keepalives.record(mark == KEEPALIVE_MARK));
+        ours.boundary.record(mark == KEEPALIVE_MARK);
         (ours.bytes_since_wait, ours.rate) =
             (1, Rate { since: Instant::now() + LIMIT, bytes: 0, is_high: mark == BULK_MARK });
         ours.raise_if_worth_it();
@@ -259,7 +256,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn keepalive_streak_delays_keepalives_but_not_transactions() {
+    async fn delays_keepalives_but_not_transactions() {
         let (mut ours, mut theirs) = raised(KEEPALIVE_MARK).await;
         let mut receive = async |ours: &mut LowWaterStream, bytes: usize, limit| {
             ours.bytes_since_wait = 0;
@@ -269,12 +266,12 @@ mod tests {
         };
         assert_eq!(receive(&mut ours, 23, 5 * KEEPALIVE_MARK.max_wait).await, None);
         assert_eq!(receive(&mut ours, 180, LIMIT).await, Some(23 + 180));
-        ours.keepalives.record(false);
+        ours.boundary.record(false);
         assert_eq!(receive(&mut ours, 56, LIMIT).await, Some(56));
     }
 
     #[tokio::test]
-    async fn reads_last_keepalive_of_streak() {
+    async fn reads_the_last_keepalive() {
         let (mut ours, mut theirs) = raised(KEEPALIVE_MARK).await;
         theirs.write_all(b"k").unwrap();
         assert_eq!(timeout(LIMIT, ours.read_u8()).await.unwrap().unwrap(), b'k');

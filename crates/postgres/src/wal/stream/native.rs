@@ -23,7 +23,7 @@ use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::replication::message::tag;
 use crate::client::replication::{Incoming, Outgoing, Session, within};
-use crate::client::socket::KeepaliveStreak;
+use crate::client::socket::TransactionBoundary;
 
 const PHASE: Phase = Phase::Streaming;
 
@@ -37,7 +37,7 @@ pub(super) struct Stream {
     pending: watch::Sender<PendingStatus>,
     status_writer: JoinHandle<Result<Outgoing, Error>>,
     slot: SlotPoller,
-    keepalives: KeepaliveStreak,
+    boundary: TransactionBoundary,
     /// Set only on loopback, where read pauses help.
     read_pause: Option<ReadPause>,
     paused_until: Option<Instant>,
@@ -67,7 +67,7 @@ impl Stream {
             session.start_streaming(&command(settings)).await?;
             Ok(session)
         };
-        let Session { incoming, outgoing, is_loopback, keepalives } =
+        let Session { incoming, outgoing, is_loopback, boundary } =
             within(connection.connect_timeout(), Phase::Starting, start).await?;
         let (pending, receiver) =
             watch::channel(PendingStatus { confirmed: settings.acknowledged, requests: 0, is_last: false });
@@ -78,7 +78,7 @@ impl Stream {
             pending,
             status_writer,
             slot: SlotPoller::new(connection, endpoint, settings),
-            keepalives,
+            boundary,
             read_pause: is_loopback.then(ReadPause::default),
             paused_until: None,
             first_confirmed: settings.acknowledged,
@@ -98,7 +98,7 @@ impl Stream {
         self.incoming.fill(PHASE).await?;
         self.ended = self.take_frames(into).err();
         let frames = into.get(before..).unwrap_or_default();
-        self.keepalives.record(!frames.is_empty() && frames.iter().all(|frame| matches!(frame, Frame::Keepalive(_))));
+        self.boundary.record(frames.last().is_some_and(is_boundary));
         let pause = self.read_pause.as_mut().and_then(|pause| pause.after(frames, wall_clock()));
         self.paused_until = pause.map(|pause| Instant::now() + pause);
         Ok(())
@@ -164,6 +164,14 @@ impl Drop for Stream {
     /// The socket closes once the writer task has dropped its half.
     fn drop(&mut self) {
         self.status_writer.abort();
+    }
+}
+
+/// Returns whether the frame is a Commit, or a keepalive, which the server rarely sends within a transaction.
+fn is_boundary(frame: &Frame) -> bool {
+    match frame {
+        Frame::XLogData(frame) => frame.data.starts_with(b"C"),
+        Frame::Keepalive(_) => true,
     }
 }
 
