@@ -19,7 +19,8 @@ Benchmark options:
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
-  --peer-runs N      Number of rounds that include Debezium and namastack [default: 1]
+  --peer-runs N      Number of rounds that include Debezium and namastack
+                     [default: 3 for singles and latency-500, else 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
   --out DIR          Output directory [default: target/bench]

@@ -96,7 +96,7 @@ fn measure(options: &Options) -> Result<Report> {
             warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
         was_steady = matches!(plan.task, Task::Steady(_));
-        match run_workload(&testbed, &plan, options.peer_runs) {
+        match run_workload(&testbed, &plan) {
             Ok(contest) => report.add(contest, &testbed, since.elapsed()),
             Err(error) => {
                 println!("    FAILED: {error:#}");
@@ -169,10 +169,10 @@ fn warm_up_for_network(testbed: &Testbed, plan: &Plan, scale: f64) -> Result<()>
 }
 
 /// Prepares a workload and runs all its turns.
-fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Contest> {
+fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
     let network = plan.network;
     println!("==> {}{}", plan.task, network.map(|network| format!(": {network}")).unwrap_or_default());
-    let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Measurements>| take_turns(plan, peer_rounds, turn);
+    let rounds = |turn: &dyn Fn(Contestant, usize) -> Result<Measurements>| take_turns(plan, turn);
     let drains = |backlog: Backlog| rounds(&|contestant, _| drain::whole(testbed, &backlog, contestant, network));
     let turns = match plan.task {
         Task::Drain(shape) => drains(Outbox::create(testbed)?.load(shape)?)?,
@@ -200,17 +200,13 @@ fn run_workload(testbed: &Testbed, plan: &Plan, peer_rounds: usize) -> Result<Co
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })
 }
 
-fn take_turns(
-    plan: &Plan,
-    peer_rounds: usize,
-    take: impl Fn(Contestant, usize) -> Result<Measurements>,
-) -> Result<Vec<Turn>> {
+fn take_turns(plan: &Plan, take: impl Fn(Contestant, usize) -> Result<Measurements>) -> Result<Vec<Turn>> {
     let (mut turns, mut spent) = (Vec::new(), Duration::ZERO);
     for round in 1..=*plan.rounds.end() {
         if round > *plan.rounds.start() && spent >= TIME_FOR_MORE_ROUNDS {
             break;
         }
-        for contestant in plan.line_up(round).filter(|contestant| !contestant.is_peer() || round <= peer_rounds) {
+        for contestant in plan.line_up(round).filter(|contestant| !contestant.is_peer() || round <= plan.peer_rounds) {
             let since = Instant::now();
             let figures = take(contestant, round).with_context(|| format!("{contestant}, round {round}"))?;
             if !contestant.is_peer() {

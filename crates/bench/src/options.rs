@@ -40,9 +40,9 @@ pub struct Options {
     /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
-    /// Number of rounds that include Debezium and namastack
-    #[arg(long, value_name = "N", default_value_t = 1)]
-    pub(crate) peer_runs: usize,
+    /// Number of rounds that include Debezium and namastack [default: 3 for singles and latency-500, else 1]
+    #[arg(long, value_name = "N")]
+    peer_runs: Option<usize>,
     /// Multiply all sizes and durations by this factor
     #[arg(long, value_name = "F", default_value_t = 1.0, value_parser = parse_scale)]
     pub(crate) scale: f64,
@@ -102,6 +102,7 @@ impl Options {
             named => named.contains(contestant),
         });
         plan.rounds = self.runs.map_or(plan.rounds, |runs| runs.get()..=runs.get());
+        plan.peer_rounds = self.peer_runs.unwrap_or(plan.peer_rounds);
         plan
     }
 
@@ -136,7 +137,7 @@ impl Options {
             numbers("--round-trips", &self.round_trips),
             numbers("--partitions", &self.partitions),
             self.runs.map(|runs| format!("--runs {runs}")),
-            (self.peer_runs != 1).then(|| format!("--peer-runs {}", self.peer_runs)),
+            self.peer_runs.map(|runs| format!("--peer-runs {runs}")),
             (self.scale != 1.0).then(|| format!("--scale {}", self.scale)),
             self.walpost.as_ref().map(|_| "--walpost PATH".to_owned()),
         ];

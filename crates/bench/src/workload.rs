@@ -59,6 +59,8 @@ pub(crate) struct Plan {
     pub(crate) contestants: Vec<Contestant>,
     /// The minimum number of rounds, and the maximum if time allows.
     pub(crate) rounds: RangeInclusive<usize>,
+    /// The number of rounds that include Debezium and namastack, whose turns are long.
+    pub(crate) peer_rounds: usize,
 }
 
 /// The work that a contestant does in one turn.
@@ -130,8 +132,15 @@ impl Workload {
     }
 
     pub(crate) fn plan(self, scale: f64) -> Plan {
-        let (contestants, rounds) = (self.contestants(), self.rounds());
-        Plan { workload: self, task: self.task(scale), network: None, contestants, rounds }
+        let is_in_readme = matches!(self, Self::Singles | Self::Latency);
+        Plan {
+            workload: self,
+            task: self.task(scale),
+            network: None,
+            contestants: self.contestants(),
+            rounds: self.rounds(),
+            peer_rounds: if is_in_readme { 3 } else { 1 },
+        }
     }
 
     /// Returns the plan for one cell of the network grid.
@@ -219,6 +228,8 @@ impl Workload {
         match self {
             Self::Singles | Self::Fifties => 3..=5,
             Self::Shards
+            | Self::VeryLarge
+            | Self::ManyTopics
             | Self::Latency
             | Self::Contracts
             | Self::PollDrain
