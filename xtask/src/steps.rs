@@ -86,13 +86,18 @@ pub(crate) fn run_cargo(arguments: &[&str], environment: &[(&str, &str)]) -> Res
 }
 
 /// Runs `cargo test` with these arguments and filters, and reports slow tests. Fails if any test does.
-pub(crate) fn run_tests(arguments: &[&str], filters: &[&str], environment: &[(&str, &str)]) -> Result<()> {
+pub(crate) fn run_tests(
+    arguments: &[&str],
+    filters: &[&str],
+    environment: &[(&str, &str)],
+    mut print: impl FnMut(String),
+) -> Result<()> {
     let (mut slowest, mut panics) = (Slowest::default(), Panics::default());
     let mut command = cargo_below_broker();
     command.args(arguments).args(slowest::CARGO).arg("--").args(slowest::HARNESS).args(filters);
     let status = interrupt::run_with_output(command.envs(environment.iter().copied()), |line| {
         panics.read(line);
-        say!("{}", slowest.read(line));
+        print(slowest.read(line));
     })?;
     if status.success() {
         Ok(())

@@ -18,6 +18,12 @@ const TESTS: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast", "-
 /// Selects the whole workspace, because for one package cargo would rebuild everything with fewer features.
 const INTEGRATION: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast", "--test", "integration"];
 
+/// The two halves of [`TESTS`]. The patterns select each test program once, and `integration` is in the first half.
+const HALVES: [&[&str]; 2] = [
+    &["test", "--locked", "--workspace", "--no-fail-fast", "--test", "i*"],
+    &["test", "--locked", "--workspace", "--no-fail-fast", "--test", "[!i]*", "--lib", "--bins"],
+];
+
 /// The variable that sets how many tests a Rust test program runs in parallel.
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
 
@@ -139,7 +145,26 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
         steps.step("optional features", || test_features(&kafka))?;
     }
     let selection = if is_full { WITH_SLOW } else { &[] };
-    test(&kafka, Target::default(), TESTS, selection).and(steps.ensure_passed())
+    test_halves(&kafka, selection).and(steps.ensure_passed())
+}
+
+/// Runs the small test programs beside the integration tests, because most of them leave the CPUs idle. Their output
+/// follows that of the integration tests.
+fn test_halves(kafka: &Kafka, filters: &[&str]) -> Result<()> {
+    let [integration, others] = HALVES;
+    let mut output = Vec::new();
+    let outcomes = thread::scope(|scope| {
+        let background = scope.spawn(|| test_into(kafka, Target::default(), others, filters, |line| output.push(line)));
+        let foreground = test(kafka, Target::default(), integration, filters);
+        (foreground, background.join().unwrap_or_else(|_| Err(anyhow!("the test thread panicked"))))
+    });
+    for line in output {
+        say!("{line}");
+    }
+    match outcomes {
+        (Err(first), Err(second)) => Err(first.context(second)),
+        (first, second) => first.and(second),
+    }
 }
 
 fn install_all(steps: &mut Steps, versions: &[u32]) -> Result<()> {
@@ -211,6 +236,18 @@ struct Target<'a> {
 
 /// Runs tests against the shared broker. The test programs start their own PostgreSQL servers.
 fn test(kafka: &Kafka, target: Target<'_>, arguments: &[&str], filters: &[&str]) -> Result<()> {
+    say!("==> tests");
+    test_into(kafka, target, arguments, filters, |line| say!("{line}"))
+}
+
+/// Like [`test`](fn@test), but passes the output to `print`.
+fn test_into(
+    kafka: &Kafka,
+    target: Target<'_>,
+    arguments: &[&str],
+    filters: &[&str],
+    print: impl FnMut(String),
+) -> Result<()> {
     let mut environment = vec![(KAFKA_VARIABLE, kafka.bootstrap())];
     let directory = target.postgres.map(|directory| directory.display().to_string());
     environment.extend(directory.as_deref().map(|directory| (PROGRAMS_VARIABLE, directory)));
@@ -220,8 +257,7 @@ fn test(kafka: &Kafka, target: Target<'_>, arguments: &[&str], filters: &[&str])
     if std::env::var_os(THREADS_VARIABLE).is_none() {
         environment.push((THREADS_VARIABLE, &threads));
     }
-    say!("==> tests");
-    run_tests(arguments, filters, &environment)
+    run_tests(arguments, filters, &environment, print)
 }
 
 /// The number of tests to run in parallel. Most integration tests wait for timers and servers, so it exceeds the
