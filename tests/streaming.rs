@@ -6,6 +6,7 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 use walpost_testkit::workload::interleaved;
 
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::telemetry::value;
 
 const SUSPENDED: &str = "[streaming_suspended]";
 const BULK: &str = "INSERT INTO bulk (filler) SELECT '' FROM generate_series(1, 5000);";
@@ -137,6 +138,22 @@ fn checkpoint_passes_an_open_transaction_whose_rows_survive_a_kill() {
     rig.sql("COMMIT PREPARED 'open'");
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn uncommitted_rows_count_toward_the_byte_limit() {
+    let mut rig = Rig::ready("shared_limit", &["outbox"]);
+    set_work_mem(&rig, "64kB");
+    rig.sql(interleaved::TABLES);
+    rig.configure(|config| config.set("limits", "in_flight_bytes", "1048576"));
+    let row =
+        "INSERT INTO outbox VALUES (gen_random_uuid(), 'nowhere', 'a', 'Changed', to_jsonb(repeat('x', 10000)), 0);";
+    rig.sql(&format!("BEGIN; {} {BULK} PREPARE TRANSACTION 'limit'; {}", row.repeat(40), row.repeat(200)));
+    let relay = rig.start_streaming();
+    let pending = || value(&relay, "walpost_owed_bytes", &[]);
+    eventually("a backlog for the missing topic", || relay.log().contains("nowhere") && pending() > 500_000.0);
+    assert!(pending() < 650_000.0, "{} bytes are pending beside 400 kB of uncommitted rows", pending());
+    rig.sql("ROLLBACK PREPARED 'limit'");
 }
 
 fn falls_back_and_resumes(mut rig: Rig) {

@@ -26,7 +26,7 @@ use throttled_log::ConclusionLog;
 pub(crate) use throttled_log::LossLog;
 use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::port::{Source, Ticket, TransactionalSink};
+use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::internal::FollowRenames as _;
 use walpost_core::wal::session::{Cause, End, Session};
@@ -84,6 +84,25 @@ where
     Stop: Future<Output = ()>,
     Gone: Future<Output = ()>,
 {
+    drive_within(session, source, sink, workers, signals, clock, || Window::UNLIMITED).await
+}
+
+/// Like [`drive`], for a source that keeps rows in memory. `room` returns what it has left of the session's limits.
+pub(crate) async fn drive_within<S, K, Stop, Gone>(
+    session: &mut Session,
+    source: S,
+    sink: &mut K,
+    workers: Workers,
+    signals: Signals<'_, Stop, Gone>,
+    clock: Clock,
+    room: impl Fn() -> Window,
+) -> Driven<S::Error>
+where
+    S: Source,
+    K: TransactionalSink,
+    Stop: Future<Output = ()>,
+    Gone: Future<Output = ()>,
+{
     session.follow_renames();
     let Signals { stop, server_gone, recorder } = signals;
     let inputs = Inputs {
@@ -113,7 +132,7 @@ where
         is_stopping: false,
         end: None,
     };
-    driver.run(sink, inputs).await
+    driver.run(sink, inputs, room).await
 }
 
 struct Driver<'a, S: Source> {
@@ -153,10 +172,15 @@ struct Inputs<'a> {
 }
 
 impl<S: Source> Driver<'_, S> {
-    async fn run<K: TransactionalSink>(mut self, sink: &mut K, mut inputs: Inputs<'_>) -> Driven<S::Error> {
+    async fn run<K: TransactionalSink>(
+        mut self,
+        sink: &mut K,
+        mut inputs: Inputs<'_>,
+        room: impl Fn() -> Window,
+    ) -> Driven<S::Error> {
         let mut deliveries = Vec::new();
         loop {
-            self.session.set_window(sink.window());
+            self.session.set_window(sink.window().within(room()));
             while let Some(operation) = self.advance(Some(sink)) {
                 self.run_sink_operation(operation, sink, &mut inputs).await;
             }

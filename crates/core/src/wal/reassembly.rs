@@ -118,6 +118,12 @@ impl Reassembler {
         self.current.is_some() || !self.open.is_empty()
     }
 
+    /// Returns the size of the changes that wait for their commits.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.open_bytes + self.current.as_ref().map_or(0, Transaction::bytes)
+    }
+
     /// Returns the highest WAL position of the messages that were pushed.
     #[must_use]
     pub fn position(&self) -> Lsn {

@@ -24,7 +24,7 @@ use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
-use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive};
+use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
 use crate::telemetry::events;
 
 /// How long a stopping relay waits for the sink to reset.
@@ -193,7 +193,10 @@ impl Supervisor {
             horizon.prepare_stop().await;
         };
         let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
-        let driven = drive(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock).await;
+        let switch = stream.switch;
+        let room = || switch.room(self.session_settings.max_bytes);
+        let driven =
+            drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, room).await;
         (driven, gap, conflict)
     }
 

@@ -15,7 +15,10 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Whether the source may call [`admit`](Self::admit).
     pub(crate) fn has_room(&self) -> bool {
         let has_entries = self.ledger.span() < max_span(self.window);
-        self.overflow.is_none() && self.ledger.pending().records < self.window.records && has_entries
+        let pending = self.ledger.pending();
+        // Only a window that has shrunk can be smaller than several pending items.
+        let has_bytes = pending.bytes <= self.window.bytes || pending.records == 1;
+        self.overflow.is_none() && pending.records < self.window.records && has_entries && has_bytes
     }
 
     /// Limits the pending items to `window`, or to the capacity if that is smaller. Items that are already pending

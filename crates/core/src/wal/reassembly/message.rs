@@ -83,7 +83,7 @@ pub(in crate::wal) struct Skipped {
 }
 
 impl Skipped {
-    /// pgoutput's tags are letters.
+    /// pgoutput uses only printable tags.
     const TAG: u8 = 0;
 
     pub(in crate::wal) fn parse(data: &[u8]) -> Option<Self> {

@@ -206,6 +206,15 @@ fn reads_ahead_as_far_as_the_window_and_the_limits_allow() {
 }
 
 #[test]
+fn stops_reading_while_the_window_is_smaller_than_the_pending_rows() {
+    let mut driver = Driver::with(Settings::default());
+    driver.begin(0x2000).row_of(500).row_of(500).poll_all();
+    driver.session.set_window(crate::port::Window { records: usize::MAX, bytes: 1000 });
+    assert!(!driver.session.wants_frames());
+    assert!(driver.deliver(0).session.wants_frames());
+}
+
+#[test]
 fn row_over_byte_limit_waits_for_room() {
     let mut driver = Driver::with(Settings { max_bytes: 1000, ..Settings::default() });
     driver.begin(0x2000).row_of(100).row_of(500);
