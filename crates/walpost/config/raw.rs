@@ -207,7 +207,7 @@ section! {
         engine: Engine = Engine::Native, "\"native\"" | "\"library\"";
         /// Whether the server sends large transactions while they run, so that a bulk load does not delay events. Rows
         /// are still published only after their commit. Disable it to use pgoutput protocol 1 throughout, as the
-        /// `library` engine does.
+        /// `library` engine does. `docs/scaling.md` lists the transactions that still delay events.
         streaming: bool = true, "false" | "true";
     }
 }

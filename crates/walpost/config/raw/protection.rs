@@ -18,7 +18,8 @@ section! {
         /// a backlog spans thousands of partitions, or to keep other partitions going longer while one has no leader.
         in_flight_records: u64 = 50_000, "500" | "50000";
         /// The maximum total size of the pending records. A single record above this size is sent alone. Raise it
-        /// together with `in_flight_records`, and lower it to save memory.
+        /// together with `in_flight_records`, and lower it to save memory. The uncommitted outbox rows of large
+        /// transactions count too, and streaming is suspended if they exceed half of it.
         in_flight_bytes: Size = Size::mib(32), "\"64MiB\"" | "\"32MiB\"";
         /// The most records that this instance publishes per second, including retries, replays and backfills. See
         /// `docs/protection.md`.

@@ -128,7 +128,7 @@ pub(super) const FAILURES: Group = Group {
             "walpost does not batch rows between the database and the producer. `[limits]` bounds the data in flight.";
         "max.queue.size", "8192", "0.9" .. "", Better: "`limits.in_flight_records` bounds the records in flight.";
         "max.queue.size.in.bytes", "0", "1.4" .. "", Better:
-            "`limits.in_flight_bytes` defaults to 16 MiB, so memory is always bounded.";
+            "`limits.in_flight_bytes` defaults to 32 MiB, so memory is always bounded.";
         "queue.provider.type", "memory", "3.6" .. "", Needless:
             "walpost has no queue between the database and the producer.";
         "poll.interval.ms", "500", "0.9" .. "", Better:
