@@ -23,7 +23,7 @@ use tokio::time::{Instant, Sleep, sleep};
 /// The mark at high data rates.
 const BULK_MARK: Mark = Mark { bytes: 64 << 10, max_wait: Duration::from_millis(1) };
 /// The mark between transactions. It covers seven keepalives, or a keepalive and a Begin. It is smaller than a
-/// transaction with one outbox row, so it delays no event.
+/// transaction with one typical row. A tiny transaction, or the commit of a streamed one, may wait for the timer.
 const KEEPALIVE_MARK: Mark = Mark { bytes: 180, max_wait: Duration::from_millis(10) };
 /// The data rate that counts as high: about 4,000 small events per second.
 const HIGH_RATE_BYTES_PER_MS: u128 = 1_600;
