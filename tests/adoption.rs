@@ -4,15 +4,21 @@ mod archive;
 mod backfill;
 mod beside;
 mod erased;
+mod filters;
 mod generated;
+mod history;
 mod proof;
 mod prune;
 mod reconcile;
+mod replay;
+mod retry_limits;
 mod setup;
 mod shadow;
 mod shapes;
+mod tail;
 
 use walpost_testkit::consumer::Received;
+use walpost_testkit::exposition::Page;
 use walpost_testkit::relay::{Ended, Relay};
 
 use crate::rig::{LIMIT, Rig};
@@ -88,4 +94,14 @@ fn counts(ended: &Ended) -> String {
 fn assert_no_temporary_slot(rig: &Rig) {
     let query = "SELECT count(*) FROM pg_replication_slots WHERE temporary AND database = current_database()";
     crate::rig::eventually("the temporary slot to disappear", || rig.value(query) == "0");
+}
+
+/// Runs a command whose arguments contain no spaces.
+#[track_caller]
+fn call(rig: &Rig, line: &str) -> Ended {
+    rig.call(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn metric(relay: &Relay, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
+    Page::parse(&relay.get("/metrics", LIMIT).unwrap().body).unwrap().value(name, labels)
 }

@@ -13,6 +13,8 @@ mod json_fields;
 mod local_time;
 mod locks;
 mod monitoring;
+mod numbered;
+mod replay;
 mod scheduled;
 mod states;
 mod switching;

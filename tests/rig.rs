@@ -131,8 +131,8 @@ pub(crate) struct Rig {
     pub(crate) database: Database,
     pub(crate) outboxes: Vec<Outbox>,
     pub(crate) walpost: Walpost,
-    config: Config,
-    kafka: KafkaEndpoint,
+    pub(crate) config: Config,
+    pub(crate) kafka: KafkaEndpoint,
     _topics: OwnedTopics,
 }
 

@@ -9,6 +9,8 @@ mod compare;
 mod config_path;
 mod contract;
 mod dlq;
+mod events;
+mod execute;
 mod import;
 mod leading_config;
 mod reference;
@@ -18,25 +20,20 @@ mod suggested_commands;
 mod tables;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use walpost_core::diagnostics::code;
+use execute::{check_config, finish, inspecting, load, print, with_log, with_options, with_settings, write_out};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
-use crate::commands::{self, Outcome};
-use crate::config::raw::LogFormat;
-use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
-use crate::exit::{CommandError, Exit};
+use crate::exit::Exit;
 use crate::operations::destination;
 use crate::operations::setup::Extras;
-use crate::telemetry::{self, log};
-use crate::{debezium, output};
+use crate::{commands, config, debezium, output, telemetry};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,15 +44,13 @@ Examples:
 
 For exit codes and JSON fields, run: walpost config cli";
 
-/// clap's default layout without two of its blank lines, so that all commands fit on one screen.
+/// clap's default layout without its list of options and its blank lines, so that all commands fit on one screen.
 const HELP: &str = "\
 {about}
-{usage-heading} {usage}
+{usage-heading} {usage} | --help | --version
 
 Commands:
-{subcommands}
-Options:
-{options}{after-help}";
+{subcommands}{after-help}";
 
 /// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log or by polling.
 #[derive(Debug, Parser)]
@@ -91,7 +86,7 @@ enum Command {
     /// `walpost run`.
     ///
     /// Choose a recovery option with its flag. Without --yes, the command only shows a preview.
-    #[command(after_long_help = repair::EXAMPLES)]
+    #[command(after_long_help = repair::EXAMPLES, mut_arg("note", |note| note.conflicts_with_all(["adopt_slot", "recreate"])))]
     Repair(repair::Repair),
     /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
     ///
@@ -99,6 +94,22 @@ enum Command {
     /// Prints a short table, followed by one line for each problem. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
+    /// Print new events as they would be published; consumes nothing
+    ///
+    /// Applies the filters, contracts and redaction of the configuration. Prints JSON lines into a pipe, and a readable
+    /// form on a terminal. Needs neither the relay nor the broker. In WAL mode, the server needs room for one more
+    /// replication slot. See docs/replay.md.
+    #[command(after_long_help = events::TAIL_EXAMPLES)]
+    Tail(events::Tail),
+    /// Send published events again, from the table or an archive
+    ///
+    /// Without --yes, only counts the events. Works while the relay runs. Each record keeps its id, and gets the header
+    /// walpost-replay. Skips unpublished, dead-lettered and erased rows. To send dead letters, use `walpost dlq replay`.
+    /// See docs/replay.md.
+    #[command(after_long_help = events::REPLAY_EXAMPLES)]
+    Replay(events::Replay),
+    /// List who replayed, dropped, erased, filled or pruned events
+    History(events::History),
     /// Check the JSON Schemas of event contracts
     #[command(subcommand)]
     Contract(contract::Contract),
@@ -374,6 +385,12 @@ fn perform(command: Command) -> Exit {
         }
         Command::Repair(repair) => repair.perform(),
         Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
+        Command::Tail(tail) => with_options(tail.into_options(), commands::tail),
+        Command::Replay(replay) => with_options(replay.into_options(), commands::replay),
+        Command::History(history) => {
+            let (config, options) = history.into_options();
+            inspecting(&config, |settings| commands::history(settings, options))
+        }
         Command::Archive(archive) => finish(async move { archive.run() }),
         #[cfg(feature = "kafka")]
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
@@ -386,8 +403,9 @@ fn perform(command: Command) -> Exit {
         }
         Command::Contract(contract) => finish(async { contract.perform() }),
         Command::Dlq(dlq::Command::Action(dlq)) => {
+            let note = dlq.note();
             let (config, action) = dlq.into_action();
-            inspecting(&config, |settings| commands::dlq(settings, action))
+            inspecting(&config, |settings| commands::dlq_with(settings, action, note))
         }
         Command::Dlq(dlq::Command::Erase(erase)) => {
             let (config, options) = erase.into_options();
@@ -406,136 +424,6 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::Debezium) => print(&debezium::page::render()),
         Command::Import(import::Import::Debezium(options)) => import::run(options),
     }
-}
-
-/// Runs a command, and prints its errors to standard error.
-fn finish(command: impl Future<Output = Outcome>) -> Exit {
-    output::settled(block_on(command).unwrap_or_else(|error| {
-        if let Some(diagnostic) = error.cause.downcast_ref() {
-            output::error_line(&output::diagnostic("error", diagnostic));
-            return error.exit;
-        }
-        for message in error.coded_messages() {
-            output::error_line(&output::labelled("error", &message));
-        }
-        error.exit
-    }))
-}
-
-/// Loads the configuration and runs an interactive command.
-fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
-where
-    F: Future<Output = Outcome>,
-{
-    with_settings_for(Purpose::Routing, config, command)
-}
-
-/// Like [`with_settings`], for a command that neither routes nor archives rows.
-fn inspecting<F: Future<Output = Outcome>>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit {
-    with_settings_for(Purpose::Inspection, config, command)
-}
-
-fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
-where
-    F: Future<Output = Outcome>,
-{
-    let Some(Loaded { settings, warnings }) = load(purpose, &config.path) else { return Exit::Configuration };
-    for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
-    }
-    commands::hint::set_config_file(&config.path);
-    finish(command(settings))
-}
-
-fn with_options<O, F>((config, options): (ConfigFile, O), command: impl FnOnce(Settings, O) -> F) -> Exit
-where
-    F: Future<Output = Outcome>,
-{
-    with_settings(&config, |settings| command(settings, options))
-}
-
-/// Returns the configuration's name for messages: its path, or a fixed label if environment variables replace the file.
-fn label(path: &Path) -> std::path::Display<'_> {
-    let name = if config::is_replaced_by_variables(path, &Process) { Path::new(config::VARIABLES) } else { path };
-    name.display()
-}
-
-/// Loads the configuration and runs a long-lived command, which reports everything through the log.
-fn with_log<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
-where
-    F: Future<Output = Outcome>,
-{
-    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, &config.path) else { return Exit::Configuration };
-    log::start(settings.log());
-    // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
-    let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
-    for warning in warnings {
-        let (code, reason) = code::split(&warning.reason);
-        let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
-        tracing::warn!(code, config = %label(&config.path), "{uncoded}");
-    }
-    block_on(command(settings)).unwrap_or_else(|error| {
-        for message in error.coded_messages() {
-            if is_interactive {
-                output::error_line(&output::labelled("error", &message));
-            } else {
-                let (code, message) = code::split(&message);
-                tracing::error!(code, exit = error.exit.code(), "{message}");
-            }
-        }
-        error.exit
-    })
-}
-
-/// How long the process waits for blocking tasks before it exits.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Runs a command on a new runtime, then waits briefly for Kafka clients to close.
-///
-/// Threads that are still blocked after that, such as one writing to a pipe that nobody reads, are abandoned.
-/// [`Exit::end`] does not disturb them.
-fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
-    let outcome = runtime.block_on(command);
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-    outcome
-}
-
-/// Loads the configuration, or prints its errors.
-fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
-    match config::load_for(purpose, path, &Process) {
-        Ok(loaded) => Some(loaded),
-        Err(error @ Error::Unreadable { .. }) => {
-            let message = format!("{:#}; choose another file with -c or WALPOST_CONFIG", anyhow::Error::from(error));
-            output::error_line(&output::labelled("error", &message));
-            None
-        }
-        Err(invalid) => {
-            output::error_line(&invalid.to_string());
-            None
-        }
-    }
-}
-
-fn check_config(path: &Path) -> Exit {
-    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
-    for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", label(path)));
-    }
-    let (tables, sink) = (settings.outbox_names(), settings.sink().place());
-    print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))
-}
-
-fn print(text: &str) -> Exit {
-    write_out(text.as_bytes())
-}
-
-fn write_out(bytes: &[u8]) -> Exit {
-    output::bytes(bytes);
-    output::settled(Exit::Success)
 }
 
 #[cfg(test)]
@@ -574,7 +462,8 @@ mod tests {
         fn check(command: &mut clap::Command) {
             let help = command.render_help().to_string();
             assert!(help.lines().count() <= 24, "{} lines:\n{help}", help.lines().count());
-            command.get_subcommands_mut().for_each(check);
+            // `walpost help help` prints no list of commands. Only `build` gives it one, for shell completions.
+            command.get_subcommands_mut().filter(|command| command.get_name() != "help").for_each(check);
         }
         let mut command = Cli::command().term_width(120);
         command.build();

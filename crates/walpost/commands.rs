@@ -21,6 +21,7 @@ mod config_new;
 mod contract;
 mod dlq;
 pub(crate) mod hint;
+mod history;
 mod import;
 mod init;
 mod man_pages;
@@ -28,17 +29,21 @@ mod prune;
 #[cfg(feature = "kafka")]
 mod reconcile;
 mod repair;
+mod replay;
 mod run;
 #[cfg(feature = "kafka")]
 mod shadow;
 mod status;
+mod tail;
 
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
 pub(crate) use config_new::{NewConfig, config_new};
 pub(crate) use contract::check_contracts;
+pub(crate) use dlq::dlq_with;
 pub(crate) use dlq::erase::{Erase, erase};
 pub use dlq::{Dlq, DlqFormat, Marking, dlq};
+pub(crate) use history::{History, history};
 pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};
 pub(crate) use init::init_with;
@@ -47,12 +52,15 @@ pub use man_pages::{completions, man};
 pub(crate) use prune::{Prune, prune};
 #[cfg(feature = "kafka")]
 pub(crate) use reconcile::{Reconcile, reconcile};
+pub(crate) use repair::repair_with;
 pub use repair::{Fill, RecoveryOption, Repair, repair};
+pub(crate) use replay::{Replay, Request as ReplayRequest, replay};
 pub use run::run;
 #[cfg(feature = "kafka")]
 pub(crate) use shadow::{Shadow, shadow};
 pub(crate) use status::watch;
 pub use status::{StatusFormat, status};
+pub(crate) use tail::{Tail, tail};
 
 #[doc(hidden)]
 pub use crate::compat::in_commands::*;

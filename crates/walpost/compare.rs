@@ -5,38 +5,24 @@
 mod report;
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::time::Duration;
 
-use bytes::Bytes;
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::RouteError;
-use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
 use walpost_core::trace::{TRACEPARENT, TraceParent};
-use walpost_core::wal::preview::Preview;
 use walpost_events::volatile;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
-use walpost_postgres::Error as PostgresError;
-use walpost_postgres::client::error::Phase;
-use walpost_postgres::client::sql;
-use walpost_postgres::wal::describe::describe;
 
 use crate::config::settings::{Settings, Sink};
 use crate::exit::{CommandError, Exit};
-use crate::operations::setup::SetupError;
+use crate::operations::preview::REPLAY_HEADER;
 
 /// The header in which walpost writes the event ID.
 pub(crate) const ID_HEADER: &str = "id";
 
 /// Differs between two runs of the same relay.
 const RUN_ID_HEADER: &str = "__debezium.context.runId";
-
-/// How long to wait for a schema registry. It exceeds the timeout of one request.
-const SCHEMA_WAIT: Duration = Duration::from_secs(12);
 
 /// The position of the trace ID in a `traceparent`.
 const TRACE_ID: std::ops::Range<usize> = 3..35;
@@ -140,6 +126,11 @@ pub(crate) fn header<'a>(headers: &[Header<'a>], wanted: &str) -> Option<Header<
     headers.iter().find(|(name, _)| *name == wanted).copied()
 }
 
+/// Returns whether `walpost replay` has sent a record.
+pub(crate) fn is_replay(record: &Consumed<'_>) -> bool {
+    header(&record.headers, REPLAY_HEADER).is_some()
+}
+
 /// Returns the `id` header for a report.
 pub(crate) fn event_id(headers: &[Header<'_>]) -> String {
     event_id_by(headers, ID_HEADER)
@@ -184,36 +175,6 @@ fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
-}
-
-/// Applies a pgoutput message, and returns its record if it is an event. Describes a new outbox from the catalog.
-pub(crate) async fn route(
-    preview: &mut Preview,
-    sql: &sql::Session,
-    message: &Bytes,
-) -> Result<Option<Result<Record, RowError>>, SetupError> {
-    let started_at = Instant::now();
-    let malformed = |error: ParseError| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() };
-    let routed = loop {
-        let pending = match preview.try_apply(message).map_err(malformed)? {
-            None => break None,
-            Some(Ok(record)) => break Some(Ok(record)),
-            Some(Err(RouteError::Rejected(error))) => break Some(Err(error)),
-            Some(Err(RouteError::Pending(pending))) => pending,
-        };
-        // An event whose subject is missing cannot have been published, which the comparison should report.
-        if pending.is_missing {
-            break Some(Err(RowError::new(pending.reason)));
-        }
-        if started_at.elapsed() >= SCHEMA_WAIT {
-            return Err(CommandError::with_message(Exit::Unreachable, pending.reason).into());
-        }
-        sleep(Duration::from_millis(5)).await;
-    };
-    if let Some(relation) = preview.undescribed() {
-        preview.described(relation, &describe(sql, relation).await?);
-    }
-    Ok(routed)
 }
 
 /// Returns a reader for the sink's topics.

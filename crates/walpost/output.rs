@@ -31,6 +31,11 @@ pub(crate) fn error_line(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", escaped(line));
 }
 
+/// Prints a warning to standard error, on one line.
+pub(crate) fn warning(warning: &Diagnostic) {
+    error_line(&format!("warning: {warning}").replace('\n', "\n  "));
+}
+
 /// Returns whether this is a control character, a line or paragraph separator, or a bidirectional formatting character.
 pub(crate) fn is_terminal_control(character: char) -> bool {
     let is_format =
@@ -39,7 +44,7 @@ pub(crate) fn is_terminal_control(character: char) -> bool {
 }
 
 /// Escapes the control characters that a terminal would act on, except newlines and tabs.
-fn escaped(text: &str) -> String {
+pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         match character {

@@ -1,8 +1,18 @@
 //! Progress bars for long commands. They appear only if standard error is a terminal.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+
+thread_local! {
+    static IS_HIDDEN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Keeps work in the background from drawing over the relay's log.
+pub(crate) fn hide_on_this_thread() {
+    IS_HIDDEN.set(true);
+}
 
 /// Starts a bar, or a counter if the total is unknown. It disappears when it is dropped.
 pub(crate) fn start(action: &'static str, total: Option<u64>) -> ProgressBar {
@@ -18,6 +28,9 @@ pub(crate) fn wait(action: &'static str) -> ProgressBar {
 }
 
 fn show(bar: ProgressBar, action: &'static str, template: &str) -> ProgressBar {
+    if IS_HIDDEN.get() {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = bar.with_style(style).with_message(action).with_finish(ProgressFinish::AndClear);
     if !bar.is_hidden() {

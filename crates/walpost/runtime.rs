@@ -1,5 +1,7 @@
 //! Runs the relay: the supervisor reconnects, and the driver performs the actions of one session.
 
+pub(crate) mod background;
+pub(crate) mod dlq_age;
 pub mod driver;
 pub(crate) mod guard;
 pub(crate) mod poll;

@@ -387,3 +387,61 @@ tests:
             exp_annotations:
               summary: The snapshot of process 7 (pg_dump) slows orders
               runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+  - name: a dead letter stays open
+    interval: 1m
+    input_series:
+      - { series: 'walpost_oldest_dead_letter_age_seconds{job="orders"}', values: 86000+60x30 }
+    alert_rule_test:
+      - { alertname: WalpostDeadLetterOld, eval_time: 5m, exp_alerts: [] }
+      - alertname: WalpostDeadLetterOld
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: A dead letter of orders has been open for more than a day
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
+
+  - name: one outage is quiet, and recurring duplicates fire
+    interval: 1m
+    input_series:
+      - { series: 'walpost_resent_records_total{job="orders"}', values: 0 500x59 500+10x60 }
+    alert_rule_test:
+      - { alertname: WalpostRecordsResent, eval_time: 40m, exp_alerts: [] }
+      - alertname: WalpostRecordsResent
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders keeps sending records again
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#consumers-see-duplicates
+
+  - name: a reconciliation finds differences
+    interval: 1m
+    input_series:
+      - { series: 'walpost_reconcile_result{job="orders", result="different"}', values: 0x5 1x10 }
+      - { series: 'walpost_reconcile_result{job="orders", result="matching"}', values: 1x5 0x10 }
+    alert_rule_test:
+      - { alertname: WalpostReconcileDiffers, eval_time: 4m, exp_alerts: [] }
+      - alertname: WalpostReconcileDiffers
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: The topics of orders differ from its outbox
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#reconciliation-fails
+
+  - name: a reconciliation hangs
+    interval: 1m
+    input_series:
+      - { series: 'walpost_reconcile_time_seconds{job="orders"}', values: 0x90 }
+      - { series: 'walpost_reconcile_interval_seconds{job="orders"}', values: 600x90 }
+    alert_rule_test:
+      - { alertname: WalpostReconcileStale, eval_time: 45m, exp_alerts: [] }
+      - alertname: WalpostReconcileStale
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders }
+            exp_annotations:
+              summary: orders cannot verify its topics
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#reconciliation-fails

@@ -213,3 +213,38 @@ groups:
         annotations:
           summary: "The snapshot of {{ $labels.holder }} slows {{ $labels.job }}"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-polled-table-does-not-drain
+
+  - name: walpost-service-level
+    rules:
+      - alert: WalpostDeadLetterOld
+        expr: max by (namespace, job) (walpost_oldest_dead_letter_age_seconds) > 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A dead letter of {{ $labels.job }} has been open for more than a day"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#dead-letters-appear
+
+      - alert: WalpostRecordsResent
+        expr: sum by (namespace, job) (increase(walpost_resent_records_total[15m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} keeps sending records again"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#consumers-see-duplicates
+
+      - alert: WalpostReconcileDiffers
+        expr: max by (namespace, job) (walpost_reconcile_result{result="different"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The topics of {{ $labels.job }} differ from its outbox"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#reconciliation-fails
+
+      - alert: WalpostReconcileStale
+        expr: |-
+          max by (namespace, job) (
+            walpost_reconcile_result{result="failed"} == 1
+            or time() - walpost_reconcile_time_seconds > 2 * walpost_reconcile_interval_seconds)
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} cannot verify its topics"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#reconciliation-fails

@@ -8,7 +8,7 @@ use super::{catch_up, events_rig, insert, keys, prune_published, stop};
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
 
 /// Makes the rig's configuration that of another relay on the same tables.
-fn use_relay(rig: &mut Rig, suffix: &str) {
+pub(super) fn use_relay(rig: &mut Rig, suffix: &str) {
     let name = format!("\"{}{suffix}\"", rig.database.name());
     rig.configure(|config| config.set("", "name", &name).set("source", "slot", &name));
 }

@@ -70,8 +70,12 @@ fn polling_rig(postgres: &Postgres) -> Rig {
 fn every_query_returns_data_and_no_alert_is_pending_for_healthy_relays() {
     // PostgreSQL reports `safe_wal_size` only with this limit.
     let postgres = Postgres::builder().setting("max_slot_wal_keep_size", "10GB").start().unwrap();
-    let wal = Rig::ready_on(postgres.endpoint(), shared_kafka(), "dashboard_wal", &["public.outbox"]);
-    let poll = polling_rig(&postgres);
+    let mut wal = Rig::ready_on(postgres.endpoint(), shared_kafka(), "dashboard_wal", &["public.outbox"]);
+    wal.sql("ALTER TABLE outbox ADD created_at timestamptz DEFAULT now()");
+    let mut poll = polling_rig(&postgres);
+    for rig in [&mut wal, &mut poll] {
+        rig.configure(|config| config.set("reconcile", "interval_ms", "10000"));
+    }
     // The second WAL relay is a standby.
     let relays = [wal.start_streaming(), wal.start(), poll.start(), poll.start()];
     let addresses = relays.each_ref().map(|relay: &Relay| relay.http_address(LIMIT).unwrap());

@@ -11,6 +11,7 @@ fn migration_stores_every_argument_and_rejects_bad_ones() {
     let database = shared_postgres().fresh_database("enqueue_migration").unwrap();
     database.psql(include_str!("../../migrations/0009_polling_outbox.sql")).unwrap();
     database.psql(include_str!("../../migrations/0011_enqueue.sql")).unwrap();
+    database.psql(include_str!("../../migrations/0023_enqueue_numbered.sql")).unwrap();
     let generated = Polling::ready("enqueue_generated");
     for database in [&database, &generated.database] {
         let id = "00000000-0000-0000-0000-000000000001";

@@ -44,6 +44,7 @@ fn instance_that_lost_its_lease_cannot_mark_rows() {
     relay.wait_for_log("[lease_lost]", LIMIT).unwrap();
     rig.wait_for_count("status = 'pending'", 9);
     eventually("the metric", || metric(&relay, "walpost_poll_lost_leases_total", &[]) == Some(1.0));
+    assert!(metric(&relay, "walpost_resent_records_total", &[]) >= Some(1.0));
     rig.sql("UPDATE walpost.lease SET expires_at = now()");
     rig.wait_until_all_sent();
     assert_eq!(rig.assert_in_order(1..=9), 9);

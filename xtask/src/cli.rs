@@ -12,7 +12,7 @@ Benchmark options:
                      network-latency, instructions, contracts, poll-drain, poll-10-keys,
                      poll-sent-rows, poll-latency, poll-idle; poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
-                     exactly-once, unstreamed, two-shards, backfill, reconcile, debezium,
+                     exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
                      encrypt

@@ -27,6 +27,8 @@ pub(crate) enum Contestant {
     Backfill,
     /// `walpost reconcile`, comparing the table with the topics after a drain.
     Reconcile,
+    /// `walpost replay`, sending the rows of the table again.
+    Replay,
     /// Debezium with its Outbox Event Router and default settings.
     Debezium,
     /// Debezium tuned for the workload.
@@ -93,6 +95,7 @@ impl fmt::Display for Contestant {
             Self::TwoShards => "walpost, two shards",
             Self::Backfill => "walpost, backfill",
             Self::Reconcile => "walpost reconcile",
+            Self::Replay => "walpost replay",
             Self::Debezium => "Debezium",
             Self::DebeziumTuned => "Debezium, tuned",
             Self::Poll => "walpost, poll mode",

@@ -57,8 +57,10 @@ pub(crate) fn whole(
     let rate =
         |events: u32, from| f64::from(events) / last.saturating_sub(from).max(TIMESTAMP_RESOLUTION).as_secs_f64();
     let cost = |cpu: Duration| cpu.as_secs_f64() * 1e6 / f64::from(events);
+    // A replay reads all rows before its first event.
+    let start = if contestant == Contestant::Replay { Duration::ZERO } else { first };
     let rates = Measurements::default()
-        .with(Metric::EventsPerSecond, rate(events, first))
+        .with(Metric::EventsPerSecond, rate(events, start))
         .with(Metric::SecondHalfPerSecond, middle.map(|middle| rate(events / 2, middle)));
     if contestant.is_peer() && network.is_some() {
         return Ok(rates);

@@ -111,6 +111,7 @@ impl<'a> Setup<'a> {
             }
             // It exits with an error unless the topics match the table.
             Contestant::Reconcile => self.start(&["reconcile", "--since", "1d"], Tuning::None),
+            Contestant::Replay => self.start(&["replay", "--since", "1d", "--include-unproven", "--yes"], Tuning::None),
             _ => self.start(&["run", "--until", end], Tuning::for_drain(self.network)),
         }
     }
@@ -174,15 +175,19 @@ impl<'a> Setup<'a> {
             succeed(&walpost, "checkpoint adopt-slot")?;
         }
         let end = self.outbox.database.value("SELECT pg_current_wal_flush_lsn()")?;
-        if self.contestant == Contestant::Backfill {
+        if matches!(self.contestant, Contestant::Backfill | Contestant::Replay) {
             self.outbox
                 .database
                 .psql(&format!("SELECT pg_replication_slot_advance(slot_name, '{end}') {}", self.slots()))?;
         }
         succeed(&walpost, "init")?;
-        if self.contestant == Contestant::Reconcile {
+        if self.contestant == Contestant::Replay {
+            // The rows are older than this proof, but the replay still evaluates it for each of them.
+            succeed(&walpost, "init --with-coverage")?;
+        }
+        if matches!(self.contestant, Contestant::Reconcile | Contestant::Replay) {
             let relay = walpost.begin(&["run", "--until", &end])?;
-            ensure!(relay.wait(10 * TIMEOUT)?.status.success(), "the drain before the comparison failed");
+            ensure!(relay.wait(10 * TIMEOUT)?.status.success(), "the drain before the command failed");
         }
         Ok(walpost)
     }

@@ -197,7 +197,7 @@ impl Workload {
             }
             Self::VeryLarge | Self::ManyTopics => vec![PgRecvlogical, Kafka, ExactlyOnce],
             Self::Shards => vec![Kafka, TwoShards],
-            Self::Table => vec![Kafka, Contestant::Backfill, Contestant::Reconcile],
+            Self::Table => vec![Kafka, Contestant::Backfill, Contestant::Reconcile, Contestant::Replay],
             Self::Kill => vec![Kafka, ExactlyOnce, Debezium],
             Self::Latency | Self::BusyLatency | Self::NetworkLatency => {
                 vec![Producer, Kafka, ExactlyOnce, DebeziumTuned, Debezium]

@@ -79,6 +79,7 @@ pub const SECTIONS: &[Section] = &[
     dlq::DEAD_LETTERS_SECTION,
     operations::REPAIR_SECTION,
     operations::BACKFILL_PRUNING_AND_COMPARISON_SECTION,
+    operations::TAIL_REPLAY_AND_HISTORY_SECTION,
     poll::POLL_MODE_SECTION,
     inbox::INBOX_SECTION,
     import::IMPORT_SECTION,

@@ -1,5 +1,7 @@
 //! Unstable: only walpost's own crates may use this module, and any release can change it.
 
+pub use crate::delivery::attempts::{RetryLimit, RetryLimits};
+pub use crate::delivery::resender::Resender;
 pub use crate::diagnostic::Diagnostic;
 pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
 pub use crate::util::quotable::is_quotable;

@@ -21,6 +21,7 @@ mod converted;
 pub mod event;
 mod extensions;
 mod extraction;
+mod filter;
 mod headers;
 #[doc(hidden)]
 pub mod internal;
@@ -120,6 +121,12 @@ impl Router {
         Ok(Self { extensions, ..self })
     }
 
+    /// Unstable. Adds a filter.
+    #[doc(hidden)]
+    pub fn add_filter(&mut self, filter: internal::Filter) {
+        self.extensions.filters.push(filter);
+    }
+
     /// Returns the router's extensions.
     #[must_use]
     pub fn extensions(&self) -> &Extensions {
@@ -159,6 +166,7 @@ impl Router {
         columns.push(&options.table_field_event_key);
         columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
         columns.extend(self.transform_columns(true));
+        columns.extend(self.extensions.filters.iter().map(|filter| filter.name.as_str()));
         let mut columns: Vec<&str> = columns.into_iter().filter_map(|name| self.source(name).column()).collect();
         columns.extend(self.extensions.json_fields.iter().map(|field| field.column.as_str()));
         let mut seen = std::collections::BTreeSet::new();
@@ -251,6 +259,9 @@ impl Router {
     /// Routes a row that has a value for each column of the binding, including the appended ones.
     #[inline]
     fn route_complete(&self, binding: &mut Binding, event: &Event<'_>) -> Result<Routed, RouteError> {
+        if !binding.filters.is_empty() {
+            filter::apply(&binding.filters, event)?;
+        }
         match &self.transform {
             None => Self::record(binding, event),
             Some(transform) => self.route_transformed(&*transform.0, binding, event),

@@ -42,5 +42,5 @@ pub use transaction::Transactional;
 pub mod internal {
     pub use crate::check::{TopicLookup, log_in, max_record_bytes};
     pub use crate::producer::partitioner::{key_hash, partitioner_name};
-    pub use crate::reader::events::{Removals, partition_count, removals, topic_exists};
+    pub use crate::reader::events::{Removals, is_compacted, partition_count, removals, topic_exists};
 }

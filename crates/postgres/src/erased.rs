@@ -71,6 +71,17 @@ pub async fn access(session: &Session) -> Result<Option<bool>, Error> {
     session.query(ACCESS, &[]).await?.first().map(|row| field(row, 0)).transpose()
 }
 
+/// Returns the number of erased events that the role can see.
+///
+/// # Errors
+/// The session has ended.
+pub async fn count(session: &Session) -> Result<i64, Error> {
+    if access(session).await? != Some(true) {
+        return Ok(0);
+    }
+    field(&session.query_one("SELECT count(*) FROM walpost.erased", &[]).await?, 0)
+}
+
 /// Records that the events of these dead letters must never be published. `outboxes` has the OID of each one's table.
 ///
 /// # Errors

@@ -20,6 +20,18 @@ pub mod erased {
     pub use crate::erased::*;
 }
 
+/// The audit trail.
+pub mod history {
+    pub use crate::history::*;
+}
+
+/// The rows and the changes that `tail` and `replay` read.
+pub mod stored {
+    pub use crate::poll::arrivals::Arrivals;
+    pub use crate::snapshot::stored::*;
+    pub use crate::wal::temporary::follower::Follower;
+}
+
 /// The transaction up to which a relay has settled the events.
 pub mod horizon {
     pub use crate::horizon::*;
@@ -27,7 +39,7 @@ pub mod horizon {
 
 /// The JSON fields of an outbox in SQL.
 pub mod json_fields {
-    pub use crate::json_fields::{column_path, has_functions, needs_functions};
+    pub use crate::json_fields::{column_path, filter_condition, has_functions, needs_functions};
 }
 
 /// The newest rows of a table.

@@ -1,7 +1,7 @@
-//! Reads an outbox's JSON fields in SQL.
+//! Reads an outbox's JSON fields, and applies its filters, in SQL.
 
 use walpost_core::router::Router;
-use walpost_core::router::internal::Source;
+use walpost_core::router::internal::{Filter, Source};
 
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
@@ -18,7 +18,18 @@ const SEPARATOR: &str = "\0";
 pub fn needs_functions(router: &Router) -> bool {
     let options = router.options();
     let names = [&options.table_field_event_id, &options.table_field_event_key, &options.route_by_field];
-    names.iter().any(|name| matches!(router.source(name), Source::Json(_)))
+    let filtered = router.extensions().filters.iter().map(|filter| &filter.name);
+    names.into_iter().chain(filtered).any(|name| matches!(router.source(name), Source::Json(_)))
+}
+
+/// Returns the condition that a row passes a filter. Stored coverage contains this text, so it must not change.
+#[must_use]
+pub fn filter_condition(router: &Router, filter: &Filter) -> String {
+    let value = expression("", &column_path(router, &filter.name));
+    let operator = if filter.includes { "IN" } else { "NOT IN" };
+    let literals: Vec<String> = filter.values.iter().map(|value| quote_literal(value)).collect();
+    // `format` calls the type's output function, like pgoutput, and turns NULL into empty text, which no list has.
+    format!("format('%s', {value}) COLLATE \"C\" {operator} ({})", literals.join(", "))
 }
 
 /// Returns whether `walpost.json_text` exists.

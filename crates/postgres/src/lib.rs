@@ -21,6 +21,7 @@ mod compat;
 mod destination;
 pub mod dlq;
 mod erased;
+mod history;
 mod horizon;
 #[doc(hidden)]
 pub mod internal;

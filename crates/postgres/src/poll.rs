@@ -19,6 +19,7 @@
 //! The sessions must be [stateless](crate::ConnectionSettings::stateless).
 
 mod admin;
+pub(crate) mod arrivals;
 mod hazards;
 mod held;
 mod id_order;
@@ -190,6 +191,11 @@ impl PolledTable {
     #[must_use]
     pub fn shape(&self) -> &Table {
         &self.shape
+    }
+
+    /// Returns the expression for the first letter of a row's [state](crate::snapshot::stored::DeliveryState).
+    pub(crate) fn delivery_state(&self) -> String {
+        format!("CASE WHEN {} THEN 'S' WHEN {} THEN 'D' ELSE 'P' END", self.sql.is_sent, self.sql.is_dead)
     }
 
     /// Returns the outbox.

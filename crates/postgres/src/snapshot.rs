@@ -29,6 +29,7 @@ pub(crate) mod preparation;
 mod reader;
 mod rows;
 mod scan;
+pub(crate) mod stored;
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! Two sinks need no broker and live here: `stdout`, for inspecting what a relay publishes, and `null`, for benchmarks.
 //! A broker's sink lives in its own crate and implements the same trait.
 
-mod line;
+pub(crate) mod line;
 pub mod null;
 pub mod stdout;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use walpost_core::internal::topic_name;
 use walpost_core::time::Timestamp;
 
+use super::events::topic;
 use super::{ConfigFile, duration, time};
 use crate::commands;
 use crate::compare::{Ignored, Kind, Part};
@@ -55,10 +55,6 @@ impl Comparison {
         }
         ignored
     }
-}
-
-fn topic(text: &str) -> Result<String, &'static str> {
-    walpost_kafka::is_legal_topic(text).then(|| text.to_owned()).ok_or(topic_name::REMEDY)
 }
 
 #[derive(Debug, Args)]

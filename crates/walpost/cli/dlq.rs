@@ -11,6 +11,7 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
 use super::ConfigFile;
+use super::events::Note;
 use crate::{commands, config};
 
 /// The default of `dlq list --limit`.
@@ -150,6 +151,8 @@ pub(super) struct Marking {
     /// Select every dead letter of the relay
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    note: Note,
     /// Apply the change instead of previewing it
     #[arg(long)]
     yes: bool,
@@ -191,6 +194,15 @@ struct FilterArgs {
 }
 
 impl Dlq {
+    pub(super) fn note(&self) -> Option<String> {
+        match self {
+            Self::Replay(Replay { marking, .. }) | Self::Drop(marking) | Self::Unmark(marking) => {
+                marking.note.text.clone()
+            }
+            Self::List(_) | Self::Show(_) => None,
+        }
+    }
+
     /// Returns the configuration file and the action to perform.
     pub(super) fn into_action(self) -> (ConfigFile, commands::Dlq) {
         match self {
@@ -226,7 +238,7 @@ impl Dlq {
 
 impl Marking {
     fn into_action(self, mark: Mark, with_those_behind: bool, states: &[State]) -> (ConfigFile, commands::Dlq) {
-        let Self { config, mut filters, ids, all, yes } = self;
+        let Self { config, mut filters, ids, all, yes, .. } = self;
         filters.id.extend(ids);
         let is_limited = all || filters.has_filter();
         let filter = filters.filter(states);

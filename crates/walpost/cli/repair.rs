@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use walpost_core::time::Timestamp;
 
+use super::events::Note;
 use super::{ConfigFile, duration, time, with_options};
 use crate::commands;
 use crate::exit::Exit;
@@ -62,6 +63,8 @@ pub(super) struct Repair {
     /// Allow the fill to use the stdout or null sink in place of Kafka
     #[arg(long, requires_all = ["fill", "yes"])]
     confirm_sink_change: bool,
+    #[command(flatten)]
+    note: Note,
     /// Apply the recovery option instead of previewing it
     #[arg(long, requires = "way")]
     yes: bool,
@@ -73,11 +76,12 @@ pub(super) struct Repair {
 impl Repair {
     pub(super) fn perform(self) -> Exit {
         let confirms_sink = self.confirm_sink_change;
+        let note = self.note.text.clone();
         with_options(self.into_options(), async |settings, request| {
             if confirms_sink {
                 destination::confirm(&settings).await?;
             }
-            commands::repair(settings, request).await
+            commands::repair_with(settings, request, note).await
         })
     }
 

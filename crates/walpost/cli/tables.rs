@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::ConfigFile;
+use super::events::Note;
 use crate::commands;
 use crate::config::settings::Retention;
 
@@ -50,6 +51,8 @@ pub(super) struct Prune {
     /// Write the rows to this directory first, as compressed JSON Lines
     #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
+    #[command(flatten)]
+    note: Note,
     /// Remove the rows instead of counting them
     #[arg(long)]
     yes: bool,
@@ -57,7 +60,7 @@ pub(super) struct Prune {
 
 impl Prune {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Prune) {
-        let Self { config, older_than, by, archive, yes } = self;
-        (config, commands::Prune { older_than, by, archive, is_agreed: yes })
+        let Self { config, older_than, by, archive, note, yes } = self;
+        (config, commands::Prune { older_than, by, archive, note: note.text, is_agreed: yes })
     }
 }

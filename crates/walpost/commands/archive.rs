@@ -28,7 +28,7 @@ fn print_rows(path: &Path, keys: &[Key]) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn describe(path: &Path, error: &OpenError) -> String {
+pub(super) fn describe(path: &Path, error: &OpenError) -> String {
     // The errors of the cipher and the gzip decoder, unlike those of the file system.
     let is_damage = |kind| matches!(kind, ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof);
     let problem = format!("cannot read the archive {}: {error}", path.display());

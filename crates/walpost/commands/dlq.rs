@@ -3,6 +3,7 @@
 //! This command never publishes, because only the relay can preserve the order within a key. A mark therefore takes
 //! effect only while a relay is running.
 
+mod audit;
 pub(crate) mod erase;
 mod json;
 mod masking;
@@ -12,8 +13,8 @@ mod show;
 mod table;
 
 use std::io::IsTerminal as _;
-use std::path::Path;
 
+pub(super) use show::text_or_hex;
 pub(super) use table::{age, printable};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
@@ -23,8 +24,9 @@ use super::Outcome;
 use super::hint::command;
 use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::config::{Environment, Process, Settings};
+use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit};
+use crate::operations::history::{Audit, operator_name};
 use crate::operations::polled::Polled;
 use crate::output;
 
@@ -88,13 +90,20 @@ pub struct Marking {
 /// # Errors
 /// The database or the brokers are unreachable or reject the request, or the arguments are invalid.
 pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
+    dlq_with(settings, action, None).await
+}
+
+/// Like [`dlq`], with a note for the audit trail.
+pub(crate) async fn dlq_with(settings: Settings, action: Dlq, note: Option<String>) -> Outcome {
+    let keys = if let Dlq::Mark(marking) = &action { marking.filter.key.as_slice() } else { &[] };
+    let audit = Audit::new(&settings, note.as_deref(), keys);
     match &action {
         Dlq::List { filter, .. } => reject_empty_time_range(filter)?,
         Dlq::Mark(marking) => validate_marking(marking).and_then(|()| reject_empty_time_range(&marking.filter))?,
         Dlq::Show { .. } => {}
     }
     if let Some(polled) = Polled::of(&settings) {
-        poll::dlq(polled, action).await?;
+        poll::dlq(polled, action, &audit).await?;
         return Ok(Exit::Success);
     }
     let mut admin = AnyDlqAdmin::open(&settings).await?;
@@ -108,7 +117,7 @@ pub async fn dlq(settings: Settings, action: Dlq) -> Outcome {
             let rows = fetches.then(|| dlq::reader(&settings));
             show(&mut admin, &settings, (id, form), rows).await
         }
-        Dlq::Mark(marking) => mark(&mut admin, marking, settings.dead_letter().policy().is_parking()).await,
+        Dlq::Mark(marking) => mark(&mut admin, marking, settings.dead_letter().policy().is_parking(), &audit).await,
     }
 }
 
@@ -288,7 +297,7 @@ fn validate_marking(marking: &Marking) -> Result<(), CommandError> {
 
 /// Deletes the unreadable dead letters that `dlq drop` selects by ID, and returns whether there were any. The command
 /// has to delete them itself, because no relay can start while they exist.
-async fn drop_unreadable(admin: &mut AnyDlqAdmin, marking: &Marking) -> Result<bool, CommandError> {
+async fn drop_unreadable(admin: &mut AnyDlqAdmin, marking: &Marking, audit: &Audit<'_>) -> Result<bool, CommandError> {
     let Marking { filter, mark, is_meant, .. } = marking;
     let unreadable = if filter.ids.is_empty() { Vec::new() } else { unreadable(admin, filter) };
     if *mark != Mark::Drop || unreadable.is_empty() {
@@ -301,7 +310,9 @@ async fn drop_unreadable(admin: &mut AnyDlqAdmin, marking: &Marking) -> Result<b
         return Ok(true);
     }
     let ids: Vec<i64> = unreadable.iter().map(|entry| entry.id).collect();
+    let entry = audit::begin(audit, *mark, filter, &ids).await;
     let count = i64::try_from(admin.delete_unreadable(&ids).await?).unwrap_or(i64::MAX);
+    entry.finish(count.unsigned_abs()).await;
     say!("deleted {} that could not be read", counted(count));
     Ok(true)
 }
@@ -321,8 +332,8 @@ fn reject_empty_time_range(filter: &Filter) -> Result<(), CommandError> {
     Ok(())
 }
 
-async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool) -> Outcome {
-    let has_dropped_unreadable = drop_unreadable(admin, &marking).await?;
+async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audit: &Audit<'_>) -> Outcome {
+    let has_dropped_unreadable = drop_unreadable(admin, &marking, audit).await?;
     let Marking { filter, with_those_behind, mark, is_meant, .. } = marking;
     // Without parking, later events overtake a dead letter, so nothing waits behind it.
     let selection = Selection { filter, with_those_behind: with_those_behind && keeps_order };
@@ -347,7 +358,11 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool) -> O
         say!("dry run, nothing was marked; to apply, add --yes");
         return Ok(Exit::Success);
     }
+    let first = admin.list(&audit::first_of(&selection.filter), -1).await?;
+    let ids: Vec<i64> = first.iter().map(|listed| listed.id).collect();
+    let entry = audit::begin(audit, mark, &selection.filter, &ids).await;
     let count = admin.mark(&selection, mark, &operator_name(&Process)).await?;
+    entry.finish(count.unsigned_abs()).await;
     if count == 0 {
         say!(
             "[dlq_unchanged] nothing changed, because the dead letters are already in that state; to list them, run: \
@@ -440,38 +455,5 @@ fn keys(affected: &[Affected]) -> String {
     match affected.len() {
         1 => "1 key".to_owned(),
         count => format!("{count} keys"),
-    }
-}
-
-/// Returns `user@host`, which is recorded with a mark in addition to the database role.
-fn operator_name(environment: &dyn Environment) -> String {
-    let user = environment
-        .variable("USER")
-        .or_else(|| environment.variable("LOGNAME"))
-        .unwrap_or_else(|| "unknown".to_owned());
-    let host =
-        environment.read(Path::new("/proc/sys/kernel/hostname")).ok().or_else(|| environment.variable("HOSTNAME"));
-    match host.as_deref().map(str::trim) {
-        Some(host) if !host.is_empty() => format!("{user}@{host}"),
-        _ => user,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::fake::Fake;
-
-    #[test]
-    fn operator_name_has_user_and_host_when_known() {
-        let host = ("/proc/sys/kernel/hostname", "db-1\n");
-        let fake = |user: Option<&str>| match user {
-            Some(user) => Fake::default().with_variable("USER", user),
-            None => Fake::default(),
-        };
-        assert_eq!(operator_name(&fake(Some("alice")).with_file(host.0, host.1)), "alice@db-1");
-        assert_eq!(operator_name(&fake(None).with_file(host.0, host.1)), "unknown@db-1");
-        assert_eq!(operator_name(&fake(Some("alice")).with_variable("HOSTNAME", "box")), "alice@box");
-        assert_eq!(operator_name(&fake(Some("alice"))), "alice");
     }
 }

@@ -15,6 +15,7 @@ use super::counted;
 use crate::backends::dlq_admin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::history::Audit;
 use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
@@ -28,6 +29,7 @@ pub(crate) struct Prune {
     pub(crate) older_than: Option<Duration>,
     pub(crate) by: Option<String>,
     pub(crate) archive: Option<PathBuf>,
+    pub(crate) note: Option<String>,
     pub(crate) is_agreed: bool,
 }
 
@@ -45,13 +47,14 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
     }
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
     let request = Request { older_than, by: options.by.as_deref(), archive };
+    let audit = Audit::new(&settings, options.note.as_deref(), &[]);
     let work = async {
         if !older_than.is_zero() {
             print_time_zone_warnings(&settings).await?;
         }
         match Polled::of(&settings) {
-            Some(polled) => run_polled(polled, request, options.is_agreed).await?,
-            None => run(&settings, request, options.is_agreed).await?,
+            Some(polled) => run_polled(polled, request, &audit, options.is_agreed).await?,
+            None => run(&settings, request, &audit, options.is_agreed).await?,
         }
         Ok(Exit::Success)
     };
@@ -71,22 +74,29 @@ async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError>
     Ok(())
 }
 
-async fn run_polled(polled: Polled<'_>, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
+async fn run_polled(
+    polled: Polled<'_>,
+    request: Request<'_>,
+    audit: &Audit<'_>,
+    is_agreed: bool,
+) -> Result<(), SetupError> {
     let target = PolledTarget::open(polled, request).await?;
     let spinner = progress::wait("counting the expired rows");
     let count = target.count().await?;
     drop(spinner);
     print_count(&polled.outbox.table, count, target.cutoff);
     if is_agreed {
+        let entry = audit.begin_prune(&polled.outbox.table, request).await;
         let bar = progress::start("removing rows", Some(count));
-        let rows = target.prune(polled.settings.retention(), |rows| bar.set_position(rows)).await?;
+        let rows = target.prune(polled.settings.retention(), |rows| bar.set_position(rows)).await;
+        entry.end(bar.position(), rows.is_ok()).await;
         drop(bar);
-        print_removed(Pruned { rows, partitions: 0 }, request);
+        print_removed(Pruned { rows: rows?, partitions: 0 }, request);
     }
     Ok(())
 }
 
-async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Result<(), SetupError> {
+async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_agreed: bool) -> Result<(), SetupError> {
     let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let spinner = progress::wait("finding the unconfirmed transactions");
     mark(&sql).await?;
@@ -110,10 +120,12 @@ async fn run(settings: &Settings, request: Request<'_>, is_agreed: bool) -> Resu
             say!("  warning: {}", finding.without_severity());
         }
         if is_agreed {
+            let entry = audit.begin_prune(target.name(), request).await;
             let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
-            let pruned = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await?;
+            let pruned = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await;
+            entry.end(bar.position(), pruned.is_ok()).await;
             drop(bar);
-            print_removed(pruned, request);
+            print_removed(pruned?, request);
         }
     }
     Ok(())
@@ -139,7 +151,7 @@ fn print_tally(target: &Target, tally: &Tally) {
     let kept = [
         (tally.unconfirmed, "not confirmed by the relay yet"),
         (tally.dead_letters, "waiting in the DLQ"),
-        (tally.filtered, "excluded by the publication's row filter"),
+        (tally.filtered, "excluded by the publication's row filter or the outbox's filters"),
         (tally.for_other_relays, other_relay.as_str()),
         (tally.unproven, unproven),
     ];

@@ -14,6 +14,7 @@ mod buckets;
 mod matching;
 mod poll;
 mod publish;
+pub(super) mod scheduled;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -48,11 +49,11 @@ use crate::operations::polled::Polled;
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
 use crate::operations::tables::Readable;
-use crate::operations::{backfill, coverage, long_reads, patterns, slot_copy, support};
+use crate::operations::{backfill, coverage, long_reads, patterns, preview, slot_copy, support};
 use crate::progress;
 
 /// The options of `walpost reconcile`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Reconcile {
     pub(crate) since: Timestamp,
     pub(crate) margin: Duration,
@@ -68,16 +69,26 @@ pub(crate) struct Reconcile {
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
-    let work = async { Ok(run(&settings, options).await?) };
+    let work = async { Ok(run(&settings, &options).await?) };
     LocalSet::new().run_until(long_reads::command(&settings, work)).await
 }
 
-async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, SetupError> {
+/// A finished comparison, with what is needed to publish its missing events.
+struct Comparison {
+    sql: sql::Session,
+    settings: Settings,
+    tables: Vec<Readable>,
+    matched: matching::Matched,
+}
+
+async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Comparison, SetupError> {
     let mut reader = compare::topic_reader(configured)?;
     topics::require_existing(&reader, &options.topics)?;
-    let settings = &patterns::expand(configured.clone()).await?;
-    let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
-    let tables = &open_tables(sql, settings, options.by.as_deref()).await?;
+    let expanded = patterns::expand(configured.clone()).await?;
+    let settings = &expanded;
+    let session = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let sql = &session;
+    let tables = open_tables(sql, settings, options.by.as_deref()).await?;
     if options.publishes.is_some()
         && let Some(finding) = support::hidden_erasures(sql).await?
     {
@@ -89,14 +100,14 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
     let polled = Polled::of(settings);
     let slot = if polled.is_none() { Some(slot_copy::create(sql, settings).await?) } else { None };
     let mut collector = Collector::new(sql, settings, options)?;
-    collector.read_rows(tables, Some(options.since)).await?;
+    collector.read_rows(&tables, Some(options.since)).await?;
     let dead_letters = match polled {
         Some(_) => std::mem::take(&mut collector.dead_rows),
         None => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
     };
     // An erasure is recorded before its dead letters are deleted, so it is read after them.
     let mut erased = Vec::new();
-    for readable in tables {
+    for readable in &tables {
         erased.push(ErasedIds::load(sql, &readable.table).await?);
     }
     collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis))?;
@@ -104,11 +115,12 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
         collector.read_slot(slot).await?;
     }
     let topics = collector.topic_names();
-    let mut matcher = Matcher { tables, topics, dead_letters, erased, unverifiable_until: BTreeMap::new(), options };
+    let mut matcher =
+        Matcher { tables: &tables, topics, dead_letters, erased, unverifiable_until: BTreeMap::new(), options };
     let mut result = matcher.run(&mut collector.buckets)?;
     if result.report.count(Kind::Unknown) > 0 {
         // Such a record may belong to a row that is much older, such as a backfilled or replayed one.
-        collector.read_rows(tables, None).await?;
+        collector.read_rows(&tables, None).await?;
         result = matcher.run(&mut collector.buckets)?;
     }
     if result.report.count(Kind::Missing) > 0 && !options.include_unverifiable {
@@ -121,8 +133,13 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
             result.report.notes = unverifiable.notes;
         }
     }
-    let matching::Matched { mut report, missing } = result;
-    report.notes.extend(note.into_iter().chain(notes(sql, configured, &report).await?));
+    result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
+    Ok(Comparison { sql: session, settings: expanded, tables, matched: result })
+}
+
+async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {
+    let Comparison { sql, settings, tables, matched } = compare(configured, options.clone()).await?;
+    let matching::Matched { report, missing } = matched;
     if options.is_json {
         report.print_json();
         return Ok(report.exit());
@@ -137,7 +154,7 @@ async fn run(configured: &Settings, mut options: Reconcile) -> Result<Exit, Setu
         );
     }
     let published = match options.publishes {
-        Some(is_agreed) => publish::missing(sql, settings, (tables, missing), options.since, is_agreed).await?,
+        Some(is_agreed) => publish::missing(&sql, &settings, (&tables, missing), options.since, is_agreed).await?,
         None => 0,
     };
     Ok(conclude(&report, published))
@@ -262,7 +279,7 @@ impl<'a> Collector<'a> {
         for ((readable, outbox), table) in tables.iter().zip(self.settings.outboxes().iter()).zip(0..) {
             let id_source = outbox.router.source(&outbox.router.options().table_field_event_id);
             let id = readable.table.columns.iter().position(|column| id_source.column() == Some(&column.name));
-            compare::route(&mut preview, self.sql, &readable.table.relation()).await?;
+            preview::route(&mut preview, self.sql, &readable.table.relation()).await?;
             let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, readable));
             // The rows have local times if their column has no time zone.
             let local_since = wall_time(self.sql, self.options.since, readable.zone.as_deref()).await?;
@@ -272,7 +289,7 @@ impl<'a> Collector<'a> {
             let mut scan = Scan::open(connection, self.sql.endpoint(), &readable.table, first).await?;
             while let Some((time, insert)) = scan.next().await? {
                 bar.inc(1);
-                let Some(routed) = compare::route(&mut preview, self.sql, &insert).await? else { continue };
+                let Some(routed) = preview::route(&mut preview, self.sql, &insert).await? else { continue };
                 if since.is_none_or(|since| time < since) {
                     routed.iter().try_for_each(|record| self.buckets.push(&Entry::mark(Source::OtherRow, record)))?;
                     continue;
@@ -318,8 +335,12 @@ impl<'a> Collector<'a> {
             let mut written = Ok(());
             let read = reader.read(name, earliest.saturating_sub(margin_ms), |record| {
                 bar.inc(1);
-                let source =
-                    Source::Record { offset: record.offset, needs_row: record.timestamp_ms >= unknown_since_ms };
+                let source = match compare::is_replay(record) {
+                    true => Source::Replay,
+                    false => {
+                        Source::Record { offset: record.offset, needs_row: record.timestamp_ms >= unknown_since_ms }
+                    }
+                };
                 let (fingerprint, label) = (Fingerprint::found(name, record), compare::event_id(&record.headers));
                 if written.is_ok() {
                     written = self.buckets.push(&Entry { source, fingerprint, topic, label });
@@ -335,7 +356,7 @@ impl<'a> Collector<'a> {
         let bar = progress::start("reading the events in flight", None);
         let (mut preview, mut changes) = (Preview::new(self.settings.all_outboxes().clone()), slot.read().await?);
         while let Some(message) = changes.next().await? {
-            if let Some(Ok(record)) = compare::route(&mut preview, self.sql, &message).await? {
+            if let Some(Ok(record)) = preview::route(&mut preview, self.sql, &message).await? {
                 bar.inc(1);
                 self.buckets.push(&Entry::mark(Source::InFlight, &record))?;
             }

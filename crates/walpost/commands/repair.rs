@@ -36,6 +36,7 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
+use crate::operations::history::Audit;
 use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::operations::{coverage, long_reads, patterns};
 
@@ -93,11 +94,17 @@ impl Default for Fill {
 /// # Errors
 /// The database is unreachable, or the chosen option is not possible.
 pub async fn repair(settings: Settings, request: Repair) -> Outcome {
-    crate::operations::polled::require_wal(&settings, "walpost repair")?;
-    LocalSet::new().run_until(long_reads::command(&settings, run(&settings, request))).await
+    repair_with(settings, request, None).await
 }
 
-async fn run(configured: &Settings, request: Repair) -> Outcome {
+/// Like [`repair`], with a note for the audit trail.
+pub(crate) async fn repair_with(settings: Settings, request: Repair, note: Option<String>) -> Outcome {
+    let audit = Audit::new(&settings, note.as_deref(), &[]);
+    crate::operations::polled::require_wal(&settings, "walpost repair")?;
+    LocalSet::new().run_until(long_reads::command(&settings, run(&settings, request, &audit))).await
+}
+
+async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outcome {
     let settings = patterns::expand(configured.clone()).await.map_err(|error| postgres_error(&error))?;
     let mut diagnosis = Diagnosis::read(configured, &settings).await?;
     if let Some(warning) = &diagnosis.stale_warning {
@@ -111,7 +118,7 @@ async fn run(configured: &Settings, request: Repair) -> Outcome {
         None => show::report(&settings, &diagnosis, &request).await,
         Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut diagnosis, request.is_agreed).await,
         Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut diagnosis, request.is_agreed).await,
-        Some(RecoveryOption::Fill) => fill::fill(settings, diagnosis, &request).await,
+        Some(RecoveryOption::Fill) => fill::fill(settings, diagnosis, &request, audit).await,
     }
 }
 

@@ -15,7 +15,7 @@ use crate::operations::polled::{Polled, require_wal};
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
-use crate::runtime::{guard, poll, retention, systemd};
+use crate::runtime::{dlq_age, guard, poll, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::log::instance;
@@ -67,6 +67,9 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
+    dlq_age::start(&settings, &status)?;
+    #[cfg(feature = "kafka")]
+    super::reconcile::scheduled::start(&settings, &status)?;
     start_guard(&settings, &status);
     tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));

@@ -16,17 +16,16 @@ use tokio::time::{Instant, timeout};
 use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
 use walpost_kafka::internal::{partition_count, partitioner_name};
-use walpost_postgres::admin::{inspect, preflight, repair};
+use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::counted;
-use crate::backends::factory;
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
 use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::coverage;
+use crate::operations::preview;
 use crate::operations::setup::SetupError;
 use crate::progress;
 use crate::runtime::signals::Stop;
@@ -74,17 +73,9 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
 async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>, SetupError> {
     let (source, reader) = (settings.source(), compare::topic_reader(settings)?);
     let sql = sql::Session::connect(source.connection(), sql::BULK_TIMEOUT).await?;
-    let subject = factory::subject(settings);
-    let missing = inspect::missing_tables(&sql, &subject.outboxes).await?;
-    if let Some(mut finding) = preflight::gap(&coverage::publications(&sql, settings).await?, &missing, &subject) {
-        // The usual remedy repairs a relay's slot, and no such slot is involved.
-        "name the other relay's publication in source.publication, or create one with the SQL from: walpost init --dry-run"
-            .clone_into(&mut finding.remedy);
-        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
-    }
-    let spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
-    let slot = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), None).await?;
-    drop(spinner);
+    let remedy = "name the other relay's publication in source.publication, or create one with the SQL from: \
+                  walpost init --dry-run";
+    let slot = preview::new_slot(&sql, settings, remedy).await?;
     let partitioner = match settings.sink() {
         Sink::Kafka(kafka) => partitioner_name(kafka),
         _ => "",
@@ -136,7 +127,7 @@ impl Watcher<'_> {
     async fn read_slot(&mut self) -> Result<(), SetupError> {
         let mut changes = self.slot.read().await?;
         while let Some(message) = changes.next().await? {
-            match compare::route(&mut self.preview, &self.sql, &message).await? {
+            match preview::route(&mut self.preview, &self.sql, &message).await? {
                 Some(routed) if self.tally.events() < self.limit => self.tally.expect(routed),
                 Some(Ok(record)) => self.tally.exclude(&record),
                 _ => {}

@@ -17,6 +17,7 @@ use relay::Readiness;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
 use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
@@ -174,7 +175,16 @@ fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Re
     findings.extend(relay.reasons());
     let assessment = database.as_ref().ok().and_then(|database| Assessment::of_slot(settings.guard(), &database.usage));
     findings.extend(guard_warning(assessment, relay));
+    findings.extend(reconcile_warning(relay));
     findings
+}
+
+/// Returns the problem that the relay's last reconciliation found.
+fn reconcile_warning(relay: &Readiness) -> Option<String> {
+    let Readiness::Responded { response, .. } = relay else { return None };
+    let mut warnings = response["warnings"].as_array()?.iter().filter_map(|warning| warning.as_str());
+    let wanted = [codes::RECONCILE_DIFFERS, codes::RECONCILE_FAILED];
+    warnings.find(|warning| wanted.iter().any(|code| code.is_code_of(warning))).map(str::to_owned)
 }
 
 /// Returns the guard's warning. The relay's own is preferred, because it has an estimate of the time left.

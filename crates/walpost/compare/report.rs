@@ -79,6 +79,11 @@ impl Report {
         self.counts.get(&kind).copied().unwrap_or_default()
     }
 
+    /// Returns the JSON name and the count of each result, and whether it is a difference.
+    pub(crate) fn results(&self) -> impl Iterator<Item = (String, u64, bool)> {
+        self.counts.iter().map(|(kind, count)| (json_name(kind), *count, *kind >= Kind::Missing))
+    }
+
     /// Returns the number of differences.
     pub(crate) fn total(&self) -> u64 {
         self.counts.range(Kind::Missing..).map(|(_, count)| count).sum()
@@ -134,5 +139,9 @@ impl Difference {
 
 /// Returns the JSON name of an enum value, with spaces.
 fn words(value: &impl Serialize) -> String {
-    serde_json::to_string(value).unwrap_or_default().trim_matches('"').replace("dead_", "dead-").replace('_', " ")
+    json_name(value).replace("dead_", "dead-").replace('_', " ")
+}
+
+fn json_name(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default().trim_matches('"').to_owned()
 }

@@ -97,15 +97,17 @@ macro_rules! section {
 }
 
 pub(super) mod events;
+mod failures;
 pub(super) mod poll;
 mod protection;
 mod retention;
 mod telemetry;
 
 use events::{Redaction, Steps};
+pub(super) use failures::{DeadLetter, DlqStoreChoice, Keep, OnBadRow, OnClosedRoute, Retry};
 use poll::{Layout, Mode, Poll};
 pub(super) use protection::{Guard, Limits};
-use retention::Retention;
+use retention::{Reconcile, Retention};
 pub use telemetry::LogFormat;
 pub(super) use telemetry::{Http, Log};
 
@@ -255,9 +257,18 @@ section! {
         /// of rows, and to the times of poll mode. Without it, these columns count as UTC, as in Debezium. Keys,
         /// headers and envelope fields never change.
         time_zone: Option<Text> = None, "\"Europe/Berlin\"" | "\"UTC\"";
-        /// The column that holds an event's type, for contracts, registry subjects and CloudEvents. Defaults to `type`,
-        /// or to `event_type` with the layout `walpost`.
+        /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
+        /// to `type`, or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
+        /// In WAL mode, publishes only the rows with one of these values in the router's `route.by.field` column.
+        /// Other rows are counted, and this relay never prunes them. See `docs/outboxes.md`.
+        include_routes: Option<Names> = None, "[\"order\", \"invoice\"]" | "\"order\"";
+        /// Like `include_routes`, but publishes all rows except these.
+        exclude_routes: Option<Names> = None, "[\"order\", \"invoice\"]" | "\"order\"";
+        /// Like `include_routes`, for the values in `type_column`. A row must pass all filters.
+        include_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
+        /// Like `include_types`, but publishes all rows except these.
+        exclude_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
@@ -369,9 +380,9 @@ section! {
         /// The sink type. Required.
         ///
         /// - `kafka`: the cluster configured under `[sink.kafka]`.
-        /// - `stdout`: one JSON object per line on standard output, for trying walpost out. A record counts as
-        ///   delivered once it is flushed.
-        /// A `position` with timeline 0 is not an LSN: that row was read from its table.
+        /// - `stdout`: one JSON object per line on standard output, for piping into another program. A record counts
+        ///   as delivered once it is flushed, so use `walpost tail` to look at events.
+        ///   A `position` with timeline 0 is not an LSN: that row was read from its table.
         /// - `null`: discards all records, for benchmarks.
         r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
         /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.
@@ -385,105 +396,6 @@ section! {
         /// default to the brokers' settings.
         topic_creation: Properties<true> = Properties::default(),
             "{ \"default.partitions\" = 6 }" | "{ \"default.partitions\" = 3 }";
-    }
-}
-
-choice! {
-    /// The policy for a row that cannot be delivered.
-    pub(super) enum OnBadRow ("`\"park\"`, `\"dead_letter\"` or `\"stop\"`") {
-        Park = "park",
-        DeadLetter = "dead_letter",
-        Stop = "stop",
-    }
-}
-
-choice! {
-    /// The policy for a topic that does not accept records.
-    pub(super) enum OnClosedRoute ("`\"hold\"` or `\"dead_letter\"`") {
-        Hold = "hold",
-        DeadLetter = "dead_letter",
-    }
-}
-
-choice! {
-    /// The DLQ store.
-    pub(super) enum DlqStoreChoice ("`\"postgres\"` or `\"kafka\"`") {
-        Postgres = "postgres",
-        Kafka = "kafka",
-    }
-}
-
-choice! {
-    /// How much of its row a dead letter stores.
-    pub(super) enum Keep ("`\"row\"` or `\"reference\"`") {
-        Row = "row",
-        Reference = "reference",
-    }
-}
-
-section! {
-    /// How the relay handles rows that it cannot deliver. By default it moves them to the dead-letter queue (DLQ). Use
-    /// `walpost dlq` to list, replay or drop them.
-    "[dead_letter]" DeadLetter {
-        /// Where dead letters are stored. Defaults to `kafka` with `checkpoint.store = "kafka"`, which writes dead
-        /// letters in the same Kafka transaction as the events, and to `postgres` otherwise.
-        ///
-        /// - `postgres`: in the table `walpost.dead_letter` of the source database.
-        /// - `kafka`: in the compacted topic named by `topic`. It requires the `kafka` sink. Choose it to keep dead
-        ///   letters out of the source database.
-        store: Option<DlqStoreChoice> = None, "\"kafka\"" | "\"postgres\"";
-        /// The DLQ topic for `store = "kafka"`. `walpost init` creates it with one partition and the brokers' default
-        /// replication factor. Several relays may share it. Change it to fit your naming rules or ACLs.
-        topic: Text = Text::from("walpost.dead_letters"), "\"orders.dead_letters\"" | "\"walpost.dead_letters\"";
-        /// What to do with a row that cannot be converted to a record, or that the broker rejects permanently.
-        ///
-        /// - `park`: dead-letter the row, and park later events with the same key in the DLQ until that key's dead
-        ///   letters are replayed or dropped. This preserves the order of each key.
-        /// - `dead_letter`: dead-letter only the row, so that later events with the same key overtake it. Choose it if
-        ///   order does not matter.
-        /// - `stop`: stop the relay at the row. Choose it if no event may be skipped.
-        on_bad_row: OnBadRow = OnBadRow::Park, "\"stop\"" | "\"park\"";
-        /// What to do when a topic is missing, is denied by an ACL, or rejects the commit time as a record timestamp.
-        ///
-        /// - `hold`: pause all delivery until the topic accepts records. In poll mode, only that topic's rows wait.
-        /// - `dead_letter`: dead-letter the topic's rows like bad rows. Choose it if one topic must not block the
-        ///   others.
-        on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
-        /// How much of its row a dead letter stores.
-        ///
-        /// - `row`: the whole row.
-        /// - `reference`: the row's key in its table, a hash, and the record without its payload. Choose it to keep
-        ///   payloads out of the DLQ.
-        ///
-        /// With `reference`, a replay reads the row from the outbox table, and does not send a row that was deleted or
-        /// changed. Rows must therefore stay in the table until their dead letters are replayed or dropped. Each outbox
-        /// table needs a primary key or another replica identity other than `FULL`, and the relay needs the SELECT
-        /// privilege on it.
-        keep: Keep = Keep::Row, "\"reference\"" | "\"row\"";
-        /// The maximum number of failed rows that may be open in the DLQ, meaning neither replayed nor dropped. Parked
-        /// rows do not count. At the limit, the relay holds the stream so that a systematic error does not move every
-        /// row to the DLQ. Raise it if you expect more isolated failures.
-        ///
-        /// In poll mode, it limits the rows of one topic that an instance marks as dead. Further rows that fail are
-        /// retried instead, until the instance restarts or dead rows are replayed or dropped.
-        flood_limit: u64 = 100, "1000" | "100";
-        /// The maximum total size of the rows parked behind a dead letter with the same key. At the limit, the relay
-        /// holds the stream. Raise it to get more time to fix a dead letter on a busy key.
-        parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";
-        /// The number of days (1 to 3653) for which a replayed or dropped dead letter is kept. Raise it for a longer
-        /// audit trail.
-        keep_ended_days: u64 = 7, "30" | "7";
-    }
-}
-
-section! {
-    /// The backoff between retries of a failed operation. The delay doubles after each attempt, with jitter, and the
-    /// relay retries forever.
-    "[retry]" Retry {
-        /// The delay before the first retry. Raise it to put less load on a failing server.
-        initial_ms: Millis = Millis(100), "1000" | "100";
-        /// The maximum delay between retries; at least `initial_ms`. Lower it to recover sooner after a long outage.
-        max_ms: Millis = Millis(30_000), "60000" | "30000";
     }
 }
 
@@ -509,6 +421,7 @@ pub(super) struct File {
     pub(super) sink: Sink,
     pub(super) dead_letter: DeadLetter,
     pub(super) retention: Retention,
+    pub(super) reconcile: Reconcile,
     pub(super) limits: Limits,
     pub(super) guard: Guard,
     pub(super) retry: Retry,
@@ -518,7 +431,7 @@ pub(super) struct File {
 }
 
 impl File {
-    pub(super) const SECTIONS: [&'static str; 14] = [
+    pub(super) const SECTIONS: [&'static str; 15] = [
         "source",
         "outbox",
         "redaction",
@@ -527,6 +440,7 @@ impl File {
         "sink",
         "dead_letter",
         "retention",
+        "reconcile",
         "limits",
         "guard",
         "retry",
@@ -561,6 +475,7 @@ impl File {
             sink: read_section!(Sink, "sink"),
             dead_letter: read_section!(DeadLetter, "dead_letter"),
             retention: read_section!(Retention, "retention"),
+            reconcile: read_section!(Reconcile, "reconcile"),
             limits: read_section!(Limits, "limits"),
             guard: read_section!(Guard, "guard"),
             retry: read_section!(Retry, "retry"),
@@ -604,6 +519,7 @@ pub fn manual() -> Vec<Section> {
         Sink::describe(),
         DeadLetter::describe(),
         Retention::describe(),
+        Reconcile::describe(),
         Limits::describe(),
         Guard::describe(),
         Retry::describe(),

@@ -25,9 +25,10 @@ pub(crate) use guard::Guard;
 pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
 use outboxes::OutboxSettings;
-pub(crate) use retention::Retention;
+pub(crate) use retention::{Reconcile, Retention};
 use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::dlq::{Keep, Policy};
+use walpost_core::internal::RetryLimits;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::wal::stream::{Engine, StreamSettings};
 use walpost_postgres::{ConnectionSettings, SlotName, poll};
@@ -48,9 +49,11 @@ pub struct Settings {
     sink: Sink,
     dead_letter: DeadLetter,
     retention: Retention,
+    reconcile: Reconcile,
     limits: Limits,
     guard: Guard,
     retry: Retry,
+    retry_limits: RetryLimits,
     stop_timeout: Duration,
     http: Http,
     http_token: Option<HttpToken>,

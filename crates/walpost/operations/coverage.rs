@@ -1,7 +1,7 @@
 //! Keeps the record of since when the relay has followed each outbox without a break, on which pruning relies.
 //!
-//! Everything that can make the relay skip rows must end these periods. A changed publication, slot name, sink type or
-//! ID column does so by changing the period's `setup`. Commands that move the checkpoint call [`end_all`].
+//! Everything that can make the relay skip rows must end these periods. A changed publication, slot name, sink type,
+//! filter or ID column does so by changing the period's `setup`. Commands that move the checkpoint call [`end_all`].
 //!
 //! The ranges refine a period for each table and partition, and keep what it has proven after it has ended.
 
@@ -63,7 +63,8 @@ fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) 
     let entries = Coverage::of(publications, &factory::subject_of(settings, [outbox])).fingerprint(&outbox.table);
     // Dead letters name their rows by the ID column.
     let id = outbox.router.source(&outbox.router.options().table_field_event_id);
-    format!("{} {} {id} {entries}", settings.source().slot(), settings.sink().word())
+    let filter = tables::configured_filter(outbox).map(|filter| format!(" {filter}")).unwrap_or_default();
+    format!("{} {} {id} {entries}{filter}", settings.source().slot(), settings.sink().word())
 }
 
 /// Returns whether nothing that could make the relay skip rows has changed since the outbox's period began.

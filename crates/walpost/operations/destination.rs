@@ -32,7 +32,7 @@ pub(crate) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Op
     if is_broker(&previous) && !is_broker(&current) {
         let message = format!("[sink_change_unconfirmed] {moved}, so the broker would never receive them");
         let remedy = "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at \
-                      records, use a test database";
+                      records, run: walpost tail";
         return Ok(Some(Finding::error("sink.type", message, remedy)));
     }
     let message = format!("[sink_changed] {moved}, and earlier events are not published again");

@@ -225,6 +225,38 @@ fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
         .into()
 }
 
+/// Describes the outbox, if the relay follows it and its period is valid.
+pub(crate) async fn followed(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    periods: &[Period],
+    outbox: &Outbox,
+) -> Result<Subject, SetupError> {
+    const START: &str = "start the relay with this configuration";
+    let table = &outbox.table;
+    let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
+    let bypasses = preflight::bypasses(&paths, publications);
+    if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
+        return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
+    }
+    let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
+        None if !settings.checkpoint().is_beside_the_slot() => {
+            ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
+        }
+        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
+        Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
+            ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", START)
+        }
+        Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
+        Some(period) => match coverage::subject(sql, settings, publications, outbox, period.clone()).await? {
+            Some(subject) => return Ok(subject),
+            None => ("no publication has the table", "run: walpost check"),
+        },
+    };
+    Err(unproven(table, cause, remedy))
+}
+
 struct Inspector<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
@@ -241,7 +273,7 @@ impl Inspector<'_> {
     async fn target(&self, outbox: &Outbox) -> Result<Target, SetupError> {
         let Self { sql, settings, request, settled, .. } = *self;
         let (readable, has_time) = open(sql, (settings, outbox), &self.publications, request).await?;
-        let subject = self.subject(outbox).await?;
+        let subject = followed(sql, settings, &self.publications, &self.periods, outbox).await?;
         let Readable { table, zone, .. } = readable;
         let drops_partitions = table.time == Time::Column(partitions::COLUMN.to_owned())
             && partitions::is_maintained(sql, &table.name).await?
@@ -272,33 +304,6 @@ impl Inspector<'_> {
             slowest_relay,
             partitions_before: drops_partitions.then_some(cutoff),
         })
-    }
-
-    /// Describes the outbox, if the relay follows it and its period is valid.
-    async fn subject(&self, outbox: &Outbox) -> Result<Subject, SetupError> {
-        const START: &str = "start the relay with this configuration";
-        let Self { sql, settings, .. } = *self;
-        let table = &outbox.table;
-        let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
-        let bypasses = preflight::bypasses(&paths, &self.publications);
-        if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
-            return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
-        }
-        let (cause, remedy) = match self.periods.iter().find(|period| period.table == *table) {
-            None if !settings.checkpoint().is_beside_the_slot() => {
-                ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
-            }
-            None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
-            Some(period) if !coverage::is_unchanged(sql, settings, &self.publications, outbox, period).await? => {
-                ("the publication, schema, slot, sink type or ID column differs from what the relay last used", START)
-            }
-            Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
-            Some(period) => match coverage::subject(sql, settings, &self.publications, outbox, period.clone()).await? {
-                Some(subject) => return Ok(subject),
-                None => ("no publication has the table", "run: walpost check"),
-            },
-        };
-        Err(unproven(table, cause, remedy))
     }
 
     async fn slowest_relay(&self, table: &Table) -> Result<Option<OtherRelay>, PostgresError> {

@@ -12,7 +12,7 @@ use crate::config::Settings;
 
 /// Returns the tables that this relay uses. `has_coverage` is whether `walpost.coverage` exists or is being created.
 pub(crate) fn tables(settings: &Settings, has_coverage: bool) -> Vec<SupportTable> {
-    let mut tables = vec![SupportTable::Destination];
+    let mut tables = vec![SupportTable::Destination, SupportTable::History];
     if settings.is_polling() {
         return tables;
     }

@@ -9,7 +9,7 @@ use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::json_fields::column_path;
+use walpost_postgres::internal::json_fields::{column_path, filter_condition};
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;
@@ -206,8 +206,23 @@ pub(crate) fn describe(
     }
 }
 
-/// Combines the row filters as pgoutput does: with OR, and a publication without a filter publishes every row.
+/// Returns the condition that the relay publishes a row, unless it publishes all.
 pub(crate) fn row_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
+    match (publication_filter(outbox, publications), configured_filter(outbox)) {
+        (Some(published), Some(configured)) => Some(format!("({published}) AND {configured}")),
+        (published, configured) => published.or(configured),
+    }
+}
+
+/// Returns the condition that a row passes the outbox's own filters, if it has any.
+pub(crate) fn configured_filter(outbox: &Outbox) -> Option<String> {
+    let filters = outbox.router.extensions().filters.iter();
+    let conditions: Vec<String> = filters.map(|filter| filter_condition(&outbox.router, filter)).collect();
+    (!conditions.is_empty()).then(|| conditions.join(" AND "))
+}
+
+/// Combines the row filters as pgoutput does: with OR, and a publication without a filter publishes every row.
+pub(crate) fn publication_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
     let tables =
         publications.iter().filter(|publication| publication.inserts).flat_map(|publication| &publication.tables);
     let filters: Option<Vec<String>> = tables

@@ -130,7 +130,7 @@ impl TableTrial<'_> {
         columns.dedup();
         columns.retain(|column| schema_check::is_published(column, outbox, shape, publications));
         let order_by = newest_first_by(settings, outbox, shape);
-        let filter = tables::row_filter(outbox, publications);
+        let filter = tables::publication_filter(outbox, publications);
         let rows = newest_rows(sql, &outbox.table, shape, &columns, order_by, filter.as_deref()).await?;
         Ok(rows.map(|sampled| {
             Some(Sample { outbox, shape, columns, description: sampled.description(), rows: sampled.rows })
@@ -159,6 +159,7 @@ impl TableTrial<'_> {
         let mut waiting = None;
         let mut passed = 0;
         let mut tombstones = 0;
+        let mut filtered = 0;
         let matches_before = self.rule_matches();
         for result in sample.route(&self.outbox.router, deadline).await {
             match result.and_then(|record| self.within_size_limit(record)) {
@@ -172,8 +173,10 @@ impl TableTrial<'_> {
                     failures.entry(cause).or_insert((0, error.reason)).0 += 1;
                 }
                 Err(RouteError::Pending(pending)) => waiting = Some(pending),
+                Err(RouteError::Filtered) => filtered += 1,
             }
         }
+        trial.findings.extend(self.filtered(sample, filtered));
         let rows = &sample.description;
         let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
         for (count, reason) in failures.into_values().take(MAX_LISTED) {
@@ -203,6 +206,15 @@ impl TableTrial<'_> {
         }
         trial.topics.extend(topics);
         trial.findings.extend(self.unmatched_fields(sample));
+    }
+
+    /// A mistyped filter would otherwise skip every row without a sign.
+    fn filtered(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
+        let message = format!("[rows_filtered] the filters exclude {count} of {}", sample.description);
+        if count == sample.rows.len() {
+            return Some(Finding::warning(&self.subject, message, "check their values, which are case-sensitive"));
+        }
+        (count > 0).then(|| Finding::note(&self.subject, message, ""))
     }
 
     fn within_size_limit(&self, record: Record) -> Result<Record, RouteError> {

@@ -192,6 +192,9 @@ impl<S: Source> Driver<'_, S> {
             if self.session.is_waiting_for_sink() {
                 sink.hurry();
             }
+            if sink.away().is_some() {
+                self.session.note_outage();
+            }
             self.recorder.sink_unreachable(sink.away());
             self.record_unreadable_requests();
             self.recorder.turn(self.session, self.clock.now());

@@ -15,9 +15,11 @@ use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
+use super::background;
 use crate::backends::dlq_admin::{self, EventIds};
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
+use crate::operations::history::Audit;
 use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
@@ -36,20 +38,16 @@ const STUCK_AFTER: Duration = Duration::from_mins(5);
 /// Starts the thread, if `retention.older_than` is set.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
     let Some(older_than) = settings.retention().older_than else { return Ok(()) };
-    let unexpected = |error| CommandError::because(Exit::Unexpected, error);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(unexpected)?;
-    let (settings, status) = (settings.clone(), status.clone());
-    let thread = std::thread::Builder::new().name("retention".to_owned());
-    thread.spawn(move || runtime.block_on(run(&settings, &status, older_than))).map(drop).map_err(unexpected)
+    background::start("retention", settings, status, async move |settings, status| {
+        run(settings, status, older_than).await;
+    })
 }
 
 async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
     let request = Request { older_than, by: None, archive: settings.retention().archive.as_deref() };
     let mut warnings = KeptWarnings::default();
     loop {
-        while status.durable().is_none() && status.poll().is_none() {
-            sleep(POLL_INTERVAL).await;
-        }
+        background::await_active(status).await;
         let work = async {
             match Polled::of(settings) {
                 Some(polled) => polled_round(polled, request).await,
@@ -64,7 +62,11 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
 }
 
 async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {
-    let rows = PolledTarget::open(polled, request).await?.prune(polled.settings.retention(), drop).await?;
+    let target = PolledTarget::open(polled, request).await?;
+    let mut removed = 0;
+    let pruned = target.prune(polled.settings.retention(), |rows| removed = rows).await;
+    Audit::new(polled.settings, None, &[]).add_retention(&polled.outbox.table, request, removed).await;
+    let rows = pruned?;
     if rows > 0 {
         tracing::info!(code = "pruned", table = %polled.outbox.table, rows, partitions = 0, "removed published rows");
     }
@@ -84,7 +86,7 @@ async fn round(
     let mut kept = KeptRows::default();
     for target in prune::targets(&sql, settings, request, &settled).await? {
         let Ok(target) = target.inspect_err(log_failure) else { continue };
-        match prune_table(&sql, settings, &target).await {
+        match prune_table(&sql, settings, &target, request).await {
             Ok(tally) => {
                 warnings.log(&target, &tally);
                 kept.unproven += tally.unproven.unsigned_abs();
@@ -103,9 +105,17 @@ async fn round(
 }
 
 /// Prunes one outbox, and counts the expired rows that remain.
-async fn prune_table(sql: &sql::Session, settings: &Settings, target: &Target) -> Result<Tally, SetupError> {
+async fn prune_table(
+    sql: &sql::Session,
+    settings: &Settings,
+    target: &Target,
+    request: Request<'_>,
+) -> Result<Tally, SetupError> {
     target.lock(sql, || tracing::debug!(table = %target.name(), "waiting for another prune")).await?;
-    let Pruned { rows, partitions } = target.prune(sql, settings, drop).await?;
+    let mut removed = 0;
+    let pruned = target.prune(sql, settings, |done| removed = done.rows).await;
+    Audit::new(settings, None, &[]).add_retention(target.name(), request, removed).await;
+    let Pruned { rows, partitions } = pruned?;
     if rows + partitions > 0 {
         tracing::info!(code = "pruned", table = %target.name(), rows, partitions, "removed published rows");
     }

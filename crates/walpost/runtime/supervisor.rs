@@ -156,6 +156,9 @@ impl Supervisor {
             if ending.is_broker_failure() {
                 self.recorder.set_breaker(Breaker::Open);
             }
+            if !ending.is_rejection() {
+                self.bisection.note_outage();
+            }
             match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
                 Decision::End(outcome) => {
                     self.recorder.stopping();

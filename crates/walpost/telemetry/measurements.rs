@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
+use walpost_core::internal::Diagnostic;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_events::internal::Matches;
 
@@ -56,6 +57,19 @@ pub(crate) struct Measurements {
     /// The expired rows that the last round of `[retention]` kept.
     pub(crate) kept_rows: Option<KeptRows>,
     pub(crate) takeover: Takeover,
+    /// When the oldest open dead letter was written, if that is known.
+    pub(crate) oldest_dead_letter: Option<Timestamp>,
+    /// The last round of `[reconcile]`.
+    pub(crate) reconciliation: Option<Reconciliation>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Reconciliation {
+    pub(crate) ended_at: Timestamp,
+    pub(crate) interval: Duration,
+    /// The number of events with each result. It is empty if the comparison failed.
+    pub(crate) counts: Vec<(String, u64)>,
+    pub(crate) problem: Option<Diagnostic>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -77,6 +91,7 @@ pub(super) struct Publishing {
     pub(super) latency: Latency,
     pub(super) breaker: Breaker,
     pub(super) breaker_openings: u64,
+    pub(super) resent: u64,
     pub(super) rate_limited: Duration,
     pub(super) density: Density,
 }

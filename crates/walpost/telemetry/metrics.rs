@@ -143,7 +143,9 @@ impl<'a> Facts<'a> {
 
     /// Returns the problems that leave the relay ready. Each starts with its code.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        self.measurements.guard.iter().filter_map(Assessment::warning).collect()
+        let guard = self.measurements.guard.as_ref().and_then(Assessment::warning);
+        let reconciliation = self.measurements.reconciliation.as_ref().and_then(|last| last.problem.as_ref());
+        guard.into_iter().chain(reconciliation.map(ToString::to_string)).collect()
     }
 
     fn slot(&self) -> Option<&SlotUsage> {

@@ -98,6 +98,17 @@ impl Recorder {
         *self.totals.undelivered.entry(class_label(failure.class)).or_default() += 1;
     }
 
+    /// Counts a failed delivery report. Unless the broker has rejected the record, it may have stored it.
+    pub(crate) fn report_failed(&mut self, failure: &Failure) {
+        self.undelivered(failure);
+        self.resend(matches!(failure.class, Class::Sink | Class::Withdrawn).into());
+    }
+
+    /// Counts records that are sent again although the broker may have them.
+    pub(crate) fn resend(&mut self, records: usize) {
+        self.publishing.resent += records as u64;
+    }
+
     /// Counts a record that the sink did not accept.
     pub fn refused(&mut self, refusal: &Refusal) {
         match refusal {
@@ -154,6 +165,7 @@ impl Recorder {
     /// Records the end of a session, before it is known whether another will follow.
     pub fn ended(&mut self, session: &Session) {
         let now = self.status.clock().now();
+        self.resend(session.view().out);
         self.copy(session, now);
         self.past = sum(self.past, session.counters());
         self.past_rate_limited += session.rate_limited();
@@ -218,6 +230,7 @@ impl Recorder {
     pub fn standing_by(&mut self, reason: &str) {
         self.set_breaker(Breaker::Closed);
         self.enter(Phase::StandingBy(reason.to_owned()));
+        self.status.measurements().reconciliation = None;
         let mut snapshot = self.status.lock();
         snapshot.down_since = self.status.clock().now();
         // Only the active instance keeps these current.

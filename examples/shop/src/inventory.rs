@@ -99,16 +99,16 @@ fn subscribe(options: &Options) -> Result<BaseConsumer> {
 async fn handle(client: &mut Client, inbox: &Inbox, record: &BorrowedMessage<'_>) -> Result<()> {
     let headers = record.headers().into_iter().flat_map(|headers| headers.iter());
     let message = Message::from_headers(headers.map(|header| (header.key, header.value)))?;
-    if message.event_type() != Some("OrderPlaced") {
-        return Ok(());
-    }
+    let key = String::from_utf8_lossy(record.key().unwrap_or_default());
+    // The inbox now fails on a missing event, so it must also see the types that this service ignores.
+    let message = message.in_sequence(record.topic(), key.as_ref())?;
     let transaction = client.transaction().await?;
     let delivery = receive(&transaction, inbox, &message).await?;
-    if delivery == Delivery::First {
+    if delivery == Delivery::First && message.event_type() == Some("OrderPlaced") {
         let order: OrderPlaced = serde_json::from_slice(record.payload().unwrap_or_default())?;
         transaction.execute(RESERVE, &[&order.order_id, &order.sku, &order.quantity]).await?;
     }
     transaction.commit().await?;
-    println!("order {}: {delivery:?}", String::from_utf8_lossy(record.key().unwrap_or_default()));
+    println!("order {key}: {delivery:?}");
     Ok(())
 }

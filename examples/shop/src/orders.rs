@@ -13,7 +13,8 @@ const ENQUEUE: &str = "
         aggregate_type => 'order',
         aggregate_id   => id::text,
         event_type     => 'OrderPlaced',
-        payload        => jsonb_build_object('order_id', id, 'sku', sku, 'quantity', quantity))
+        payload        => jsonb_build_object('order_id', id, 'sku', sku, 'quantity', quantity),
+        numbered       => true)
     FROM orders WHERE id = $1";
 
 #[derive(clap::Args)]

@@ -57,4 +57,6 @@ async fn every_order_is_reserved_once_despite_kills_and_duplicates() {
     let reserved = shop.inventory.psql("SELECT order_id, sku, quantity FROM reservations ORDER BY order_id").unwrap();
     assert_eq!(orders.len(), 100);
     assert_eq!(reserved, orders);
+    let checked = "SELECT count(*) FROM walpost_inbox.aggregate WHERE last_sequence = 1";
+    assert_eq!(shop.inventory.value(checked).unwrap(), "100");
 }

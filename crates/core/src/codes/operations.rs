@@ -106,6 +106,43 @@ section! {
         "Missing events that are published now arrive after later events with the same key.";
     RECONCILE_UNVERIFIABLE = "reconcile_unverifiable":
         "Kafka may have removed a record, so its absence proves nothing.";
+    RECONCILED = "reconciled": "A scheduled reconciliation found no difference.";
+    RECONCILE_DIFFERS = "reconcile_differs": "The last scheduled reconciliation found differences.",
+        Advice::reason(Severity::Warning, "The topics differ from the outbox", "reconciliation-fails",
+            "Run `walpost reconcile --since 1d` to list the events.");
+    RECONCILE_FAILED = "reconcile_failed": "The last scheduled reconciliation did not finish.",
+        Advice::reason(Severity::Warning, "The topics cannot be verified", "reconciliation-fails",
+            "Run `walpost reconcile --since 1h` to see the error.");
     RECONCILE_PUBLISH_FAILED = "reconcile_publish_failed":
         "Some missing events were not published. Fix the cause, and run the command again.";
+}
+
+section! {
+    TAIL_REPLAY_AND_HISTORY_SECTION: "Tail, replay and history",
+    "See [Viewing and resending events](replay.md).";
+
+    TAILING = "tailing": "`tail` is waiting for new events.";
+    TAIL_MAY_MISS_ROWS = "tail_may_miss_rows": "In poll mode, `tail` misses deleted rows and very late commits.";
+    TAIL_INTERRUPTED = "tail_interrupted": "The connection was lost, or nothing read the output for a minute.";
+    TAIL_BAD_ROW = "tail_bad_row": "A row cannot become a record, so `tail` prints none.";
+    SELECTION_INVALID = "selection_invalid": "An option needs a column that the outbox lacks.";
+    REPLAY_COMPACTED = "replay_compacted":
+        "The topic is compacted, or may be, so old events would replace newer values. Add `--to`.";
+    REPLAY_BAD_ROWS = "replay_bad_rows":
+        "The current configuration rejects some published rows. Fix it, or add `--skip-bad`.";
+    REPLAY_ORDER_UNPROVEN = "replay_order_unproven":
+        "The commit order is unknown, and a time column may differ from it. See [Order](replay.md#order).";
+    REPLAY_INCOMPLETE = "replay_incomplete": "Some events of the period have no row here, so they are not resent.";
+    REPLAY_ERASURES_UNKNOWN = "replay_erasures_unknown":
+        "Nothing records the events that an earlier version erased, so they may be sent.";
+    REPLAY_DROPS_UNKNOWN = "replay_drops_unknown":
+        "The DLQ forgets a dropped event after `dead_letter.keep_ended_days`, so it may be sent.";
+    REPLAY_NULL_PAYLOADS = "replay_null_payloads": "An archive does not distinguish JSON's `null` from SQL NULL.";
+    REPLAY_RESTARTS = "replay_restarts": "The rows have changed since the interruption, so the replay starts over.";
+    REPLAY_INTERRUPTED = "replay_interrupted": "The replay stopped early. Fix the cause, and resume it.";
+    REPLAY_NOT_RESUMABLE = "replay_not_resumable": "`--resume` names no unfinished replay of this relay.";
+    REPLAY_SPOOL_FAILED = "replay_spool_failed": "The temporary file failed. Set `TMPDIR` to a directory with room.";
+    ARCHIVE_MISMATCH = "archive_mismatch": "The archive has no file of the outbox, or its rows do not fit the table.";
+    HISTORY_NOT_RECORDED = "history_not_recorded":
+        "The operation is missing from `walpost history`. Run `walpost init --grant-to ROLE`.";
 }

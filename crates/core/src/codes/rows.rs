@@ -13,6 +13,8 @@ section! {
          transaction](repair.md#skip-or-recover-a-transaction).";
     ROW_DEAD_LETTERED = "row_dead_lettered": "A row was moved to the DLQ.";
     ROW_WIDTH_MISMATCH = "row_width_mismatch": "A row's width differs from its table's.";
+    ROW_FILTERED = "row_filtered": "A filter now excludes a dead letter's row. Drop it, or change the filter.";
+    ROWS_FILTERED = "rows_filtered": "The [filters](outboxes.md#filters) exclude rows, which this relay never publishes.";
     ROUTE_NULL = "route_null": "The route column is NULL.";
     ROUTE_REGEX_FAILED = "route_regex_failed": "`route.topic.regex` or its replacement failed on a value.";
     VALUE_MISSING = "value_missing": "A column's value did not arrive as text.";

@@ -17,6 +17,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::attempts::Attempts;
 use crate::dlq::{Cause, DeadLetterId};
 use crate::position::Identity;
 
@@ -36,6 +37,7 @@ pub struct Bisection {
     suspect_replays: BTreeSet<DeadLetterId>,
     /// Replays that failed alone, with the error. Their dead letters stay open; only the failure remains to be stored.
     rejected_replays: BTreeMap<DeadLetterId, String>,
+    pub(super) attempts: Attempts,
 }
 
 /// A set of records that is sent with nothing else in flight.
@@ -52,6 +54,19 @@ pub(super) enum Part {
 const PARTS: usize = if cfg!(test) { 3 } else { 100 };
 
 impl Bisection {
+    /// Unstable. Returns whether the search has advanced since `earlier`. Another attempt of a row is no progress.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_advanced_since(&self, earlier: &Self) -> bool {
+        *self != Self { attempts: self.attempts.clone(), ..earlier.clone() }
+    }
+
+    /// Unstable. Keeps the time since the last rejection from counting toward a retry limit.
+    #[doc(hidden)]
+    pub fn note_outage(&mut self) {
+        self.attempts.note_outage();
+    }
+
     /// Records that a row failed in a batch.
     pub(super) fn suspect_row(&mut self, row: Identity) {
         self.new_suspects.insert(row);
@@ -107,7 +122,9 @@ impl Bisection {
 
     /// Forgets a row that is settled, or will settle without being sent again.
     pub(super) fn forget_row(&mut self, row: Identity) {
-        self.parts.remove(&row);
+        if self.parts.remove(&row).is_some() {
+            self.attempts.retain_rows(|other| *other != row);
+        }
     }
 
     /// Returns whether a replay must be sent alone.
@@ -133,6 +150,7 @@ impl Bisection {
     pub(crate) fn retain_rows(&mut self, is_kept: impl Fn(&Identity) -> bool) {
         self.parts.retain(|row, _| is_kept(row));
         self.new_suspects.retain(&is_kept);
+        self.attempts.retain_rows(&is_kept);
         self.rejected_rows.retain(|row, _| is_kept(row));
     }
 }

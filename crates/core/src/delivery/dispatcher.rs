@@ -22,6 +22,7 @@ use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
 
+use super::attempts::RetryLimits;
 use super::bisection::{Bisection, Part};
 use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use super::throttle::Throttle;
@@ -65,6 +66,7 @@ pub(crate) struct Dispatcher<P> {
     part: Option<Part>,
     pub(crate) stale_reports: u64,
     pub(crate) throttle: Throttle,
+    pub(crate) retry_limits: RetryLimits,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -111,6 +113,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             part: None,
             stale_reports: 0,
             throttle: Throttle::default(),
+            retry_limits: RetryLimits::default(),
         }
     }
 
@@ -233,6 +236,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 self.full_until = Some(now.after(FULL_RETRY));
                 self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.refund(record));
             }
+            Refusal::Failed(failure) if self.count_attempt(ticket, &failure, was_alone, now) => {
+                self.back_off(failure, now);
+            }
             Refusal::Failed(failure) => self.handle_failure(ticket, failure, was_alone, true, now),
         }
     }
@@ -244,6 +250,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let item = self.ledger.item(ticket);
         let sent = item.map(|item| (item.identity, item.replay_id()));
         let committed = item.and_then(Item::commit_time).filter(|_| outcome.is_ok());
+        if self.bisection.attempts.has_closed_topics()
+            && outcome.is_ok()
+            && let Some(record) = self.ledger.record(ticket)
+        {
+            self.bisection.attempts.delivered(record);
+        }
         let report = match &outcome {
             Ok(()) => self.ledger.acknowledge(ticket),
             Err(_) => self.ledger.requeue(ticket),
@@ -263,6 +275,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 self.note_progress(ticket);
             }
             Err(failure) => {
+                // A record with attempts left is retried like one that failed in a batch.
+                let has_attempts_left = self.count_attempt(ticket, &failure, was_alone, now);
+                let was_alone = was_alone && !has_attempts_left;
                 self.update_bisection(ticket, &failure, was_alone);
                 self.handle_failure(ticket, failure, was_alone, false, now);
             }

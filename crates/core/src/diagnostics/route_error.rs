@@ -11,6 +11,8 @@ pub enum RouteError {
     /// The row's schema is unavailable. The caller must route the row again later, and must not publish later rows
     /// first.
     Pending(PendingSchema),
+    /// A filter of the outbox excludes the row.
+    Filtered,
 }
 
 /// Why a schema is unavailable.
@@ -38,6 +40,7 @@ impl RouteError {
         match self {
             Self::Rejected(error) => error,
             Self::Pending(pending) => RowError::pending(&pending.reason),
+            Self::Filtered => RowError::new("[row_filtered] a filter of the outbox excludes the row"),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::column::Column;
 use super::connector::Connector;
 use super::converted::ConvertedColumn;
 use super::extraction::Extraction;
+use super::filter::{BoundFilter, Filter};
 use super::internal::TimeZone;
 use super::options::{Missing, Options};
 use super::placement::Target;
@@ -35,6 +36,7 @@ pub struct Binding {
     pub(super) width: usize,
     /// The sources of the columns that are appended to each row, if there are any.
     pub(super) extractions: Option<Arc<[Extraction]>>,
+    pub(super) filters: Vec<BoundFilter>,
     pub(super) body: Slot<Body>,
     pub(super) timestamp: Option<Slot<Column>>,
     /// The column with a scheduled row's due time, if the relation has it.
@@ -133,6 +135,7 @@ impl Binding {
         Self {
             width: relation.columns.len(),
             extractions: None,
+            filters: extensions.filters.iter().map(|filter| finder.filter(filter)).collect(),
             body: finder.body(options, fields),
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
@@ -164,7 +167,9 @@ impl Binding {
             Extraction::Json(column, _) => column.as_ref().err(),
             Extraction::Null => None,
         });
-        documents.chain(first.into_iter().flatten()).chain(placed).chain(last.into_iter().flatten()).chain(attributes)
+        let filters = self.filters.iter().filter_map(|filter| filter.column.as_ref().err());
+        let record = first.into_iter().flatten().chain(placed).chain(last.into_iter().flatten());
+        documents.chain(filters).chain(record).chain(attributes)
     }
 
     /// Returns the names of the columns whose value the row's record does not preserve.
@@ -205,6 +210,7 @@ impl Role {
     const HEADER: Self = Self { option: PLACEMENT, purpose: "a header" };
     const ENVELOPE: Self = Self { option: PLACEMENT, purpose: "an envelope field" };
     const EVENT_TYPE: Self = Self { option: "outbox.type_column", purpose: "the event's type" };
+    const FILTER: Self = Self { option: "route.by.field or outbox.type_column", purpose: "a filter" };
     const CONTRACT: Self = Self { option: "outbox.contract.version_column", purpose: "the schema version" };
     const TIMESTAMP: TypedRole = TypedRole {
         role: Self { option: "table.field.event.timestamp", purpose: "the timestamp" },
@@ -319,6 +325,11 @@ impl<'r, 'a> Finder<'r, 'a> {
             event_type: if_present(columns.event_type, Role::EVENT_TYPE)?,
             version: if_present(columns.version, Role::CONTRACT)?,
         })
+    }
+
+    fn filter(&self, filter: &Filter) -> BoundFilter {
+        let column = self.find(&filter.name, Role::FILTER).map(|(column, _)| column);
+        BoundFilter { filter: filter.clone(), column }
     }
 
     fn has(&self, name: &str) -> bool {

@@ -48,4 +48,10 @@ pub struct Extensions {
     /// Unstable. Whether the W3C baggage in the trace column becomes a header too.
     #[doc(hidden)]
     pub trace_baggage: bool,
+    /// Unstable. The column or JSON field that holds an event's type.
+    #[doc(hidden)]
+    pub type_column: String,
+    /// Unstable. Only the rows that pass all these filters are published.
+    #[doc(hidden)]
+    pub filters: Vec<super::internal::Filter>,
 }

@@ -213,8 +213,9 @@ impl Catalog {
             let reason = format!("[outbox_not_configured] {} is no longer a configured outbox", dead_letter.table);
             return dead_letter.record.clone().ok_or_else(|| RowError::new(reason).into());
         };
-        // The stored record may be older than the transform's rules, and so contain what they redact.
-        let stored = dead_letter.record.as_ref().filter(|_| !outbox.router.has_transform());
+        // The stored record may be older than the transform's rules or the filters, and so contain what they keep out.
+        let has_rules = outbox.router.has_transform() || !outbox.router.extensions().filters.is_empty();
+        let stored = dead_letter.record.as_ref().filter(|_| !has_rules);
         let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
             let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";

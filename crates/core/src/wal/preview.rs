@@ -56,24 +56,41 @@ impl Preview {
         let (identity, commit_time) = self.commit;
         match &Message::parse(frame)? {
             Message::Begin(begin) => {
-                self.commit = (Identity { commit_lsn: begin.final_lsn, ..identity }, begin.commit_time);
+                self.commit = (Identity { commit_lsn: begin.final_lsn, ordinal: 0, ..identity }, begin.commit_time);
             }
             Message::Relation(relation) => drop(self.catalog.learn(relation)),
             Message::Type(message) => self.catalog.learn_type(message),
             Message::Insert(insert) => {
-                if let Some(Lookup::Outbox { outbox, binding, .. }) = self.catalog.outbox_of(insert.relation) {
-                    let event = Event { identity, commit_time, cells: &insert.new.cells, frame };
-                    return Ok(Some(outbox.router.try_route(binding, &event).map(|Routed::Record(record)| record)));
-                }
+                let event = Event { identity, commit_time, cells: &insert.new.cells, frame };
+                let routed = match self.catalog.outbox_of(insert.relation) {
+                    Some(Lookup::Outbox { outbox, binding, .. }) => Some(outbox.router.try_route(binding, &event)),
+                    _ => None,
+                };
+                return Ok(self.count(routed.map(|routed| routed.map(|Routed::Record(record)| record))));
             }
             Message::Logical(message) if message.is_transactional() => {
-                let outbox = self.catalog.message_outbox(message.prefix);
-                let routed =
-                    outbox.and_then(|at| self.catalog.route_message(at, (message.content, frame), self.commit));
-                return Ok(routed.map(|(record, _)| record));
+                if let Some(outbox) = self.catalog.message_outbox(message.prefix) {
+                    let routed = self.catalog.route_message(outbox, (message.content, frame), self.commit);
+                    return Ok(self.count(routed.map(|(record, _)| record)));
+                }
             }
             _ => {}
         }
         Ok(None)
+    }
+
+    /// Unstable. Sets the commit time of the next rows, which were read from a table.
+    #[doc(hidden)]
+    pub fn set_commit_time(&mut self, time: Timestamp) {
+        self.commit.1 = time;
+    }
+
+    /// Advances the ordinal as a session does. A pending event is applied again, so it keeps its ordinal.
+    fn count(&mut self, routed: Option<Result<Record, RouteError>>) -> Option<Result<Record, RouteError>> {
+        let (identity, _) = &mut self.commit;
+        if !matches!(routed, Some(Err(RouteError::Pending(_)))) {
+            identity.ordinal += 1;
+        }
+        routed
     }
 }

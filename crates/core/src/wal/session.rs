@@ -77,6 +77,7 @@ pub use outcomes::{Counters, Notice, SessionError};
 use schema_wait::Wait;
 pub use status::View;
 
+use crate::delivery::attempts::RetryLimits;
 pub use crate::delivery::bisection::Bisection;
 use crate::delivery::dispatcher::Dispatcher;
 use crate::delivery::dlq_tracker::DlqTracker;
@@ -183,6 +184,18 @@ impl Session {
     /// Limits the rate at which records are published.
     pub fn set_rate_limit(&mut self, limit: RateLimit) {
         self.dispatcher.throttle = Throttle::new(limit);
+    }
+
+    /// Unstable. Retries a rejected record within these limits before the dead-letter policy applies.
+    #[doc(hidden)]
+    pub fn set_retry_limits(&mut self, limits: RetryLimits) {
+        self.dispatcher.retry_limits = limits;
+    }
+
+    /// Unstable. Reports that the broker is unreachable, so that this time counts toward no retry limit.
+    #[doc(hidden)]
+    pub fn note_outage(&mut self) {
+        self.dispatcher.bisection.note_outage();
     }
 
     /// Returns whether the session cannot publish more until the sink reports earlier records. The driver then calls

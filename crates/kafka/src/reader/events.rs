@@ -175,12 +175,17 @@ pub async fn removals(reader: &TopicReader, settings: &Settings, topic: &str) ->
     if !had_records {
         return Ok(Removals::None);
     }
-    let configs = topic_configs::describe(settings, &[topic.to_owned()], RESPONSE_TIMEOUT).await.unwrap_or_default();
-    Ok(match configs.first().and_then(|config| topic_configs::value_of(config, "cleanup.policy")) {
+    Ok(match is_compacted(settings, topic).await {
         None => Removals::Unknown,
-        Some(policy) if policy.contains("compact") => Removals::Compacted,
-        Some(_) => latest_start.map_or(Removals::None, Removals::Before),
+        Some(true) => Removals::Compacted,
+        Some(false) => latest_start.map_or(Removals::None, Removals::Before),
     })
+}
+
+/// Returns whether a topic is compacted, or `None` if its settings cannot be read.
+pub async fn is_compacted(settings: &Settings, topic: &str) -> Option<bool> {
+    let configs = topic_configs::describe(settings, &[topic.to_owned()], RESPONSE_TIMEOUT).await?;
+    topic_configs::value_of(configs.first()?, "cleanup.policy").map(|policy| policy.contains("compact"))
 }
 
 impl std::fmt::Debug for TopicReader {

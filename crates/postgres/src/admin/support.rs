@@ -37,6 +37,8 @@ pub enum SupportTable {
     Destination,
     /// See [`erased`](crate::erased).
     Erased,
+    /// See [`history`](crate::history).
+    History,
 }
 
 impl SupportTable {
@@ -48,6 +50,7 @@ impl SupportTable {
             Self::CoverageRange => "coverage_range",
             Self::Destination => "destination",
             Self::Erased => "erased",
+            Self::History => "history",
         }
     }
 
@@ -59,6 +62,7 @@ impl SupportTable {
             Self::CoverageRange => "prune after a repair, an update or an attached partition",
             Self::Destination => "notice a changed sink",
             Self::Erased => "keep erased events unpublished",
+            Self::History => "keep an audit trail",
         }
     }
 
@@ -68,6 +72,7 @@ impl SupportTable {
             Self::CoverageRange => include_str!("../../../../migrations/0013_coverage_range.sql"),
             Self::Destination => include_str!("../../../../migrations/0014_destination.sql"),
             Self::Erased => include_str!("../../../../migrations/0015_erased.sql"),
+            Self::History => include_str!("../../../../migrations/0022_history.sql"),
         }
     }
 

@@ -181,7 +181,7 @@ impl Reader {
             let record = loop {
                 match self.route(&row, found.id, 0, now) {
                     Ok(record) => break Ok(record),
-                    Err(RouteError::Rejected(error)) => break Err(error),
+                    Err(error @ (RouteError::Rejected(_) | RouteError::Filtered)) => break Err(error.into_released()),
                     Err(RouteError::Pending(_)) if Instant::now() < until => sleep(SCHEMA_INTERVAL).await,
                     Err(RouteError::Pending(pending)) => {
                         self.hold_reason.get_or_insert(pending.reason);

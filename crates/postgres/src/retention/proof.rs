@@ -14,7 +14,7 @@ use crate::xid;
 
 /// The condition that the row `o` is published as soon as the relay has settled its transaction.
 #[derive(Debug, Clone)]
-pub struct Proof(pub(super) String);
+pub struct Proof(pub(crate) String);
 
 impl Proof {
     /// Combines the ranges of all leaves. Without stored `ranges`, the period alone proves the rows.

@@ -40,6 +40,8 @@ SELECT id, leaf, created_by, period_xid, links, storage, from_xid, until_xid, be
        unproven_ids <> '{}' AS has_list
 FROM walpost.coverage_range WHERE (relay, format_version, outbox, scope) = ($1, $2, $3, $4)";
 
+const OTHER_SCOPE: &str = "SELECT FROM walpost.coverage_range WHERE (relay, outbox) = ($1, $2) AND scope <> $3 LIMIT 1";
+
 const FORMER_LEAVES: &str = "
 SELECT string_agg(stored.id::text, ', ') AS ids, class.oid::regclass::text AS name
 FROM walpost.coverage_range AS stored LEFT JOIN pg_class AS class ON class.oid = stored.leaf
@@ -142,10 +144,12 @@ impl<'a> Ranges<'a> {
         if unlisted.is_empty() {
             return Ok(gaps);
         }
+        let others = self.session.query(OTHER_SCOPE, &[&self.relay, &subject.outbox, &subject.scope]).await?;
+        let was_followed = !stored.is_empty() || !others.is_empty();
         let has_no_old_writer = self.await_writers(&unlisted).await?;
         for leaf in unlisted.into_iter().take_while(|_| Instant::now() < update.deadline) {
             let rows = self.begin(subject, leaf, &stored, has_no_old_writer).await?;
-            if rows != Some(0) && !stored.is_empty() {
+            if rows != Some(0) && was_followed {
                 gaps.push(Gap { leaf: leaf.name.clone(), rows });
             }
         }

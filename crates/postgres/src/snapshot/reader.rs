@@ -104,6 +104,11 @@ impl TableReader {
         Ok(())
     }
 
+    /// Returns the next line without a timeout, because an unsorted scan may pass many rows that it does not select.
+    pub(super) async fn next_of_scan(&mut self) -> Result<Option<Bytes>, Error> {
+        self.lines.next().await
+    }
+
     /// Returns the next line. Canceling the call does not reset the timeout.
     async fn line(&mut self) -> Result<Option<Bytes>, Error> {
         let next = self.lines.next();

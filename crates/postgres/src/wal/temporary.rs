@@ -1,5 +1,7 @@
 //! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
 
+pub(crate) mod follower;
+
 use bytes::Bytes;
 
 use crate::client::connection::{ConnectionSettings, Endpoint};

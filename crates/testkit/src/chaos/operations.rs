@@ -18,6 +18,7 @@ mod evidence;
 mod locks;
 mod operator;
 mod plan;
+mod readers;
 mod report;
 mod round;
 mod session;

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use walpost_core::record::Record;
 
 /// Appends the record and a line break.
-pub(super) fn write(into: &mut Vec<u8>, record: &Record) {
+pub(crate) fn write(into: &mut Vec<u8>, record: &Record) {
     into.extend_from_slice(b"{\"topic\":");
     text(into, &record.topic);
     into.extend_from_slice(b",\"partition\":");
@@ -65,7 +65,7 @@ fn number(into: &mut Vec<u8>, number: impl std::fmt::Display) {
 }
 
 #[cfg(test)]
-pub(in crate::backends::sink) mod tests {
+pub(crate) mod tests {
     use std::sync::Arc;
 
     use serde_json::{Value, json};
@@ -76,7 +76,7 @@ pub(in crate::backends::sink) mod tests {
     use super::*;
 
     /// Returns a typical record.
-    pub(in crate::backends::sink) fn record() -> Record {
+    pub(crate) fn record() -> Record {
         Record {
             identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(0x16B_3748), ordinal: 0 },
             topic: Arc::from("outbox.event.order"),

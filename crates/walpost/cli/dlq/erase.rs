@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::Outbox;
+use crate::cli::events::Note;
 use crate::cli::{ConfigFile, duration};
 use crate::commands;
 
@@ -24,6 +25,8 @@ pub(in crate::cli) struct Erase {
     /// How long to wait for the relay to drop open dead letters
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     wait: Duration,
+    #[command(flatten)]
+    note: Note,
     /// Apply the change instead of previewing it
     #[arg(long)]
     yes: bool,
@@ -31,8 +34,18 @@ pub(in crate::cli) struct Erase {
 
 impl Erase {
     pub(in crate::cli) fn into_options(self) -> (ConfigFile, commands::Erase) {
-        let Self { config, key, outbox, route, wait, yes } = self;
-        (config, commands::Erase { key, outbox: outbox.map(|outbox| outbox.0), route, wait, is_agreed: yes })
+        let Self { config, key, outbox, route, wait, note, yes } = self;
+        (
+            config,
+            commands::Erase {
+                key,
+                outbox: outbox.map(|outbox| outbox.0),
+                route,
+                wait,
+                note: note.text,
+                is_agreed: yes,
+            },
+        )
     }
 }
 

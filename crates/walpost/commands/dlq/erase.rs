@@ -18,13 +18,14 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
-use super::{PAGE, operator_name, printable};
+use super::{PAGE, audit, printable};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
 use crate::commands::hint::{command, quoted};
 use crate::config::settings::DlqStoreKind;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::history::{Audit, Entry, operator_name};
 use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
 use crate::progress;
@@ -46,6 +47,7 @@ pub(crate) struct Erase {
     pub(crate) route: Option<String>,
     /// How long to wait for the relay to drop the open dead letters.
     pub(crate) wait: Duration,
+    pub(crate) note: Option<String>,
     pub(crate) is_agreed: bool,
 }
 
@@ -87,13 +89,17 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         say!("dry run, nothing was erased; to apply, add --yes");
         return reject_incomplete(&admin);
     }
+    let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
+    let history = options.begin(settings, &ids).await;
     record(settings, &mut admin, &entries).await?;
-    let filter = options.narrowed(entries.iter().map(|entry| entry.id));
+    let filter = options.narrowed(ids.into_iter());
     let open = drop_open(&mut admin, &filter, options.wait).await?;
     // The relay may have parked more rows of the key before they were marked.
     let later = list(&admin, &filter).await?;
     record(settings, &mut admin, &later).await?;
-    say!("erased {}", counted(admin.erase_ended(&filter).await?.unsigned_abs(), "dead letter"));
+    let erased = admin.erase_ended(&filter).await?.unsigned_abs();
+    history.end(erased, open == 0 && !admin.is_incomplete()).await;
+    say!("erased {}", counted(erased, "dead letter"));
     reject_incomplete(&admin)?;
     if open > 0 {
         let message = format!(
@@ -205,7 +211,8 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     let mut rows = table.blocking(&sql, &options.filter()).await?;
     options.warn_about_route(rows.iter().map(|row| row.route.as_deref()));
     rows.retain(|row| options.has_route(row.route.as_deref()));
-    let filter = options.narrowed(rows.iter().map(|row| row.id));
+    let ids: Vec<i64> = rows.iter().map(|row| row.id).collect();
+    let filter = options.narrowed(ids.iter().copied());
     let mut matches = Matches::default();
     for row in rows {
         matches.add(polled.outbox.table.clone(), row.route, true);
@@ -216,8 +223,11 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
         say!("dry run, nothing was erased; to apply, add --yes");
         return Ok(());
     }
-    say!("erased {}", counted(table.drop_blocking(&sql, &filter).await?, "row"));
+    let history = options.begin(polled.settings, &ids).await;
+    let erased = table.drop_blocking(&sql, &filter).await?;
+    say!("erased {}", counted(erased, "row"));
     let (failed, parked) = table.count_blocking(&sql, &filter).await?;
+    history.end(erased, failed + parked == 0).await;
     if failed + parked > 0 {
         let message = format!(
             "[dlq_erase_incomplete] cannot erase {}: they failed or were parked during the deletion, or a trigger or \
@@ -231,6 +241,11 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
 }
 
 impl Erase {
+    async fn begin(&self, settings: &Settings, ids: &[i64]) -> Entry {
+        let audit = Audit::new(settings, self.note.as_deref(), std::slice::from_ref(&self.key));
+        audit.begin("dlq erase", &audit::subject(&self.filter(), ids)).await
+    }
+
     fn filter(&self) -> Filter {
         Filter { key: Some(self.key.clone()), outbox: self.outbox.clone(), ..Filter::default() }
     }

@@ -11,11 +11,12 @@ use walpost_postgres::poll::{Blocking, PolledTable};
 
 use super::masking::Masking;
 use super::table::{EntryTable, Line};
-use super::{Dlq, DlqFormat, Marking, json, printable, show, summarize};
+use super::{Dlq, DlqFormat, Marking, audit, json, printable, show, summarize};
 use crate::commands::counted;
 use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::history::Audit;
 use crate::operations::polled::{Polled, require_wal};
 use crate::operations::setup::SetupError;
 use crate::output;
@@ -45,7 +46,7 @@ struct Admin {
     table: PolledTable,
 }
 
-pub(super) async fn dlq(polled: Polled<'_>, action: Dlq) -> Result<(), SetupError> {
+pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> Result<(), SetupError> {
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
     let admin = Admin { table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
@@ -61,7 +62,7 @@ pub(super) async fn dlq(polled: Polled<'_>, action: Dlq) -> Result<(), SetupErro
         Dlq::List { filter, is_json } => admin.list(&filter, is_json).await,
         Dlq::Show { id, form, .. } => admin.show(polled.settings, id, form).await,
         Dlq::Mark(Marking { mark: Mark::Nothing, .. }) => Ok(require_wal(polled.settings, "dlq unmark")?),
-        Dlq::Mark(marking) => admin.change(&marking).await,
+        Dlq::Mark(marking) => admin.change(&marking, audit).await,
     }
 }
 
@@ -112,7 +113,8 @@ impl Admin {
         Ok(())
     }
 
-    async fn change(&self, Marking { filter, mark, is_meant, .. }: &Marking) -> Result<(), SetupError> {
+    async fn change(&self, marking: &Marking, audit: &Audit<'_>) -> Result<(), SetupError> {
+        let Marking { filter, mark, is_meant, .. } = marking;
         if !filter.ids.is_empty() {
             self.find(&filter.ids).await?;
         }
@@ -134,11 +136,23 @@ impl Admin {
             let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
             self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
             say!("dry run, nothing was changed; to apply, add --yes");
-        } else if drops {
+        } else {
+            self.apply(*mark, filter, audit).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, mark: Mark, filter: &Filter, audit: &Audit<'_>) -> Result<(), SetupError> {
+        let first = self.table.blocking(&self.sql, &audit::first_of(filter)).await?;
+        let ids: Vec<i64> = first.iter().map(|row| row.id).collect();
+        let entry = audit::begin(audit, mark, filter, &ids).await;
+        if mark == Mark::Drop {
             let count = self.table.drop_blocking(&self.sql, filter).await?;
+            entry.finish(count).await;
             say!("deleted {}; a running relay now publishes any parked rows with the same key", counted(count, "row"));
         } else {
             let count = self.table.replay(&self.sql, filter).await?;
+            entry.finish(count).await;
             say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));
         }
         Ok(())

@@ -145,7 +145,7 @@ pub(super) fn value(bytes: Option<&[u8]>) -> String {
 }
 
 /// Formats valid UTF-8 as text, dropping an incomplete final character. Formats anything else in `bytea` hex format.
-fn text_or_hex(bytes: &[u8]) -> String {
+pub(in crate::commands) fn text_or_hex(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
         Err(error) if error.error_len().is_none() => {

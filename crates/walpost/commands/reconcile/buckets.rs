@@ -26,6 +26,8 @@ pub(super) enum Source {
     OtherRow,
     /// An event that the relay had not confirmed when the comparison started.
     InFlight,
+    /// A record of `walpost replay`. It shows that its event is in the topic, and is no difference.
+    Replay,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +53,7 @@ impl Entry {
         match self.source {
             Source::OtherRow => return into.put_u8(0),
             Source::InFlight => return into.put_u8(1),
+            Source::Replay => return into.put_u8(6),
             Source::BadRow { table } => into.extend([2].into_iter().chain(table.to_be_bytes())),
             Source::Row { table, key, time_ms } => {
                 into.put_u8(3);
@@ -74,11 +77,11 @@ impl Entry {
 
     fn decode(from: &mut &[u8]) -> Result<Self, TryGetError> {
         let mut fingerprint = Fingerprint { identity: from.try_get_u128()?, ..Fingerprint::default() };
+        let mark = |source| Ok(Self { source, fingerprint, topic: 0, label: String::new() });
         let source = match from.try_get_u8()? {
-            tag @ (0 | 1) => {
-                let source = if tag == 0 { Source::OtherRow } else { Source::InFlight };
-                return Ok(Self { source, fingerprint, topic: 0, label: String::new() });
-            }
+            0 => return mark(Source::OtherRow),
+            1 => return mark(Source::InFlight),
+            6 => return mark(Source::Replay),
             2 => Source::BadRow { table: from.try_get_u32()? },
             3 => {
                 let table = from.try_get_u32()?;

@@ -65,7 +65,7 @@ impl Matcher<'_> {
         let has = |source| entries.iter().any(|entry| entry.source == source);
         let (records, rows): (Vec<&Entry>, Vec<&Entry>) = entries
             .iter()
-            .filter(|entry| !matches!(entry.source, Source::OtherRow | Source::InFlight))
+            .filter(|entry| !matches!(entry.source, Source::OtherRow | Source::InFlight | Source::Replay))
             .partition(|entry| matches!(entry.source, Source::Record { .. }));
         if let Some(row) = rows.get(MAX_ROWS_PER_ID) {
             let message = format!(
@@ -88,6 +88,7 @@ impl Matcher<'_> {
             Pairing::Duplicated { row, record } => {
                 matched.report.add(Kind::Duplicated, || self.difference(Some(row), Some(record)));
             }
+            Pairing::RowOnly(_) if has(Source::Replay) => matched.report.add(Kind::Matching, Difference::default),
             Pairing::RowOnly(row) => self.without_record(row, is_in_flight, matched),
             Pairing::RecordOnly(record) => {
                 let needs_row = matches!(record.source, Source::Record { needs_row: true, .. });

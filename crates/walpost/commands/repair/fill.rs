@@ -44,6 +44,7 @@ use crate::backends::{dlq, factory};
 use crate::config::Settings;
 use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit};
+use crate::operations::history::Audit;
 use crate::operations::{horizon, orphaned_dlq, patterns};
 use crate::runtime::driver::{Clock, DlqWriter, Workers};
 use crate::runtime::signals::Stop;
@@ -68,7 +69,7 @@ const RERUN_HINT: &str =
     "the checkpoint has not moved, so run this command again (it will duplicate the rows already published)";
 
 /// Previews the fill, or runs it if `--yes` was given.
-pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Repair) -> Outcome {
+pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Repair, audit: &Audit<'_>) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let analysis =
         GapAnalysis::run(&settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
@@ -89,7 +90,10 @@ pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Rep
     }
     let Some(since) = analysis.since else { return Err(impossible(&analysis.obstacles)) };
     let mut filling = Filling::begin(settings, diagnosis, analysis, since, &request.fill).await?;
+    let subject = format!("{}, since {}", filling.diagnosis.configured.outbox_names(), since.to_rfc3339());
+    let entry = audit.begin("fill", &subject).await;
     let result = filling.run().await;
+    entry.end(filling.count, result.is_ok()).await;
     let Filling { settings, sink, count, skipped, dead_lettered, .. } = filling;
     sink.close(CLOSE_TIMEOUT).await;
     let (position, last) = result?;

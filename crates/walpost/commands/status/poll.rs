@@ -12,7 +12,7 @@ use walpost_postgres::poll::Summary;
 use walpost_postgres::poll::internal::hazards;
 
 use super::relay::{self, Readiness};
-use super::{StatusFormat, guard_warning, report};
+use super::{StatusFormat, guard_warning, reconcile_warning, report};
 use crate::commands::dlq::{age, printable};
 use crate::commands::hint::command;
 use crate::exit::{CommandError, Exit};
@@ -80,6 +80,7 @@ pub(super) async fn status(polled: Polled<'_>, format: StatusFormat) -> Exit {
     }
     let pending = summary.as_ref().map(|summary| summary.pending + summary.retrying + summary.parked + summary.dead);
     findings.extend(guard_warning(pending.and_then(|rows| Assessment::of_rows(polled.settings.guard(), rows)), &relay));
+    findings.extend(reconcile_warning(&relay));
     match format {
         StatusFormat::Table => print_table(polled, summary.as_ref(), &relay, &findings, &notes),
         StatusFormat::Json => print_json(polled, summary.as_ref(), &relay, &findings, &notes),

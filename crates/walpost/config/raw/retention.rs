@@ -1,4 +1,4 @@
-//! The keys for pruning.
+//! The keys for pruning and reconciliation.
 
 use toml::de::DeTable;
 
@@ -6,7 +6,7 @@ use super::{Key, Section, key_name};
 use crate::config::field::Field;
 use crate::config::finding::Place;
 use crate::config::reader::TomlReader;
-use crate::config::value::{Millis, Text, Value};
+use crate::config::value::{Millis, Names, Text, Value};
 
 section! {
     /// Removal of published rows from the outbox tables. See `docs/retention.md`. `walpost prune` also uses `archive`,
@@ -27,5 +27,20 @@ section! {
         batch_rows: u64 = 5_000, "1000" | "5000";
         /// The pause between two batches. Raise it to put less load on the database and its standbys.
         pause_ms: Millis = Millis(50), "500" | "50";
+    }
+}
+
+section! {
+    /// Makes the running relay compare the outbox tables with the topics, as `walpost reconcile` does. It only reports
+    /// differences, in its log, metrics and status. See `docs/retention.md`.
+    "[reconcile]" Reconcile {
+        /// The time between two comparisons; at least 1000. Without it, the relay does not compare.
+        interval_ms: Option<Millis> = None, "3600000" | "600000";
+        /// How far back each comparison reaches. Defaults to twice `interval_ms`, and at least one hour.
+        window_ms: Option<Millis> = None, "86400000" | "7200000";
+        /// How far a row's time may be from its record's timestamp.
+        margin_ms: Millis = Millis(300_000), "900000" | "300000";
+        /// The results that are counted, but are no differences: `duplicated`, `unknown`, `unverifiable` or `altered`.
+        ignore: Names = Names(vec!["duplicated".to_owned()]), "[\"duplicated\", \"unknown\"]" | "[]";
     }
 }

@@ -6,6 +6,7 @@
 mod checkpoint;
 mod dead_letter;
 mod events;
+mod filters;
 mod json_fields;
 mod outbox;
 mod poll;
@@ -54,6 +55,8 @@ pub(in crate::config) fn from_file(
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
     conversion.reject_postgres_dlq_with_transactions(file);
     let retry = conversion.retry(&file.retry);
+    let retry_limits = conversion.retry_limits(file);
+    let reconcile = conversion.reconcile(file);
     let poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
@@ -72,6 +75,8 @@ pub(in crate::config) fn from_file(
         limits: limits?,
         guard: guard?,
         retry: retry?,
+        retry_limits,
+        reconcile: reconcile?,
         stop_timeout: stop_timeout?,
         http: http?,
         http_token: http_token?,
@@ -243,6 +248,12 @@ impl Conversion<'_> {
         }
         self.error(field, format!("[config_out_of_range] {millis} is out of range; use {min} to {max} milliseconds"));
         None
+    }
+
+    /// Like [`millis`](Self::millis), for a key without a default.
+    fn optional_millis(&mut self, field: &Field<Option<Millis>>, min: u64) -> Option<Duration> {
+        let field = Field { value: field.value?, key: field.key.clone(), place: field.place };
+        self.millis(&field, min, MAX_MILLIS)
     }
 
     fn at_least_one(&mut self, field: &Field<u64>) -> Option<u64> {

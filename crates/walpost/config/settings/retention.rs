@@ -1,4 +1,4 @@
-//! The validated `[retention]` section.
+//! The validated `[retention]` and `[reconcile]` sections.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,7 +32,23 @@ impl Retention {
     }
 }
 
+/// When and how the relay compares its tables with the topics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reconcile {
+    /// `None` if it does not.
+    pub(crate) interval: Option<Duration>,
+    pub(crate) window: Duration,
+    pub(crate) margin: Duration,
+    /// The names of the results that are no differences.
+    pub(crate) ignored: Vec<String>,
+}
+
 impl Settings {
+    #[cfg(feature = "kafka")]
+    pub(crate) fn reconcile(&self) -> &Reconcile {
+        &self.reconcile
+    }
+
     /// Returns the key that encrypts archives.
     pub(crate) fn archive_key(&self) -> Option<&Key> {
         self.retention.archive_key.as_ref()

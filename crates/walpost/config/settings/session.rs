@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use walpost_core::internal::RetryLimits;
 use walpost_core::wal::{feedback, session};
 
 use super::Settings;
@@ -15,6 +16,10 @@ const MAX_STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const STATUS_UPDATES_PER_TIMEOUT: u32 = 4;
 
 impl Settings {
+    pub(crate) fn retry_limits(&self) -> RetryLimits {
+        self.retry_limits
+    }
+
     /// Returns the settings that the core session needs.
     #[must_use]
     pub fn session(&self) -> session::Settings {

@@ -421,3 +421,23 @@ fn rejects_ineffective_and_malformed_kafka_properties() {
         (kafka("h", "\"linger.ms\" = \"soon\""), "sink.kafka.\"linger.ms\": [config_invalid_value] … \"soon\""),
     ]);
 }
+
+#[test]
+fn rejects_unusable_filters_retry_limits_and_schedules() {
+    for (mode, keys, expected) in [
+        ("wal", "include_routes = []", "include_routes: [config_out_of_range]"),
+        ("wal", "exclude_types = ['a', '']", "exclude_types: … empty"),
+        ("wal", "include_types = 'a'\nexclude_types = 'b'", "exclude_types: [config_conflict]"),
+        ("poll", "include_routes = 'a'", "include_routes: [config_conflict] … WAL mode"),
+        ("wal", "[retry]\nrow_max_attempts = 0", "row_max_attempts: [config_out_of_range]"),
+        ("wal", "[retry]\nroute_timeout_ms = 1\n[dead_letter]\non_closed_route = 'hold'", "retries forever"),
+        ("poll", "[retry]\nroute_max_attempts = 3", "poll.max_attempts"),
+        ("wal", "[reconcile]\ninterval_ms = 5000", "the sink is not Kafka"),
+        ("wal", "[reconcile]\ninterval_ms = 5000\nwindow_ms = 5000", "never be compared"),
+        ("wal", "[reconcile]\nignore = ['missing']", "cannot be ignored"),
+    ] {
+        let source = format!("[source]\nurl = 'postgres://u@h/d'\nmode = '{mode}'");
+        let found = errors(&format!("{source}\n[sink]\ntype = 'null'\n[[outbox]]\ntable = 'a.b'\n{keys}"));
+        assert!(found.says(expected), "{keys}: {found}");
+    }
+}

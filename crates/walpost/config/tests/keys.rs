@@ -35,7 +35,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[redaction]", "encryption_key_file") => &[PATH, ("[[outbox.redact]]", "action = \"encrypt\"")],
         ("[redaction]", _) => &[PATH, ("[[outbox.redact]]", "action = \"hash\"")],
         ("[sink]", "kafka") => &[("[sink]", "type = \"kafka\"")],
-        ("[sink]", "topic_creation") => prerequisites("[dead_letter]", "store"),
+        ("[sink]", "topic_creation") | ("[reconcile]", "interval_ms") => prerequisites("[dead_letter]", "store"),
         _ => &[],
     }
 }

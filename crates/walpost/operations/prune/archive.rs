@@ -105,8 +105,7 @@ impl Archive {
         now: Timestamp,
         key: Option<&Key>,
     ) -> Result<Self, CommandError> {
-        let safe = |name: &str| name.replace(|c: char| !c.is_alphanumeric() && c != '_', "_");
-        let table = format!("{}.{}", safe(&table.schema), safe(&table.table));
+        let table = name_of_table(table);
         let archive = Self { directory: directory.to_owned(), table, time: now, key: key.cloned() };
         tempfile::tempfile_in(directory).map_err(|error| archive.error(&error))?;
         Ok(archive)
@@ -166,8 +165,7 @@ impl Archive {
     fn persist(&self, mut file: NamedTempFile, ending: &str) -> io::Result<PathBuf> {
         let mut time = self.time;
         loop {
-            let second = time.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).collect::<String>();
-            let path = self.directory.join(format!("{}-{second}Z-{ending}", self.table));
+            let path = self.directory.join(format!("{}-{}-{ending}", self.table, name_of_time(time)));
             match file.persist_noclobber(&path) {
                 Ok(_) => return Ok(path),
                 Err(taken) if taken.error.kind() == io::ErrorKind::AlreadyExists => file = taken.file,
@@ -196,6 +194,17 @@ impl Archived {
             let _ = std::fs::remove_file(path);
         }
     }
+}
+
+/// Returns the first part of the names of a table's files.
+pub(crate) fn name_of_table(table: &TableName) -> String {
+    let safe = |name: &str| name.replace(|c: char| !c.is_alphanumeric() && c != '_', "_");
+    format!("{}.{}", safe(&table.schema), safe(&table.table))
+}
+
+/// Returns the second part of the names of a prune's files. These texts sort like their times.
+pub(crate) fn name_of_time(time: Timestamp) -> String {
+    time.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).chain(['Z']).collect()
 }
 
 #[cfg(test)]

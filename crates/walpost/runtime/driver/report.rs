@@ -88,7 +88,7 @@ impl<S: Source> Driver<'_, S> {
     }
 
     fn record_failure(&mut self, ticket: Ticket, failure: &Failure) {
-        self.recorder.undelivered(failure);
+        self.recorder.report_failed(failure);
         let attempts = self.count_failure(ticket, failure);
         // Withdrawn records are not logged. They failed only because of a reset or an earlier failure.
         if failure.class != Class::Withdrawn {

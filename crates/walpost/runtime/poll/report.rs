@@ -99,7 +99,7 @@ impl Reporter {
             written.into_iter().for_each(|written| self.recorder.latency(written, now));
             return self.recorder.delivered();
         };
-        self.recorder.undelivered(failure);
+        self.recorder.report_failed(failure);
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
             && !std::mem::replace(&mut self.has_logged_delivery, true)
         {
@@ -236,6 +236,7 @@ impl Reporter {
 
     fn lease_lost(&mut self, bucket: u8, duplicates: usize) {
         self.report.fenced_writes += 1;
+        self.recorder.resend(duplicates);
         tracing::warn!(
             code = "lease_lost",
             bucket,

@@ -183,7 +183,7 @@ impl Supervisor {
             never = report.run(&mut self.recorder) => match never {},
         };
         self.recorder.backfill_ended(&session, &status.read().totals);
-        if session.checkpointed_position() > position || *driven.end.lessons != self.bisection {
+        if session.checkpointed_position() > position || driven.end.lessons.has_advanced_since(&self.bisection) {
             self.backoff.reset();
         }
         self.bisection.clone_from(&driven.end.lessons);

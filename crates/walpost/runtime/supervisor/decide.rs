@@ -130,6 +130,12 @@ impl AttemptEnd {
         };
         matches!(failure.class, DeliveryClass::Sink | DeliveryClass::Route)
     }
+
+    /// Returns whether the broker answered, and a rejected record aborted the Kafka transaction.
+    pub(super) fn is_rejection(&self) -> bool {
+        let Self::Session { cause: Cause::Aborted(_, failure), .. } = self else { return false };
+        matches!(failure.class, DeliveryClass::Row | DeliveryClass::Route)
+    }
 }
 
 impl From<SetupError> for AttemptEnd {

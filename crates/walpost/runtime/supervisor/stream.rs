@@ -56,6 +56,7 @@ impl Supervisor {
             self.clock.now(),
         );
         session.set_rate_limit(self.settings.limits().rate());
+        session.set_retry_limits(self.settings.retry_limits());
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);
@@ -206,7 +207,7 @@ impl Supervisor {
         // progress counts, because the rest is received again.
         let reached = if self.sink.is_transactional() { session.checkpointed_position() } else { session.received() };
         // Progress in the bisection counts too: each bad row aborts a transaction, and the next attempt differs.
-        if reached > start || *end.lessons != self.bisection {
+        if reached > start || end.lessons.has_advanced_since(&self.bisection) {
             self.backoff.reset();
         }
         self.bisection.clone_from(&end.lessons);

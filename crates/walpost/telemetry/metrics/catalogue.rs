@@ -129,6 +129,8 @@ metrics! {
     Counter "walpost_other_inserts_total" [] = |facts, to| to.count(facts.counters().other_inserts);
     /// Rows that were received again and skipped because they were already settled.
     Counter "walpost_skipped_rows_total" [] = |facts, to| to.count(facts.counters().skipped_rows);
+    /// Rows that an outbox's filters excluded from the stream.
+    Counter "walpost_filtered_rows_total" [] = |facts, to| to.count(facts.counters().dropped);
     /// Column values that were published as null, as the column's DEFAULT or as a different value, because Debezium's
     /// format cannot represent them. The log event `value_lost` names the column.
     Counter "walpost_lossy_values_total" [] = |facts, to| to.count(facts.lossy_values);
@@ -143,6 +145,9 @@ metrics! {
     };
     /// Failed deliveries, each of which leads to a retry or a dead letter. It is the sum of the classes above.
     Counter "walpost_retries_total" [] = |facts, to| to.count(facts.totals().undelivered.values().sum());
+    /// Records that are sent again although the broker may have them: after a failure, a reconnect or a lost lease.
+    /// No process knows how many it repeats after a crash; `walpost_reconcile_events` counts those too.
+    Counter "walpost_resent_records_total" [] = |facts, to| to.count(facts.measurements.publishing.resent);
     /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the broker is failing) or
     /// `half_open` (retried records are probing it).
     Gauge "walpost_circuit_breaker_state" ["state"] = |facts, to| {
@@ -211,6 +216,12 @@ metrics! {
     Gauge "walpost_dead_letters_open" [] = |facts, to| {
         let Some(dlq) = &facts.snapshot.letters else { return };
         to.count(dlq.open);
+    };
+    /// The age of the oldest open dead letter, or 0 if there is none. In poll mode, it is the age of the failed row.
+    Gauge "walpost_oldest_dead_letter_age_seconds" [] = |facts, to| {
+        let Some(dlq) = &facts.snapshot.letters else { return };
+        let age = facts.measurements.oldest_dead_letter.and_then(|time| facts.wall.since(time));
+        to.put_known(if dlq.open == 0 { Some(0.0) } else { age.map(|age| age.as_secs_f64()) });
     };
     /// Keys whose later events are parked behind a dead letter.
     Gauge "walpost_parked_keys" [] = |facts, to| {
@@ -338,6 +349,32 @@ metrics! {
         to.count_of(&["unproven"], kept.unproven);
         to.count_of(&["dead_letter"], kept.dead_letters);
         to.count_of(&["other_relay"], kept.for_other_relays);
+    };
+    /// 1 for the result of the last round of `[reconcile]` and 0 for the others: `matching`, `different` or `failed`.
+    /// Like the next three metrics, it is omitted before the first round.
+    Gauge "walpost_reconcile_result" ["result"] = |facts, to| {
+        let Some(last) = &facts.measurements.reconciliation else { return };
+        let result = match last.problem {
+            None => "matching",
+            Some(_) if last.counts.is_empty() => "failed",
+            Some(_) => "different",
+        };
+        one_of(to, &["matching", "different", "failed"], result);
+    };
+    /// The events of that round by their result, such as `matching`, `missing` or `duplicated`.
+    Gauge "walpost_reconcile_events" ["result"] = |facts, to| {
+        for (result, count) in facts.measurements.reconciliation.iter().flat_map(|last| &last.counts) {
+            to.count_of(&[result], *count);
+        }
+    };
+    /// The Unix time at which that round ended.
+    Gauge "walpost_reconcile_time_seconds" [] = |facts, to| {
+        let Some(last) = &facts.measurements.reconciliation else { return };
+        to.count(last.ended_at.unix_millis().unsigned_abs() / 1000);
+    };
+    /// The configured time between two rounds.
+    Gauge "walpost_reconcile_interval_seconds" [] = |facts, to| {
+        to.put_known(facts.measurements.reconciliation.as_ref().map(|last| last.interval.as_secs_f64()));
     };
     /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelt.
     Counter "walpost_redaction_matches_total" ["outbox", "rule"] = |facts, to| {

@@ -102,6 +102,13 @@ fn full_snapshot_renders_every_metric() {
     facts.measurements.old_snapshot = Some("process 7 (pg_dump)".to_owned());
     facts.measurements.spans = Some(Default::default());
     facts.measurements.takeover.obstacles = Some(Vec::new());
+    facts.measurements.oldest_dead_letter = Some(Timestamp::default());
+    facts.measurements.reconciliation = Some(crate::telemetry::measurements::Reconciliation {
+        ended_at: Timestamp::default(),
+        interval: Duration::ZERO,
+        counts: vec![("matching".to_owned(), 1)],
+        problem: None,
+    });
     facts.measurements.kept_rows = Some(Default::default());
     facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
     let page = Page::parse(&render(&facts)).unwrap();

@@ -49,7 +49,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
                     return Some(pending.reason);
                 }
-                Err(RouteError::Rejected(error)) => self.fail_replay(id, error.reason),
+                Err(error) => self.fail_replay(id, error.into_released().reason),
             }
         }
         None

@@ -72,6 +72,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 Flow::Collecting { resume_at: now }
             }
             Err(failure) => {
+                self.bisection.note_outage();
                 self.stall_reason = Some(failure);
                 Flow::ResetFailed { resume_at }
             }
@@ -113,6 +114,28 @@ impl<P: Copy + Ord> Dispatcher<P> {
             (Origin::Log(_), _) => self.bisection.suspect_row(*identity),
             (Origin::Letter(id), _) => self.bisection.suspect_replay(*id),
         }
+    }
+
+    /// Counts a failure toward the retry limits, and returns whether they allow a rejected row another attempt.
+    pub(super) fn count_attempt(&mut self, ticket: Ticket, failure: &Failure, was_alone: bool, now: Moment) -> bool {
+        let attempts = &mut self.bisection.attempts;
+        if failure.class == Class::Sink {
+            attempts.note_outage();
+        }
+        let Some(Item { made: Ok(record), origin: Origin::Log(_), .. }) = self.ledger.item(ticket) else {
+            return false;
+        };
+        match failure.class {
+            Class::Row if was_alone => attempts.retries_row(record, self.retry_limits.row, now),
+            Class::Route if was_alone => attempts.retries_route(record, self.retry_limits.route, now),
+            _ => false,
+        }
+    }
+
+    /// Pauses before a refused record is offered again. The sink needs no reset.
+    pub(super) fn back_off(&mut self, failure: Failure, now: Moment) {
+        self.stall_reason = Some(failure);
+        self.flow = Flow::BackingOff { resume_at: now.after(self.backoff.next_wait()) };
     }
 
     /// Retries a refused record alone, once the records before it have been reported.
@@ -168,10 +191,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 self.stall_reason = Some(failure);
                 self.isolate(ticket);
             }
-            (Class::Route, true) if was_refused => {
-                self.stall_reason = Some(failure);
-                self.flow = Flow::BackingOff { resume_at: now.after(self.backoff.next_wait()) };
-            }
+            (Class::Route, true) if was_refused => self.back_off(failure, now),
             (Class::Row | Class::Route | Class::Sink | Class::Withdrawn, _) => {
                 self.stall_reason = Some(failure);
                 if !self.is_resetting() {

@@ -385,6 +385,10 @@ impl Decoder {
             }
             Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
             Err(RouteError::Rejected(error)) => Err(error),
+            Err(RouteError::Filtered) => {
+                self.counters.dropped += 1;
+                return Ok(None);
+            }
         };
         let row = WalRow { head: Arc::clone(head), commit_time: open.commit_time, insert: frame.data.clone() };
         self.count_event(identity, made.as_ref().err(), &row)?;
@@ -410,14 +414,16 @@ impl Decoder {
         } else if let Some((made, row)) =
             self.catalog.route_message(outbox, (message.content, &frame.data), (identity, open.commit_time))
         {
-            let made = match made {
-                Ok(record) => Ok(record),
+            match made {
                 Err(RouteError::Pending(pending)) => return Ok(self.wait_for_schema(&pending, frame)),
-                Err(RouteError::Rejected(error)) => Err(error),
-            };
-            self.count_event(identity, made.as_ref().err(), &row)?;
-            made.iter().for_each(|record| self.traffic.count(&row.head.table, record));
-            item = Some(Item { identity, made, origin: Origin::Log(row) });
+                Err(RouteError::Filtered) => self.counters.dropped += 1,
+                made => {
+                    let made = made.map_err(RouteError::into_released);
+                    self.count_event(identity, made.as_ref().err(), &row)?;
+                    made.iter().for_each(|record| self.traffic.count(&row.head.table, record));
+                    item = Some(Item { identity, made, origin: Origin::Log(row) });
+                }
+            }
         }
         self.open.iter_mut().for_each(|open| open.ordinal += 1);
         Ok(item)

@@ -128,7 +128,7 @@ pub struct Counters {
     pub returned: u64,
     /// Dead letters that an operator dropped.
     pub given_up: u64,
-    /// Rows that the router dropped by rule.
+    /// Rows that an outbox's filters excluded.
     pub dropped: u64,
     /// Inserts into tables that are not outboxes.
     pub other_inserts: u64,

@@ -13,7 +13,10 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 
-const FUNCTION: &str = include_str!("../../../../../migrations/0011_enqueue.sql");
+const MIGRATION: &str = include_str!("../../../../../migrations/0023_enqueue_numbered.sql");
+
+/// The texts with which the function's definition starts and ends.
+const DEFINITION: [&str; 2] = ["CREATE OR REPLACE FUNCTION", "$enqueue$;\n"];
 
 /// The lines between which the function inserts its row.
 const INSERT: [&str; 2] = ["    -- The insert:\n", "    RETURN message_id;\n"];
@@ -21,18 +24,18 @@ const INSERT: [&str; 2] = ["    -- The insert:\n", "    RETURN message_id;\n"];
 /// The changes that make the function's second form, which takes a `json` payload or writes a tombstone.
 ///
 /// PostgreSQL prefers `text` to `bpchar`, so a call whose payload has no type still finds the first form alone.
-const SECOND_FORM: [(&str, &str); 4] = [
+/// A call that names `tombstone` finds only this form. The first form has that argument under another name, because it
+/// also gets the calls that pass it by position.
+const SECOND_FORM: [(&str, &str); 3] = [
     ("aggregate_type text,", "aggregate_type bpchar,"),
     ("payload        jsonb,", "payload        json,"),
-    ("DEFAULT false\n", "DEFAULT false,\n    tombstone      boolean     DEFAULT false\n"),
-    (
-        "WHEN payload IS NULL THEN 'payload'\n    END;\nBEGIN\n",
-        "WHEN payload IS NULL AND tombstone IS NOT TRUE THEN 'payload'\n    END;\nBEGIN\n    \
-         IF tombstone AND payload IS NOT NULL THEN\n        \
-         RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a tombstone must have the payload NULL';\n    \
-         END IF;\n",
-    ),
+    ("is_tombstone", "tombstone"),
 ];
+
+const REJECT_NUMBERED: &str = "    IF numbered THEN
+        RAISE feature_not_supported USING MESSAGE = 'walpost.enqueue: a numbered event needs a column for headers',
+            HINT = 'Add a jsonb column, name it in headers_column, and run: walpost init --with-enqueue';
+    END IF;\n";
 
 /// The arguments that every call passes or that the function needs to store.
 const REQUIRED: [&str; 5] = ["aggregate_type", "aggregate_id", "event_type", "payload", "message_id"];
@@ -88,6 +91,9 @@ pub async fn enqueue_step(
             let remedy = "name the column under [outbox.router], or insert into the table directly";
             return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, remedy)));
         } else {
+            if argument == "headers" {
+                checks.push_str(REJECT_NUMBERED);
+            }
             checks.push_str(&format!(
                 "    IF {argument} IS NOT NULL THEN\n        RAISE feature_not_supported USING MESSAGE = \
                  'walpost.enqueue: the outbox table has no column for {argument}';\n    END IF;\n"
@@ -97,23 +103,30 @@ pub async fn enqueue_step(
     let (name, columns, values) = (quote_table(&outbox.table), columns.join(",\n        "), values.join(",\n        "));
     let insert =
         format!("{checks}    INSERT INTO {name} (\n        {columns}\n    ) VALUES (\n        {values}\n    );\n");
-    if insert.contains("$enqueue$") {
-        let message = "[enqueue_unsupported] the name of the table or of a column contains $enqueue$";
+    if insert.contains("$enqueue$") || insert.contains("$install$") {
+        let message = "[enqueue_unsupported] the name of the table or of a column contains $enqueue$ or $install$";
         return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, "insert into the table directly")));
     }
-    let function = in_own_schema(session, FUNCTION).await?;
-    let (start, rest) = function.split_once(INSERT[0]).unwrap_or_default();
-    let end = rest.find(INSERT[1]).map_or("", |at| &rest[at..]);
     let function = format!("walpost.{}", function_name(outbox));
     let verb = if exists(session, function_name(outbox)).await? { "replaces" } else { "creates" };
     let reason = format!("{verb} the function {function}, which inserts into {}", outbox.table);
-    let start = start.replace("walpost.enqueue", &function);
-    let mut second = start[start.find("CREATE OR REPLACE").unwrap_or_default()..].to_owned();
+    let migration = in_own_schema(session, MIGRATION).await?.replace("walpost.enqueue", &function);
+    Ok(Ok(Step { target: Target::Optional, reason, sql: adapted(&migration, &name, &insert), lock: None }))
+}
+
+/// Returns the migration with both forms of the function, which run `insert` on the table with this quoted name.
+fn adapted(migration: &str, table: &str, insert: &str) -> String {
+    let [create, close] = DEFINITION;
+    let (before, rest) = migration.split_once(create).unwrap_or_default();
+    let (definition, after) = rest.split_once(close).unwrap_or_default();
+    let (first, rest) = definition.split_once(INSERT[0]).unwrap_or_default();
+    let end = rest.find(INSERT[1]).map_or("", |at| &rest[at..]);
+    let mut second = first.to_owned();
     for (old, new) in SECOND_FORM {
         second = second.replace(old, new);
     }
-    let sql = format!("{start}{insert}{end}\n{second}{insert}{end}");
-    Ok(Ok(Step { target: Target::Optional, reason, sql, lock: None }))
+    let before = before.replace(r#"'"public"."outbox"'"#, &quote_literal(table));
+    format!("{before}{create}{first}{insert}{end}{close}\n{create}{second}{insert}{end}{close}{after}")
 }
 
 /// Returns the name of an outbox's function in the schema `walpost`.

@@ -52,6 +52,8 @@ actions! {
     Backfill = "backfill", "add an outbox that has rows, and backfill it; its topic may be missing at first";
     Fill = "fill", "stop a relay and run walpost repair --fill, with the flags that a refusal asks for";
     Reconcile = "reconcile", "run walpost reconcile --publish-missing";
+    Tail = "tail", "run walpost tail --last while rows are written, and kill it";
+    Replay = "replay", "run walpost replay from the table or the archive, and resume it if it is killed";
     DlqReplay = "dlq-replay", "correct a bad row and replay it";
     DlqDrop = "dlq-drop", "drop a bad row's dead letter";
     DlqUnmark = "dlq-unmark", "request the replay of a bad row, and cancel the request";
@@ -65,8 +67,8 @@ actions! {
 impl Action {
     /// Returns whether the action is one command, which may run in the background or be killed.
     pub(super) fn is_command(self) -> bool {
-        use Action::{DlqDrop, DlqErase, DlqReplay, Fill, Init, Prune, Reconcile};
-        matches!(self, Init | Prune | Fill | Reconcile | DlqReplay | DlqDrop | DlqErase)
+        use Action::{DlqDrop, DlqErase, DlqReplay, Fill, Init, Prune, Reconcile, Replay};
+        matches!(self, Init | Prune | Fill | Reconcile | Replay | DlqReplay | DlqDrop | DlqErase)
     }
 
     /// Returns whether a round can have this action only once.

@@ -24,6 +24,13 @@ const OLD_PARTITION_DAYS: u32 = 3;
 
 const LEDGER: &str = "CREATE TABLE public.ledger (position bigserial PRIMARY KEY, event_id text NOT NULL)";
 
+/// The route that the filters of a round name.
+pub(super) const FILTERED_ROUTE: &str = "invoice";
+
+pub(super) fn route_of(key: &str) -> &'static str {
+    if key.ends_with("-k3") { FILTERED_ROUTE } else { "order" }
+}
+
 /// What a table is to the relays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -284,15 +291,18 @@ impl Application {
     fn insert(&self, transaction: &Transaction, ids: &[String]) -> String {
         let Transaction { key, age_days, .. } = transaction;
         let target = transaction.target.clone().unwrap_or_else(|| self.name_of(transaction.table));
+        let route = route_of(key);
         let mut rows = Vec::new();
         for (index, id) in ids.iter().enumerate() {
             let headers = if transaction.has_bad_row && index == 1 { "'1'" } else { "NULL" };
             // Rows of different sizes fill the gaps in earlier pages, so physical order differs from statement order.
             let payload = format!("repeat('x', hashtext('{id}') & 1023)");
-            rows.push(format!("('{id}', '{key}', {payload}, {headers}, now() - interval '{age_days} days')"));
+            rows.push(format!(
+                "('{id}', '{route}', '{key}', {payload}, {headers}, now() - interval '{age_days} days')"
+            ));
         }
         format!(
-            "INSERT INTO {target} (event_id, aggregateid, payload, headers, created_at) VALUES {};
+            "INSERT INTO {target} (event_id, aggregatetype, aggregateid, payload, headers, created_at) VALUES {};
              INSERT INTO public.ledger (event_id) VALUES ('{}');",
             rows.join(", "),
             ids.join("'), ('")

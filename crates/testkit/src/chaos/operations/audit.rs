@@ -1,9 +1,11 @@
 //! Compares the ledger with the topics, the tables, the DLQ and the archive.
 
+mod readers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::application::{Origin, Write};
+use super::application::{FILTERED_ROUTE, Origin, Write, route_of};
 use super::commands::Finished;
 use super::deployment::FIRST;
 use super::evidence::{Evidence, History, RelayEvidence};
@@ -33,6 +35,12 @@ pub enum Rule {
     WritersNotBlocked,
     /// No command panics, or fails without an error code.
     NoCrash,
+    /// No relay publishes or shows a row that its filters exclude.
+    FiltersKept,
+    /// A replay sends only events that the relay had published, in the order of each key.
+    ReplayRepeats,
+    /// `tail` shows new rows, and none that was rolled back.
+    TailShowsCommits,
 }
 
 impl fmt::Display for Rule {
@@ -46,6 +54,9 @@ impl fmt::Display for Rule {
             Self::OnlyCommittedRows => "published but not committed",
             Self::WritersNotBlocked => "writer blocked",
             Self::NoCrash => "crashed",
+            Self::FiltersKept => "filtered but published",
+            Self::ReplayRepeats => "wrongly replayed",
+            Self::TailShowsCommits => "wrongly tailed",
         })
     }
 }
@@ -90,11 +101,15 @@ pub(super) fn audit(evidence: &Evidence, history: &History) -> Vec<Violation> {
         audit.check_completeness(&mut findings);
         audit.check_order(&mut findings);
         audit.check_records(&mut findings);
+        audit.check_filters(&mut findings);
+        audit.check_replays(&mut findings);
         audits.push(audit);
     }
     if let Some(first) = audits.first() {
         first.check_erasures(&mut findings);
         first.check_archive(&mut findings);
+        first.check_tail(&mut findings);
+        first.check_unclaimed_rows(&mut findings);
     }
     if let Some(wait) = history.longest_wait.as_ref().filter(|wait| wait.duration > MAX_WAIT) {
         let case = format!("from {:.1?}, a write waited {:.1?} for: {}", wait.began, wait.duration, wait.blocker);
@@ -138,10 +153,15 @@ impl<'a> RelayAudit<'a> {
         self.committed().filter(|(id, write)| {
             self.relay.kinds.contains(&self.evidence.tables[write.table].kind)
                 && write.began >= self.relay.since
+                && self.passes_filters(&write.key)
                 && write.origin != Origin::Staged
                 && !self.history.unattached_keys.contains(&write.key)
                 && !(self.index == FIRST && self.history.diverted.contains(*id))
         })
+    }
+
+    fn passes_filters(&self, key: &str) -> bool {
+        !self.evidence.has_filters || (route_of(key) == FILTERED_ROUTE) != (self.index == FIRST)
     }
 
     fn processes(&self) -> impl Iterator<Item = &'a Finished> {

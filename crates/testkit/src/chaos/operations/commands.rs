@@ -36,6 +36,14 @@ impl Running {
     pub(super) fn is_running(&self) -> bool {
         self.process.is_running()
     }
+
+    pub(super) fn has_logged(&self, text: &str) -> bool {
+        self.process.log().contains(text)
+    }
+
+    pub(super) fn has_printed(&self, event_id: &str) -> bool {
+        self.process.output().is_ok_and(|records| records.iter().any(|record| record.id() == Some(event_id)))
+    }
 }
 
 /// A process that has exited.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::application::Kind;
+use super::application::{FILTERED_ROUTE, Kind};
 use super::commands::Running;
 use super::plan::{Mode, Plan};
 use super::{Action, Options};
@@ -32,6 +32,7 @@ pub(super) struct Configurations {
     has_tenants: bool,
     has_checkpoint_file: bool,
     has_retention: bool,
+    has_filters: bool,
     /// The value of `time_zone`, if the outboxes need it and the binary knows the key.
     time_zone: Option<&'static str>,
 }
@@ -64,6 +65,7 @@ impl Configurations {
             has_tenants: shape.has_tenants,
             has_checkpoint_file: shape.has_checkpoint_file,
             has_retention: shape.has_retention,
+            has_filters: shape.has_filters,
             time_zone: shape.local_time,
         };
         if shape.local_time.is_some() {
@@ -85,19 +87,24 @@ impl Configurations {
         if self.has_retention {
             config = config.set("retention", "older_than", r#""published""#).set("retention", "interval_ms", "1000");
         }
-        config = self.with_outbox(config, "app.outbox", topic);
+        config = self.with_outbox(config, name, "app.outbox", topic);
         if self.has_tenants {
-            config = self.with_outbox(config, "tenants", topic).outbox_key("table_pattern", r#""tenant_*.outbox""#);
+            config =
+                self.with_outbox(config, name, "tenants", topic).outbox_key("table_pattern", r#""tenant_*.outbox""#);
         }
         config
     }
 
-    pub(super) fn with_outbox(&self, config: Config, table: &str, topic: &str) -> Config {
+    pub(super) fn with_outbox(&self, config: Config, relay: &str, table: &str, topic: &str) -> Config {
         let router = [("route.topic.replacement", topic), ("table.field.event.id", "event_id")];
-        let config = config
+        let mut config = config
             .outbox(table, &router)
             .outbox_key("layout", r#""debezium""#)
             .outbox_key("headers_column", r#""headers""#);
+        if self.has_filters {
+            let key = if relay == "second" { "include_routes" } else { "exclude_routes" };
+            config = config.outbox_key(key, &toml_string(FILTERED_ROUTE));
+        }
         match self.time_zone {
             Some(zone) => config.outbox_key("time_zone", &toml_string(zone)),
             None => config,

@@ -67,6 +67,9 @@ pub(super) struct History {
     pub(super) dropped: BTreeSet<String>,
     /// The events that the first relay printed after the operator had confirmed the stdout sink.
     pub(super) diverted: BTreeSet<String>,
+    /// The events that `tail` printed, and new ones that it did not print.
+    pub(super) tailed: BTreeSet<String>,
+    pub(super) missed_by_tail: Vec<String>,
     /// The keys of partitions that could not be attached.
     pub(super) unattached_keys: BTreeSet<String>,
     /// The relay that the next fill is for.
@@ -116,6 +119,8 @@ pub(super) struct RelayEvidence {
     pub(super) kinds: Vec<Kind>,
     pub(super) since: Duration,
     pub(super) deliveries: Vec<Delivery>,
+    /// The records of each `walpost replay`, by the value of their header.
+    pub(super) replays: BTreeMap<String, Vec<Delivery>>,
     pub(super) open_dead_letters: BTreeSet<String>,
 }
 
@@ -123,6 +128,7 @@ pub(super) struct RelayEvidence {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) is_poll_mode: bool,
+    pub(super) has_filters: bool,
     pub(super) tables: Vec<Table>,
     pub(super) writes: BTreeMap<String, Write>,
     /// The committed events, in the order of their positions.
@@ -155,6 +161,7 @@ impl Round<'_> {
         let relays = (0..self.relays.len()).map(|relay| self.gather_relay(relay)).collect::<Result<_, _>>()?;
         Ok(Evidence {
             is_poll_mode: self.plan.shape.mode == Mode::Poll,
+            has_filters: self.plan.shape.has_filters,
             tables,
             writes: self.application.writes(),
             ledger: session.rows("SELECT event_id FROM public.ledger ORDER BY position")?.concat(),
@@ -177,10 +184,15 @@ impl Round<'_> {
         }
         let deployment = &self.relays[relay];
         let mut deliveries = Vec::new();
+        let mut replays = BTreeMap::new();
         for (index, record) in self.consumer.read_to_end(LIMIT)?.iter().enumerate() {
             if deployment.topics.contains(&record.topic) {
                 let event_id = record.id().unwrap_or_default().to_owned();
-                deliveries.push(Delivery { index, event_id, key: record.key_text() });
+                let list = match record.header("walpost-replay") {
+                    Some(replay) => replays.entry(replay.to_owned()).or_default(),
+                    None => &mut deliveries,
+                };
+                list.push(Delivery { index, event_id, key: record.key_text() });
             }
         }
         Ok(RelayEvidence {
@@ -188,6 +200,7 @@ impl Round<'_> {
             kinds: deployment.kinds.clone(),
             since: deployment.since,
             deliveries,
+            replays,
             open_dead_letters: parse_dead_letters(&list.output).into_keys().collect(),
         })
     }

@@ -87,7 +87,8 @@ impl Round<'_> {
     pub(super) fn backfill(&mut self, random: &mut Random) -> Result<(), Error> {
         let topic = self.topics.legacy.clone();
         let is_topic_late = random.percent(40);
-        let config = self.configurations.with_outbox(self.relays[FIRST].config.clone(), "legacy.outbox", &topic);
+        let config =
+            self.configurations.with_outbox(self.relays[FIRST].config.clone(), "first", "legacy.outbox", &topic);
         let config = config.outbox_key("backfill", r#"{ order_by = "id" }"#);
         if !is_topic_late {
             create_topic(&self.options.kafka, &topic)?;

@@ -10,7 +10,7 @@ use super::Action;
 use super::Action::{
     AttachPartition, Backfill, BadRow, ChangePublication, ChangeSink, DlqDrop, DlqErase, DlqReplay, DlqUnmark,
     DropSlot, Failover, Fill, Init, KillRelay, LongTransaction, Migrate, NewTenant, Prune, Reconcile, RenameSchema,
-    RenameTenant, RestoreTenant, SecondInstance, SecondRelay, VacuumFull,
+    RenameTenant, Replay, RestoreTenant, SecondInstance, SecondRelay, Tail, VacuumFull,
 };
 use crate::workload::random::Random;
 
@@ -76,6 +76,8 @@ pub(super) struct Shape {
     pub(super) has_retention: bool,
     /// Whether every prune writes an archive.
     pub(super) has_archive: bool,
+    /// Whether the first relay excludes one route, and a second relay includes only that route.
+    pub(super) has_filters: bool,
 }
 
 /// How the operator runs a command.
@@ -114,8 +116,13 @@ impl Plan {
         let mut random = Random::for_writer(seed, u32::MAX);
         let mode = if seed.is_multiple_of(3) { Mode::Poll } else { Mode::Wal };
         let actions = choose_actions(mode, &mut random);
-        let shape = choose_shape(mode, &actions, &mut random);
-        let steps = actions.into_iter().map(|action| choose_step(action, &mut random)).collect();
+        let mut shape = choose_shape(mode, &actions, &mut random);
+        let mut steps: Vec<Step> = actions.into_iter().map(|action| choose_step(action, &mut random)).collect();
+        shape.has_filters = random.percent(40) && mode == Mode::Wal;
+        // These need no other action, so they can come at any point.
+        for action in [Tail, Replay] {
+            steps.insert(random.index(steps.len() + 1), choose_step(action, &mut random));
+        }
         Self { seed, shape, steps }
     }
 
@@ -160,6 +167,7 @@ fn choose_shape(mode: Mode, actions: &[Action], random: &mut Random) -> Shape {
         keeps_references: random.percent(25) && is_wal,
         has_retention: random.percent(20),
         has_archive: random.percent(60),
+        has_filters: false,
     }
 }
 
@@ -187,6 +195,7 @@ impl fmt::Display for Plan {
             (shape.keeps_references, "DLQ references"),
             (shape.has_retention, "retention"),
             (shape.has_archive, "archive"),
+            (shape.has_filters, "filters"),
         ];
         for (is_used, feature) in features {
             if is_used {

@@ -234,6 +234,8 @@ impl<'a> Round<'a> {
             Action::Backfill => self.backfill(random),
             Action::Fill => self.fill(step.manner, random),
             Action::Reconcile => self.reconcile(step.manner, random),
+            Action::Tail => self.tail(random),
+            Action::Replay => self.replay(step.manner, random),
             Action::DlqReplay | Action::DlqDrop | Action::DlqUnmark | Action::DlqErase => self.resolve_bad_row(step),
             Action::KillRelay => self.kill_relay(random),
             Action::SecondInstance => {

@@ -1,14 +1,15 @@
-//! Validates the `[dead_letter]` section.
+//! Validates the `[dead_letter]` section, and the retry limits that precede it.
 
 use std::time::Duration;
 
 use walpost_core::dlq::{Keep, OnBadRow, OnClosedRoute, Policy};
+use walpost_core::internal::{RetryLimit, RetryLimits};
 
 use super::super::{DeadLetter, DlqStoreKind, Sink};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
-use crate::config::value::Size;
+use crate::config::value::{Millis, Size};
 
 /// The upper bound for `keep_ended_days`: ten years.
 const MAX_DAYS: u64 = 3653;
@@ -41,16 +42,39 @@ impl Conversion<'_> {
             raw::OnBadRow::DeadLetter => OnBadRow::DeadLetter,
             raw::OnBadRow::Stop => OnBadRow::Stop,
         };
-        let on_closed_route = match section.on_closed_route.value {
-            raw::OnClosedRoute::Hold => OnClosedRoute::Hold,
-            raw::OnClosedRoute::DeadLetter => OnClosedRoute::DeadLetter,
-        };
+        let on_closed_route = on_closed_route(file);
         let keep = match section.keep.value {
             raw::Keep::Row => Keep::Row,
             raw::Keep::Reference => Keep::Reference,
         };
         let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, keep };
         Some(DeadLetter { store: store?, topic: topic?, policy, keep_ended: keep_ended? }).filter(|_| parked_bytes > 0)
+    }
+
+    pub(super) fn retry_limits(&mut self, file: &raw::File) -> RetryLimits {
+        let section = &file.retry;
+        let policy = &file.dead_letter.on_closed_route;
+        if has_route_limit(section) && policy.is_set() && policy.value == raw::OnClosedRoute::Hold {
+            let reason = "[config_conflict] \"hold\" retries forever, but [retry] has a limit for routes; remove one";
+            self.error(policy, reason);
+        }
+        let limits = RetryLimits {
+            row: self.retry_limit(&section.row_max_attempts, &section.row_timeout_ms),
+            route: self.retry_limit(&section.route_max_attempts, &section.route_timeout_ms),
+        };
+        if file.source.mode.value == raw::poll::Mode::Poll && limits != RetryLimits::default() {
+            let reason =
+                "[config_conflict] the limits for rows and routes need WAL mode; set poll.max_attempts instead";
+            self.findings.error("retry", section.place, reason);
+        }
+        limits
+    }
+
+    fn retry_limit(&mut self, attempts: &Field<Option<u64>>, time: &Field<Option<Millis>>) -> RetryLimit {
+        if attempts.value == Some(0) {
+            self.error(attempts, "[config_out_of_range] the value must be at least 1");
+        }
+        RetryLimit { attempts: attempts.value, time: self.optional_millis(time, 1) }
     }
 
     /// Resolves the DLQ store.
@@ -81,7 +105,7 @@ impl Conversion<'_> {
         if checkpoint.store.value != StoreKind::Kafka {
             return;
         }
-        if uses_dlq(dead_letter) && dead_letter.store.value == Some(DlqStoreChoice::Postgres) {
+        if uses_dlq(file) && dead_letter.store.value == Some(DlqStoreChoice::Postgres) {
             let reason = "[config_conflict] checkpoint.store = \"kafka\" cannot be combined with a PostgreSQL DLQ, \
                           because the DLQ and the Kafka transaction cannot commit atomically; remove this key to \
                           store dead letters in dead_letter.topic, or set on_bad_row = \"stop\" and \
@@ -104,7 +128,7 @@ impl Conversion<'_> {
 
 /// Returns whether dead letters are written to Kafka.
 pub(super) fn has_kafka_dlq(file: &raw::File) -> bool {
-    uses_dlq(&file.dead_letter) && store_choice(file) == DlqStoreChoice::Kafka
+    uses_dlq(file) && store_choice(file) == DlqStoreChoice::Kafka
 }
 
 /// The store defaults to Kafka if the checkpoint is stored there, and to PostgreSQL otherwise.
@@ -115,6 +139,17 @@ fn store_choice(file: &raw::File) -> DlqStoreChoice {
     })
 }
 
-fn uses_dlq(section: &raw::DeadLetter) -> bool {
-    section.on_bad_row.value != raw::OnBadRow::Stop || section.on_closed_route.value == raw::OnClosedRoute::DeadLetter
+fn uses_dlq(file: &raw::File) -> bool {
+    file.dead_letter.on_bad_row.value != raw::OnBadRow::Stop || on_closed_route(file) == OnClosedRoute::DeadLetter
+}
+
+fn on_closed_route(file: &raw::File) -> OnClosedRoute {
+    match file.dead_letter.on_closed_route.value {
+        raw::OnClosedRoute::Hold if !has_route_limit(&file.retry) => OnClosedRoute::Hold,
+        _ => OnClosedRoute::DeadLetter,
+    }
+}
+
+fn has_route_limit(retry: &raw::Retry) -> bool {
+    retry.route_max_attempts.is_set() || retry.route_timeout_ms.is_set()
 }

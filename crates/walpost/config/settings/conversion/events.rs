@@ -14,8 +14,8 @@ use walpost_events::{Key, Pipeline};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::finding::Place;
+use crate::config::raw::File;
 use crate::config::raw::events::{self as raw, Action, ContentMode, OnMissingContract, Steps};
-use crate::config::raw::{File, poll::Layout};
 use crate::config::value::Text;
 use crate::config::{Purpose, contract_files, key_file};
 use crate::registry::Registry;
@@ -32,8 +32,6 @@ pub(super) struct Context<'a> {
     pub(super) file: &'a File,
     pub(super) keys: &'a Keys,
     pub(super) router: &'a Router,
-    pub(super) layout: Layout,
-    pub(super) type_column: Option<String>,
 }
 
 impl Conversion<'_> {
@@ -61,8 +59,7 @@ impl Conversion<'_> {
 
     /// Returns an outbox's pipeline. A step whose section has an error is left out, and the error is recorded.
     pub(super) fn pipeline(&mut self, steps: &Steps, context: Context<'_>) -> Pipeline<Registry> {
-        let default = if context.layout == Layout::Walpost { "event_type" } else { "type" };
-        let mut pipeline = Pipeline::new(context.type_column.clone().unwrap_or_else(|| default.to_owned()));
+        let mut pipeline = Pipeline::new(context.router.extensions().type_column.clone());
         let contract = steps.contract.as_ref().filter(|_| self.purpose == Purpose::Routing);
         pipeline.validation = contract.and_then(|section| self.validation(section, context.router));
         pipeline.redactor =

@@ -60,8 +60,7 @@ impl Conversion<'_> {
             let requires_reference = self.requires_reference(file, steps, input);
             let mut router = self.router(file, section, (input, layout), requires_reference);
             let selection = self.backfill(&section.backfill, input);
-            let type_column = self.column(&section.type_column);
-            let context = router.as_ref().map(|router| Context { file, keys, router, layout, type_column });
+            let context = router.as_ref().map(|router| Context { file, keys, router });
             let pipeline = context.map(|context| Arc::new(self.pipeline(steps, context)));
             if let Some(router) = &router {
                 self.check_keyless(section, router);
@@ -149,7 +148,11 @@ impl Conversion<'_> {
             let reason = format!("this option has no effect; set trace_column = {:?} in [[outbox]]", option.value);
             self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
         }
-        let extended = router?.with_extensions(extensions);
+        let usual_type = if layout == Layout::Walpost { "event_type" } else { "type" };
+        extensions.type_column = self.column(&section.type_column).unwrap_or_else(|| usual_type.to_owned());
+        let router = router?;
+        extensions.filters = self.filters(file, section, &router.options().route_by_field, &extensions.type_column);
+        let extended = router.with_extensions(extensions);
         extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()
     }
 

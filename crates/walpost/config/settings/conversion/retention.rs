@@ -1,19 +1,45 @@
-//! Validates the `[retention]` section.
+//! Validates the `[retention]` and `[reconcile]` sections.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use walpost_events::Key;
 
-use super::super::Retention;
+use super::super::{Reconcile, Retention};
 use super::{Conversion, MAX_MILLIS};
-use crate::config::field::Field;
-use crate::config::raw::{self, StoreKind};
+use crate::config::raw::{self, SinkKind, StoreKind};
 
 const MAX_BATCH_ROWS: u64 = 100_000;
 const DEFAULT_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_hours(1));
 
+const IGNORABLE: [&str; 4] = ["duplicated", "unknown", "unverifiable", "altered"];
+
 impl Conversion<'_> {
+    pub(super) fn reconcile(&mut self, file: &raw::File) -> Option<Reconcile> {
+        let section = &file.reconcile;
+        let interval = self.optional_millis(&section.interval_ms, 1000);
+        let usual = (2 * interval.unwrap_or_default()).max(Duration::from_hours(1));
+        let window = self.optional_millis(&section.window_ms, 1000).unwrap_or(usual);
+        if interval.is_some_and(|interval| window <= interval) {
+            self.error(&section.window_ms, "[config_conflict] some rows would never be compared; exceed interval_ms");
+        }
+        if section.place.is_some() && !section.interval_ms.is_set() {
+            let reason = "[config_no_effect] the relay does not reconcile without interval_ms; set it";
+            self.findings.warn("reconcile", section.place, reason);
+        }
+        if let Some(obstacle) = interval.and_then(|_| reconcile_obstacle(file)) {
+            self.error(
+                &section.interval_ms,
+                format!("[config_conflict] cannot reconcile: {obstacle}; remove this key"),
+            );
+        }
+        let ignored = section.ignore.value.0.clone();
+        if let Some(unknown) = ignored.iter().find(|name| !IGNORABLE.contains(&name.as_str())) {
+            self.error(&section.ignore, format!("{unknown:?} cannot be ignored; choose from {}", IGNORABLE.join(", ")));
+        }
+        Some(Reconcile { interval, window, margin: self.millis(&section.margin_ms, 0, MAX_MILLIS)?, ignored })
+    }
+
     pub(super) fn retention(&mut self, file: &raw::File, archive_key: Option<Key>) -> Option<Retention> {
         let section = &file.retention;
         let age = section.older_than.value.as_ref().map(|text| Retention::parse_age(&text.value)).transpose();
@@ -27,26 +53,27 @@ impl Conversion<'_> {
         if section.older_than.is_set() && file.outboxes.iter().any(|outbox| outbox.table_pattern.is_set()) {
             self.warn(&section.older_than, "tables that match a table_pattern are not pruned");
         }
-        let Field { value, key, place } = &section.interval_ms;
-        let interval = match value {
-            Some(value) => self.millis(&Field { value: *value, key: key.clone(), place: *place }, 1000, MAX_MILLIS),
-            None => {
-                Some((older_than.flatten().unwrap_or_default() / 10).clamp(DEFAULT_INTERVALS.0, DEFAULT_INTERVALS.1))
-            }
-        };
+        let usual = (older_than.flatten().unwrap_or_default() / 10).clamp(DEFAULT_INTERVALS.0, DEFAULT_INTERVALS.1);
+        let interval = self.optional_millis(&section.interval_ms, 1000).unwrap_or(usual);
         let batch_rows = section.batch_rows.value;
         if !(1..=MAX_BATCH_ROWS).contains(&batch_rows) {
             self.error(&section.batch_rows, format!("[config_out_of_range] use 1 to {MAX_BATCH_ROWS} rows"));
         }
         let pause = self.millis(&section.pause_ms, 0, MAX_MILLIS);
         let archive = section.archive.value.as_ref().map(|path| PathBuf::from(&path.value));
-        Some(Retention {
-            older_than: older_than?,
-            archive,
-            archive_key,
-            interval: interval?,
-            batch_rows,
-            pause: pause?,
-        })
+        Some(Retention { older_than: older_than?, archive, archive_key, interval, batch_rows, pause: pause? })
+    }
+}
+
+fn reconcile_obstacle(file: &raw::File) -> Option<&'static str> {
+    let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
+    if file.sink.r#type.value != Some(SinkKind::Kafka) {
+        Some("the sink is not Kafka")
+    } else if is_polling && file.poll.after_publish.value == raw::poll::AfterPublish::Delete {
+        Some("the relay deletes each published row")
+    } else if file.outboxes.iter().all(|outbox| outbox.message_prefix.is_set()) {
+        Some("logical messages leave no rows")
+    } else {
+        None
     }
 }

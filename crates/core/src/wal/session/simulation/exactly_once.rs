@@ -23,7 +23,7 @@ use failures::{FailureHistory, Published};
 
 use super::dlq_store::{DlqStore, event_of};
 use super::oracle::Oracle;
-use super::scenario::random_settings;
+use super::scenario::{next_session, random_settings};
 use super::server::{BadRates, Server, Stream};
 use super::world::{configured, describe, note};
 use super::{BUSY_COMMITS, DAY, MARKED_LIMIT, TRACE_LINES, Violation, number_from_environment};
@@ -333,7 +333,7 @@ impl World {
             ..start(&self.server, self.stored, self.random.next())
         };
         note!(self, "connected: {start:?}");
-        self.session = Session::new(self.settings.clone(), configured(self.is_config_fixed), start, self.now);
+        self.session = next_session(&self.settings, configured(self.is_config_fixed), start, self.now);
         self.stream = Some(self.server.stream(self.stored, &mut self.random));
     }
 

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use crate::dlq::{OnBadRow, OnClosedRoute, Policy};
+use crate::internal::{RetryLimit, RetryLimits};
+use crate::router::outbox::Outboxes;
+use crate::time::Moment;
 use crate::util::random::Random;
 use crate::wal::feedback;
-use crate::wal::session::Settings;
+use crate::wal::session::{Session, Settings, Start};
 
 /// How often each fault or event occurs. A value of `n` means once in `n` opportunities, and 0 means never.
 #[derive(Debug, Default, Clone, Copy)]
@@ -218,4 +221,12 @@ impl Coverage {
         self.clock_forward += clock_forward;
         self.clock_back += clock_back;
     }
+}
+
+/// Creates a session. A quarter of them retry a rejected record once.
+pub(super) fn next_session(settings: &Settings, outboxes: Outboxes, start: Start, now: Moment) -> Session {
+    let limit = RetryLimit { attempts: (start.first_ticket.0 % 4 == 1).then_some(2), time: None };
+    let mut session = Session::new(settings.clone(), outboxes, start, now);
+    session.set_retry_limits(RetryLimits { row: limit, route: limit });
+    session
 }

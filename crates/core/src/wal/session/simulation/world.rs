@@ -8,7 +8,7 @@ use super::broker::Broker;
 use super::dlq_store::{self, DlqStore, StoreAnswer, StoreCommand};
 use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
-use super::scenario::{Coverage, Rates, random_settings};
+use super::scenario::{Coverage, Rates, next_session, random_settings};
 use super::server::{Server, Stream, TABLES};
 use crate::diagnostics::failure::Class;
 use crate::dlq::{Inventory, Marked, OnBadRow, Request};
@@ -548,7 +548,7 @@ impl World {
         let retraces_from = (start.commit_time.is_some() && slot < start.checkpointed).then_some(slot);
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
-        self.session = Session::new(self.settings.clone(), configured(self.is_config_fixed), start.clone(), self.now);
+        self.session = next_session(&self.settings, configured(self.is_config_fixed), start.clone(), self.now);
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
         let requested_start = self.random.pick(&[start.position, start.checkpointed]);

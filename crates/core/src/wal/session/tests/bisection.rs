@@ -254,3 +254,15 @@ fn backoff_grows_for_failing_record_while_later_records_succeed() {
     }
     assert!(longest > Duration::from_secs(15) && longest <= Duration::from_secs(30), "{longest:?}");
 }
+
+#[test]
+fn each_bad_row_is_sent_alone_as_often_as_its_limit_allows() {
+    let mut driver = Driver::keyless(9);
+    let row = crate::internal::RetryLimit { attempts: Some(3), time: None };
+    driver.session.set_retry_limits(RetryLimits { row, ..RetryLimits::default() });
+    let outcome = driver.drain(|ticket| ticket % 4 == 2);
+    let attempts = |ticket| outcome.batches.iter().filter(|batch| **batch == [ticket]).count();
+    assert_eq!([attempts(2), attempts(6)], [3, 3]);
+    assert_eq!(outcome.dead_lettered, [2, 6]);
+    assert_eq!(outcome.delivered, [0, 1, 3, 4, 5, 7, 8]);
+}

@@ -110,3 +110,25 @@ fn a_long_wait_and_a_failure_without_a_code_are_violations() {
     history.longest_wait = Some(Wait { began: Duration::ZERO, duration: 2 * MAX_WAIT, blocker: String::new() });
     assert_eq!(broken(&evidence, &history), [Rule::WritersNotBlocked, Rule::NoCrash]);
 }
+
+#[test]
+fn a_replay_must_repeat_published_events_in_order() {
+    let mut evidence = evidence(&["1", "2"]);
+    evidence.relays[0].open_dead_letters.insert("3".to_owned());
+    for (replayed, is_good) in [(["1", "2", "1"], true), (["2", "1", "2"], false), (["1", "2", "3"], false)] {
+        let records = replayed.map(|id| Delivery { index: 9, event_id: id.to_owned(), key: "k".to_owned() });
+        evidence.relays[0].replays.insert(String::new(), records.to_vec());
+        assert_eq!(broken(&evidence, &History::default()).is_empty(), is_good, "{replayed:?}");
+    }
+}
+
+#[test]
+fn a_filtered_row_must_stay_in_its_table_and_out_of_sight() {
+    let mut evidence = Evidence { has_filters: true, ..evidence(&["1", "2"]) };
+    evidence.writes.get_mut("3").unwrap().key = "t0-k3".to_owned();
+    assert_eq!(broken(&evidence, &History::default()), NO_RULE);
+    evidence.in_tables.remove("3");
+    let history =
+        History { tailed: ["3".to_owned()].into(), missed_by_tail: vec!["1".to_owned()], ..History::default() };
+    assert_eq!(broken(&evidence, &history), [Rule::NoUnpublishedRowDeleted, Rule::FiltersKept, Rule::TailShowsCommits]);
+}

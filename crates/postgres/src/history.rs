@@ -1,0 +1,164 @@
+//! Stores the audit trail in `walpost.history`.
+
+use serde::Serialize;
+use tokio_postgres::Row;
+use walpost_core::time::Timestamp;
+
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::server_time::ServerTime;
+use crate::client::sql::{Session, field};
+use crate::horizon::BACKGROUND_WRITE;
+
+const FORMAT_VERSION: i32 = 1;
+
+/// An operation that is about to start.
+#[derive(Debug, Clone, Copy)]
+pub struct Start<'a> {
+    /// The relay's name.
+    pub relay: &'a str,
+    /// The kind of operation.
+    pub operation: &'a str,
+    /// What it selects.
+    pub subject: &'a str,
+    /// The operator's note.
+    pub note: Option<&'a str>,
+    /// The user and the host.
+    pub operator: &'a str,
+    /// For a prune, a time after that of every row that it removes.
+    pub pruned_before: Option<Timestamp>,
+}
+
+/// A recorded operation. Its JSON is the output of `walpost history --json`, so the names are stable.
+#[derive(Debug, Clone, Serialize)]
+#[allow(missing_docs, reason = "the migration documents the columns")]
+pub struct Entry {
+    pub id: i64,
+    pub relay: String,
+    pub operation: String,
+    pub subject: String,
+    pub note: Option<String>,
+    pub operator: String,
+    pub role: String,
+    pub started_at: String,
+    pub finished_at: Option<String>,
+    pub events: Option<i64>,
+}
+
+/// Records the start of an operation, and returns its ID.
+///
+/// # Errors
+/// The table cannot be written.
+pub async fn begin(session: &Session, start: Start<'_>) -> Result<i64, Error> {
+    let texts = [start.relay, start.operation, start.subject, start.operator].map(quote_literal).join(", ");
+    let note = optional(start.note);
+    let pruned_before = optional_time(start.pruned_before);
+    let statements = format!(
+        "{BACKGROUND_WRITE};
+         INSERT INTO walpost.history (format_version, relay, operation, subject, operator, note, pruned_before)
+         VALUES ({FORMAT_VERSION}, {texts}, {note}, {pruned_before}) RETURNING id"
+    );
+    session.text_row(&statements).await?.number(0)
+}
+
+/// Stores how far an operation has come. `progress` is JSON.
+///
+/// # Errors
+/// The table cannot be written.
+pub async fn update(
+    session: &Session,
+    id: i64,
+    events: u64,
+    progress: Option<&str>,
+    is_finished: bool,
+) -> Result<(), Error> {
+    let progress = optional(progress);
+    let statements = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.history
+         SET events = {events}, progress = {progress}, finished_at = CASE WHEN {is_finished} THEN now() END
+         WHERE id = {id} AND finished_at IS NULL"
+    );
+    session.execute_batch(&statements).await
+}
+
+/// Adds a round of a recurring operation to its entry of this UTC day.
+///
+/// # Errors
+/// The table cannot be written.
+pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> Result<(), Error> {
+    const TODAY: &str = "
+SELECT max(id) FROM walpost.history
+WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')";
+    let today = session.query_one(TODAY, &[&start.relay, &start.operation, &start.subject]).await?;
+    let id = match field(&today, 0)? {
+        Some(id) => id,
+        None => begin(session, start).await?,
+    };
+    let pruned_before = optional_time(start.pruned_before);
+    let statements = format!(
+        "{BACKGROUND_WRITE};
+         UPDATE walpost.history
+         SET events = coalesce(events, 0) + {events}, finished_at = now(),
+             pruned_before = greatest(pruned_before, {pruned_before})
+         WHERE id = {id}"
+    );
+    session.execute_batch(&statements).await
+}
+
+/// Returns the newest operations that were active since a time, the newest first.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Result<Vec<Entry>, Error> {
+    let since = optional_time(since);
+    let query = format!(
+        "SELECT * FROM walpost.history WHERE (coalesce(finished_at, started_at) >= {since}) IS NOT FALSE
+         ORDER BY id DESC LIMIT $1"
+    );
+    session.query(&query, &[&limit]).await?.iter().map(entry).collect()
+}
+
+/// Returns the progress of a relay's unfinished operation.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn progress(session: &Session, relay: &str, id: i64) -> Result<Option<String>, Error> {
+    let query = "SELECT max(progress::text) FROM walpost.history WHERE (id, relay, format_version) = ($1, $2, $3)";
+    field(&session.query_one(query, &[&id, &relay, &FORMAT_VERSION]).await?, 0)
+}
+
+/// Returns the time before which a prune may have removed rows of a table. A prune's subject starts with that name.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Timestamp>, Error> {
+    let query = "SELECT max(pruned_before) FROM walpost.history
+                 WHERE starts_with(subject, $1 || ', ') AND events IS DISTINCT FROM 0";
+    let time: Option<ServerTime> = field(&session.query_one(query, &[&table]).await?, 0)?;
+    Ok(time.map(|time| time.0))
+}
+
+fn entry(row: &Row) -> Result<Entry, Error> {
+    let text = |time: ServerTime| time.0.to_rfc3339();
+    Ok(Entry {
+        id: field(row, "id")?,
+        relay: field(row, "relay")?,
+        operation: field(row, "operation")?,
+        subject: field(row, "subject")?,
+        note: field(row, "note")?,
+        operator: field(row, "operator")?,
+        role: field(row, "role")?,
+        started_at: text(field(row, "started_at")?),
+        finished_at: field::<Option<ServerTime>>(row, "finished_at")?.map(text),
+        events: field(row, "events")?,
+    })
+}
+
+fn optional(text: Option<&str>) -> String {
+    text.map_or("NULL".to_owned(), quote_literal)
+}
+
+fn optional_time(time: Option<Timestamp>) -> String {
+    format!("{}::timestamptz", optional(time.map(Timestamp::to_rfc3339).as_deref()))
+}

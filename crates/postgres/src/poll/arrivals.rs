@@ -1,0 +1,85 @@
+//! Notices the new rows of a polled table, without marking or locking any.
+//!
+//! IDs are not in commit order, so each call lists the newest IDs again and compares them with those that it has seen.
+
+use std::collections::BTreeSet;
+
+use super::PolledTable;
+use super::sql::{Sql, array};
+use crate::client::error::Error;
+use crate::client::sql::Session;
+use crate::snapshot::stored::{RowQuery, StoredRow};
+
+/// The newest IDs that a table has had.
+#[derive(Debug)]
+pub struct Arrivals {
+    sql: Sql,
+    seen: BTreeSet<i64>,
+    /// No row with this ID or a lower one is noticed.
+    floor: Option<i64>,
+}
+
+impl Arrivals {
+    /// A row is missed if this many rows with higher IDs commit before it.
+    pub const WINDOW: usize = 10_000;
+
+    /// Notes the rows that the table has now.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn start(session: &Session, table: &PolledTable) -> Result<Self, Error> {
+        let mut arrivals = Self { sql: table.sql.clone(), seen: BTreeSet::new(), floor: None };
+        arrivals.list(session, "DESC").await?;
+        Ok(arrivals)
+    }
+
+    /// Makes a query select only the events that have arrived so far.
+    pub fn restrict(&self, query: &mut RowQuery) {
+        let older = self.floor.map(|floor| format!(" OR {} <= {floor}", self.sql.columns.id)).unwrap_or_default();
+        query.conditions.extend([self.has_id(self.seen.iter().copied()) + &older, self.is_event()]);
+    }
+
+    /// Returns the IDs that are new since the last call, in order.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn next_ids(&mut self, session: &Session) -> Result<Vec<i64>, Error> {
+        self.list(session, "ASC").await
+    }
+
+    /// Reads those rows with these IDs that the query selects.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn read(&self, session: &Session, mut query: RowQuery, ids: &[i64]) -> Result<Vec<StoredRow>, Error> {
+        query.conditions.extend([self.has_id(ids.iter().copied()), self.is_event()]);
+        query.fetch(session).await
+    }
+
+    fn has_id(&self, ids: impl Iterator<Item = i64>) -> String {
+        format!("{} = ANY ({})", self.sql.columns.id, array(ids))
+    }
+
+    /// No relay publishes a row with another status.
+    fn is_event(&self) -> String {
+        let Sql { is_open, is_sent, is_dead, .. } = &self.sql;
+        format!("({is_open}) OR ({is_sent}) OR ({is_dead})")
+    }
+
+    async fn list(&mut self, session: &Session, direction: &str) -> Result<Vec<i64>, Error> {
+        let id = &self.sql.columns.id;
+        let is_watched = self.floor.map_or("IS NOT NULL".to_owned(), |floor| format!("> {floor}"));
+        let limit = 2 * Self::WINDOW;
+        let query = format!(
+            "SELECT {id} FROM {} WHERE {id} {is_watched} ORDER BY {id} {direction} LIMIT {limit}",
+            self.sql.table
+        );
+        let rows = session.text_rows(&query).await?;
+        let mut ids = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<i64>, _>>()?;
+        ids.retain(|id| self.seen.insert(*id));
+        while self.seen.len() > Self::WINDOW {
+            self.floor = self.seen.pop_first();
+        }
+        Ok(ids)
+    }
+}

@@ -1,0 +1,310 @@
+//! Reads the rows of a table or an archive, each with its delivery state and its place in the order of the events.
+
+use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
+use walpost_core::time::Timestamp;
+
+use super::preparation::wall_time;
+use super::reader::{self, TableReader, begin, unescaped};
+use super::{Table, Time, encoded, micros};
+use crate::client::connection::{ConnectionSettings, Endpoint};
+use crate::client::error::{Error, Phase};
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::sql::{BULK_TIMEOUT, Session, field};
+use crate::poll::PolledTable;
+use crate::retention::event_id;
+use crate::retention::proof::Proof;
+use crate::xid;
+
+/// Sorts the rows of a table. Equal keys have no known order.
+pub type SortKey = [i64; 5];
+
+/// What is known about the delivery of a row, apart from the DLQ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeliveryState {
+    /// The relay has settled it.
+    Settled,
+    /// The relay has not, or has not confirmed that yet.
+    Pending,
+    /// The relay was not following the table when it was written.
+    Unproven,
+    /// A polled row that is dead.
+    Dead,
+}
+
+/// A row that was read.
+#[derive(Debug)]
+pub struct StoredRow {
+    /// Its delivery state.
+    pub state: DeliveryState,
+    /// Its commit time if the order uses that, or else the value of its time column.
+    pub time: Option<Timestamp>,
+    /// `None` if the column that gives the order is NULL.
+    pub sort_key: Option<SortKey>,
+    /// Its event ID, as a dead letter stores it.
+    pub event_id: String,
+    /// Its `Insert` message.
+    pub insert: bytes::Bytes,
+}
+
+/// A value by which rows are sorted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Order {
+    /// The commit time.
+    Commit,
+    /// An integer column.
+    Integer(String),
+    /// A timestamp column.
+    Time(String),
+}
+
+impl Order {
+    /// Returns the name of its column.
+    #[must_use]
+    pub fn column(&self) -> Option<&str> {
+        match self {
+            Self::Commit => None,
+            Self::Integer(name) | Self::Time(name) => Some(name),
+        }
+    }
+
+    fn number(&self) -> String {
+        match self {
+            Self::Commit => Time::Commit.sql(),
+            Self::Integer(name) => column(name),
+            Self::Time(name) => micros(&column(name)),
+        }
+    }
+}
+
+/// A selection of an outbox's rows.
+#[derive(Debug, Clone)]
+pub struct RowQuery {
+    /// The table, with the columns to read.
+    pub table: Table,
+    /// Up to two values to sort by. A row's place in the table breaks the remaining ties.
+    pub order: Vec<Order>,
+    id_path: String,
+    zone: Option<String>,
+    pub(crate) conditions: Vec<String>,
+    /// The expression for the first letter of a [`DeliveryState`].
+    state: String,
+}
+
+impl RowQuery {
+    /// Selects all rows, and takes them to be settled. `zone` is that of the time column, if it has none itself.
+    #[must_use]
+    pub fn new(table: Table, id_path: String, zone: Option<String>) -> Self {
+        Self { table, order: Vec::new(), id_path, zone, conditions: Vec::new(), state: "'S'".to_owned() }
+    }
+
+    /// Selects only the rows of a period, and those that have no time.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn restrict_to(
+        &mut self,
+        session: &Session,
+        since: Timestamp,
+        until: Option<Timestamp>,
+    ) -> Result<(), Error> {
+        let time @ Time::Column(name) = &self.table.time else { return Ok(()) };
+        let zone = self.zone.as_deref();
+        let mut is_within = time.compared(">=", wall_time(session, since, zone).await?);
+        if let Some(until) = until {
+            is_within = format!("{is_within} AND {}", time.compared("<", wall_time(session, until, zone).await?));
+        }
+        self.conditions.push(format!("({is_within}) OR {} IS NULL", column(name)));
+        Ok(())
+    }
+
+    /// Selects only the rows of transactions before this one.
+    pub fn restrict_to_before(&mut self, transaction: i64) {
+        self.conditions.push(format!("{} < {transaction}", xid::of_row()));
+    }
+
+    /// Takes each row's state from its status column.
+    pub fn use_status(&mut self, table: &PolledTable) {
+        self.state = table.delivery_state();
+    }
+
+    /// Takes each row's state from its transaction ID, as a prune does.
+    pub fn use_proof(&mut self, proof: Option<&Proof>, horizon: i64) {
+        let is_proven = proof.map_or("false", |proof| &proof.0);
+        let transaction = xid::of_row();
+        self.state = format!("CASE WHEN {transaction} >= {horizon} THEN 'P' WHEN {is_proven} THEN 'S' ELSE 'U' END");
+    }
+
+    /// Returns the table's serial column, unless its sequence is cached and so has no order across sessions.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn serial_column(&self, session: &Session) -> Result<Option<String>, Error> {
+        let serial = reader::serial_column(session, &self.table).await?;
+        Ok(serial.filter(|serial| !serial.is_cached).map(|serial| serial.name))
+    }
+
+    /// Returns whether the server knows the commit time of every selected row. It must track commit times.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    pub async fn has_commit_times(&self, session: &Session) -> Result<bool, Error> {
+        let is_unknown = "pg_xact_commit_timestamp(o.xmin) IS NULL".to_owned();
+        let from = self.table.source_where(self.conditions.iter().cloned().chain([is_unknown]));
+        field(&session.query_one(&format!("SELECT NOT EXISTS (SELECT {from})"), &[]).await?, 0)
+    }
+
+    /// Starts to read the rows, in no particular order.
+    ///
+    /// # Errors
+    /// The connection fails, or the role cannot read the table.
+    pub async fn scan(&self, connection: &ConnectionSettings, endpoint: &Endpoint) -> Result<StoredRows, Error> {
+        self.open(connection, endpoint, "").await
+    }
+
+    /// Starts to read the rows, the newest first.
+    ///
+    /// # Errors
+    /// The connection fails, or the role cannot read the table.
+    pub async fn newest(
+        mut self,
+        connection: &ConnectionSettings,
+        endpoint: &Endpoint,
+        limit: Option<usize>,
+    ) -> Result<StoredRows, Error> {
+        let columns: Vec<String> = self.order.iter().filter_map(Order::column).map(column).collect();
+        // NULLS LAST would keep an index from supplying the order.
+        self.conditions.extend(columns.first().map(|first| format!("{first} IS NOT NULL")));
+        let columns = if columns.is_empty() { vec![xid::of_row()] } else { columns };
+        let keys = [columns, place_in_table().to_vec()].concat().join(" DESC, ");
+        let limit = limit.map_or("ALL".to_owned(), |limit| limit.to_string());
+        self.open(connection, endpoint, &format!("ORDER BY {keys} DESC LIMIT {limit}")).await
+    }
+
+    /// Reads a few rows in one round trip, in their order.
+    pub(crate) async fn fetch(&self, session: &Session) -> Result<Vec<StoredRow>, Error> {
+        let mut rows = Vec::new();
+        for row in session.text_rows(&self.select()).await? {
+            rows.push(parse(self.table.id, (0..row.len()).map(|index| row.text(index).map(str::as_bytes)))?);
+        }
+        rows.sort_by_key(|row| row.sort_key);
+        Ok(rows)
+    }
+
+    /// Returns the selected rows among some lines of an archive. `first` is the number of lines before them.
+    ///
+    /// The server converts the JSON to the table's column types, so the values get the text that the WAL had.
+    ///
+    /// # Errors
+    /// A value does not fit its column.
+    pub async fn of_archive(&self, session: &Session, lines: &[String], first: i64) -> Result<Vec<StoredRow>, Error> {
+        let text = |value: &String| format!("CASE WHEN num_nulls({value}) = 0 THEN format('%s', {value}) END");
+        let place = ["0".to_owned(), "0".to_owned(), format!("{first} + walpost_number")];
+        let leading = self.leading_fields(place).into_iter().map(|value| format!("({value})::text"));
+        let fields: Vec<String> = leading.chain(self.columns().iter().map(text)).collect();
+        let conditions: Vec<&str> = self.conditions.iter().chain(&self.table.filter).map(String::as_str).collect();
+        let query = format!(
+            "SELECT {fields} FROM unnest($1::text[]) WITH ORDINALITY AS walpost_lines (walpost_line, walpost_number),
+                 json_populate_record(NULL::{table}, walpost_line::json) AS o
+             WHERE ({conditions})",
+            fields = fields.join(", "),
+            table = quote_table(&self.table.name),
+            conditions = [conditions, vec!["true"]].concat().join(") AND ("),
+        );
+        let mut rows = Vec::new();
+        for row in session.query(&query, &[&lines]).await? {
+            let texts = (0..row.len()).map(|index| field::<Option<&str>>(&row, index));
+            let texts = texts.collect::<Result<Vec<_>, _>>()?;
+            rows.push(parse(self.table.id, texts.iter().map(|text| text.map(str::as_bytes)))?);
+        }
+        Ok(rows)
+    }
+
+    async fn open(
+        &self,
+        connection: &ConnectionSettings,
+        endpoint: &Endpoint,
+        suffix: &str,
+    ) -> Result<StoredRows, Error> {
+        let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
+        begin(&session, &self.table, None).await?;
+        let copy = format!("COPY ({} {suffix}) TO STDOUT", self.select());
+        TableReader::start(session, &self.table, &copy).await.map(StoredRows)
+    }
+
+    fn select(&self) -> String {
+        let fields = [self.leading_fields(place_in_table()), self.columns()].concat().join(", ");
+        format!("SELECT {fields} {}", self.table.source_where(self.conditions.clone()))
+    }
+
+    /// Returns the expressions for what [`parse`] reads before the columns.
+    fn leading_fields(&self, place: [String; 3]) -> Vec<String> {
+        let time = match (&self.table.time, &self.zone) {
+            (Time::Commit, _) => "NULL".to_owned(),
+            (Time::Column(name), _) if self.order.contains(&Order::Commit) => {
+                format!("CASE WHEN isfinite({}) THEN {} END", column(name), Time::Commit.sql())
+            }
+            (Time::Column(name), Some(zone)) => micros(&format!("timezone({}, {})", quote_literal(zone), column(name))),
+            (time, None) => time.sql(),
+        };
+        let mut fields = vec![self.state.clone(), time, event_id(&self.id_path)];
+        fields.extend([0, 1].map(|index| self.order.get(index).map_or("0".to_owned(), Order::number)));
+        fields.extend(place);
+        fields
+    }
+
+    fn columns(&self) -> Vec<String> {
+        self.table.columns.iter().map(|found| column(&found.name)).collect()
+    }
+}
+
+/// A running read of a table.
+pub struct StoredRows(TableReader);
+
+impl StoredRows {
+    /// Returns the next row.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn next(&mut self) -> Result<Option<StoredRow>, Error> {
+        let Some(line) = self.0.next_of_scan().await? else { return Ok(None) };
+        let line = line.strip_suffix(b"\n").unwrap_or(&line);
+        let texts: Vec<_> = line.split(|byte| *byte == b'\t').map(unescaped).collect();
+        parse(self.0.id, texts.iter().map(Option::as_deref)).map(Some)
+    }
+}
+
+impl std::fmt::Debug for StoredRows {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StoredRows").finish_non_exhaustive()
+    }
+}
+
+fn column(name: &str) -> String {
+    format!("o.{}", quote_identifier(name))
+}
+
+/// Returns the numbers of a row's statement, transaction and physical place. The statement comes first, because rows
+/// with the same time usually share a transaction, whose subtransaction IDs are not in the order of its inserts.
+fn place_in_table() -> [String; 3] {
+    let physical = "('x' || encode(tidsend(o.ctid), 'hex'))::bit(48)::int8";
+    ["o.cmin::text::int8".to_owned(), xid::of_row(), physical.to_owned()]
+}
+
+fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&'a [u8]>>) -> Result<StoredRow, Error> {
+    let number = |text: Option<&[u8]>| str::from_utf8(text?).ok()?.parse::<i64>().ok();
+    let mut next = || fields.next().flatten();
+    let state = match next() {
+        Some(b"S") => DeliveryState::Settled,
+        Some(b"P") => DeliveryState::Pending,
+        Some(b"U") => DeliveryState::Unproven,
+        Some(b"D") => DeliveryState::Dead,
+        _ => return Err(Error::Protocol { phase: Phase::Query, reason: "a row has no delivery state".to_owned() }),
+    };
+    let time = number(next()).map(Timestamp::from_postgres_micros);
+    let event_id = String::from_utf8_lossy(next().unwrap_or_default()).into_owned();
+    let keys: [Option<i64>; 5] = std::array::from_fn(|_| number(next()));
+    let sort_key = keys[0].map(|_| keys.map(Option::unwrap_or_default));
+    let cells = fields.map(|text| text.map_or(Cell::Null, Cell::Text)).collect();
+    let insert = encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }));
+    Ok(StoredRow { state, time, sort_key, event_id, insert })
+}

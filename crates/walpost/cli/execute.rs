@@ -1,0 +1,148 @@
+//! Loads the configuration, runs a command, and reports its errors.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+use std::time::Duration;
+
+use walpost_core::diagnostics::code;
+
+use super::ConfigFile;
+use crate::commands::{self, Outcome};
+use crate::config::raw::LogFormat;
+use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
+use crate::exit::{CommandError, Exit};
+use crate::output;
+use crate::telemetry::log;
+
+/// Runs a command, and prints its errors to standard error.
+pub(super) fn finish(command: impl Future<Output = Outcome>) -> Exit {
+    output::settled(block_on(command).unwrap_or_else(|error| {
+        if let Some(diagnostic) = error.cause.downcast_ref() {
+            output::error_line(&output::diagnostic("error", diagnostic));
+            return error.exit;
+        }
+        for message in error.coded_messages() {
+            output::error_line(&output::labelled("error", &message));
+        }
+        error.exit
+    }))
+}
+
+/// Loads the configuration and runs an interactive command.
+pub(super) fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    with_settings_for(Purpose::Routing, config, command)
+}
+
+/// Like [`with_settings`], for a command that neither routes nor archives rows.
+pub(super) fn inspecting<F: Future<Output = Outcome>>(
+    config: &ConfigFile,
+    command: impl FnOnce(Settings) -> F,
+) -> Exit {
+    with_settings_for(Purpose::Inspection, config, command)
+}
+
+fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    let Some(Loaded { settings, warnings }) = load(purpose, &config.path) else { return Exit::Configuration };
+    for warning in warnings {
+        output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
+    }
+    commands::hint::set_config_file(&config.path);
+    finish(command(settings))
+}
+
+pub(super) fn with_options<O, F>((config, options): (ConfigFile, O), command: impl FnOnce(Settings, O) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    with_settings(&config, |settings| command(settings, options))
+}
+
+/// Returns the configuration's name for messages: its path, or a fixed label if environment variables replace the file.
+fn label(path: &Path) -> std::path::Display<'_> {
+    let name = if config::is_replaced_by_variables(path, &Process) { Path::new(config::VARIABLES) } else { path };
+    name.display()
+}
+
+/// Loads the configuration and runs a long-lived command, which reports everything through the log.
+pub(super) fn with_log<F>(config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+where
+    F: Future<Output = Outcome>,
+{
+    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, &config.path) else { return Exit::Configuration };
+    log::start(settings.log());
+    // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
+    let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
+    for warning in warnings {
+        let (code, reason) = code::split(&warning.reason);
+        let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
+        tracing::warn!(code, config = %label(&config.path), "{uncoded}");
+    }
+    block_on(command(settings)).unwrap_or_else(|error| {
+        for message in error.coded_messages() {
+            if is_interactive {
+                output::error_line(&output::labelled("error", &message));
+            } else {
+                let (code, message) = code::split(&message);
+                tracing::error!(code, exit = error.exit.code(), "{message}");
+            }
+        }
+        error.exit
+    })
+}
+
+/// How long the process waits for blocking tasks before it exits.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Runs a command on a new runtime, then waits briefly for Kafka clients to close.
+///
+/// Threads that are still blocked after that, such as one writing to a pipe that nobody reads, are abandoned.
+/// [`Exit::end`] does not disturb them.
+fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
+    let outcome = runtime.block_on(command);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    outcome
+}
+
+/// Loads the configuration, or prints its errors.
+pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
+    match config::load_for(purpose, path, &Process) {
+        Ok(loaded) => Some(loaded),
+        Err(error @ Error::Unreadable { .. }) => {
+            let message = format!("{:#}; choose another file with -c or WALPOST_CONFIG", anyhow::Error::from(error));
+            output::error_line(&output::labelled("error", &message));
+            None
+        }
+        Err(invalid) => {
+            output::error_line(&invalid.to_string());
+            None
+        }
+    }
+}
+
+pub(super) fn check_config(path: &Path) -> Exit {
+    let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
+    for warning in warnings {
+        output::error_line(&format!("warning: {}: {warning}", label(path)));
+    }
+    let (tables, sink) = (settings.outbox_names(), settings.sink().place());
+    print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))
+}
+
+pub(super) fn print(text: &str) -> Exit {
+    write_out(text.as_bytes())
+}
+
+pub(super) fn write_out(bytes: &[u8]) -> Exit {
+    output::bytes(bytes);
+    output::settled(Exit::Success)
+}

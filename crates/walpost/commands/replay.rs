@@ -1,0 +1,122 @@
+//! `walpost replay`: sends published events again, from the outbox tables or from an archive.
+//!
+//! The command first routes every selected row into a temporary file, and then sends that file in order. So it knows
+//! all topics and all bad rows before it sends anything, and holds no lock or snapshot while it waits for the broker.
+//! It touches neither the rows, the checkpoint nor the DLQ, so the relay can keep running.
+
+mod archives;
+mod collect;
+mod plan;
+mod request;
+mod send;
+mod spool;
+#[cfg(feature = "kafka")]
+mod topics;
+
+use collect::{Collector, Tally};
+use request::{Position, Progress};
+pub(crate) use request::{Replay, Request};
+use spool::Spool;
+use tokio::task::LocalSet;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased;
+
+use super::counted;
+use crate::config::Settings;
+use crate::config::settings::Sink;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::history::{Audit, Entry};
+use crate::operations::setup::SetupError;
+use crate::operations::{long_reads, patterns};
+use crate::output;
+
+/// Previews the replay, or runs it if `--yes` was given.
+pub(crate) async fn replay(settings: Settings, options: Replay) -> Outcome {
+    let work = async {
+        run(&patterns::expand(settings.clone()).await.map_err(SetupError::from)?, &options).await?;
+        Ok(Exit::Success)
+    };
+    LocalSet::new().run_until(long_reads::command(&settings, work)).await
+}
+
+async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
+    // The stdout sink reserves standard output for records.
+    let is_quiet = options.is_agreed && *settings.sink() == Sink::Stdout;
+    let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
+    let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let progress = Progress::load(&sql, settings, options).await?;
+    let request = &progress.request;
+    request.validate(settings)?;
+    let erasures = erased::count(&sql).await?;
+    let plans = plan::outboxes(&sql, settings, request).await?;
+    let spool = options.is_agreed.then(Spool::new).transpose()?;
+    let (tally, spool) = Collector::run(&sql, settings, request, &plans, &options.key_files, spool).await?;
+    drop(sql);
+    for line in plans.iter().map(plan::Plan::describe).chain(tally.lines(request)) {
+        print(&line);
+    }
+    plan::warn_about_missing_rows(settings, request, &plans);
+    reject_bad_rows(&tally, request)?;
+    if tally.events() > 0 {
+        #[cfg(feature = "kafka")]
+        topics::check(settings, request, &tally).await?;
+        plan::warn_about_events(settings, request, &plans);
+        tally.warn_about_null_payloads();
+    }
+    match spool {
+        _ if tally.events() == 0 => print("there is nothing to resend"),
+        None if progress.position.events > 0 => {
+            print(&format!("dry run, nothing was sent; to resume after event {}, add --yes", progress.position.events));
+        }
+        None => print("dry run, nothing was sent; to apply, add --yes"),
+        Some(spool) => {
+            let sent = send_all(settings, options, progress, spool, erasures).await?;
+            print(&format!("resent {}", counted(sent, "event")));
+        }
+    }
+    Ok(())
+}
+
+/// Sends the records after the stored position, and returns their number.
+async fn send_all(
+    settings: &Settings,
+    options: &Replay,
+    mut progress: Progress,
+    mut spool: Spool,
+    erasures: i64,
+) -> Result<u64, CommandError> {
+    let total = spool.len();
+    let mut records = spool.sorted()?;
+    if !records.skip_to(progress.position)? {
+        let warning = Diagnostic::new(codes::REPLAY_RESTARTS, "starting from the first event again")
+            .cause("the selected rows are no longer those that this replay has sent");
+        output::warning(&warning);
+        progress.position = Position::default();
+        records = spool.sorted()?;
+    }
+    let request = &progress.request;
+    let audit = Audit::new(settings, options.note.as_deref(), &request.selection.keys);
+    let resumed = options.resume.map(|id| format!("resumes replay {id}: ")).unwrap_or_default();
+    let own = audit.begin("replay", &(resumed + &request.describe())).await;
+    // The progress stays in the first entry, so that the same command resumes any number of times.
+    let first = Entry::of(settings, options.resume.or(own.id));
+    let remaining = total - progress.position.events;
+    send::run(settings, &first, &progress, records, total, erasures).await?;
+    first.finish(total).await;
+    if options.resume.is_some() {
+        own.finish(remaining).await;
+    }
+    Ok(remaining)
+}
+
+/// Skipping a row would leave a hole in its key's events.
+fn reject_bad_rows(tally: &Tally, request: &Request) -> Result<(), CommandError> {
+    let Some(reason) = &tally.first_error else { return Ok(()) };
+    let failure = Diagnostic::new(codes::REPLAY_BAD_ROWS, "the current configuration rejects some rows").cause(reason);
+    if request.skips_bad {
+        output::warning(&failure);
+        return Ok(());
+    }
+    Err(CommandError::because(Exit::BadRow, failure.hint("nothing was sent. Fix the configuration, or add --skip-bad")))
+}

@@ -1,0 +1,184 @@
+//! Routes the selected rows, and counts those that must not be sent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use indicatif::ProgressBar;
+use walpost_core::dlq::admin::State;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::table::TableName;
+use walpost_core::wal::preview::Preview;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased::ErasedIds;
+use walpost_postgres::internal::stored::{DeliveryState, StoredRow};
+
+use super::Request;
+use super::archives::Archives;
+use super::plan::Plan;
+use super::spool::Spool;
+use crate::backends::dlq_admin::{self, EventIds};
+use crate::commands::counted;
+use crate::config::Settings;
+use crate::operations::preview;
+use crate::operations::setup::SetupError;
+use crate::{output, progress};
+
+/// The most topics that are listed.
+const MAX_LISTED: usize = 20;
+
+/// Why a row is not sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Skipped {
+    Pending,
+    Unproven,
+    DeadLetter,
+    Erased,
+    Unordered,
+    Rejected,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// The number of events to send, by their original topic.
+    pub(super) topics: BTreeMap<Arc<str>, u64>,
+    skipped: BTreeMap<Skipped, u64>,
+    pub(super) first_error: Option<String>,
+    archived_tombstones: u64,
+}
+
+pub(super) struct Collector<'a> {
+    sql: &'a sql::Session,
+    request: &'a Request,
+    preview: Preview,
+    /// The open or dropped dead letters and the erased events of the current table.
+    dead_letters: Vec<&'a BTreeSet<String>>,
+    erased: ErasedIds,
+    spool: Option<Spool>,
+    tally: Tally,
+    bar: ProgressBar,
+}
+
+impl Collector<'_> {
+    /// Reads all rows. Without a spool, it only counts them.
+    pub(super) async fn run(
+        sql: &sql::Session,
+        settings: &Settings,
+        request: &Request,
+        plans: &[Plan],
+        key_files: &[PathBuf],
+        spool: Option<Spool>,
+    ) -> Result<(Tally, Option<Spool>), SetupError> {
+        let archives = request.archive.as_ref().map(|path| Archives::list(path, settings, key_files)).transpose()?;
+        // The DLQ is read after the horizon, and the erasures last, because each takes its rows from the one before.
+        let dead_letters = match settings.is_polling() {
+            true => EventIds::new(),
+            false => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
+        };
+        let mut collector = Collector {
+            sql,
+            request,
+            preview: Preview::new(plans.iter().map(|plan| plan.outbox.clone()).collect()),
+            dead_letters: Vec::new(),
+            erased: ErasedIds::default(),
+            spool,
+            tally: Tally::default(),
+            bar: progress::start("reading rows", None),
+        };
+        for plan in plans {
+            let table = &plan.query.table;
+            collector.dead_letters = of_table(&dead_letters, settings, &table.name);
+            collector.erased = ErasedIds::load(sql, table).await?;
+            preview::route(&mut collector.preview, sql, &table.relation()).await?;
+            if let Some(archives) = &archives {
+                archives.read(sql, plan, request.since(), async |row| collector.add(row).await).await?;
+                continue;
+            }
+            let mut rows = plan.query.scan(settings.source().connection(), sql.endpoint()).await?;
+            while let Some(row) = rows.next().await? {
+                collector.add(&row).await?;
+            }
+        }
+        Ok((collector.tally, collector.spool))
+    }
+
+    async fn add(&mut self, row: &StoredRow) -> Result<(), SetupError> {
+        self.bar.inc(1);
+        let Some(routed) = preview::route_stored(&mut self.preview, self.sql, row).await? else { return Ok(()) };
+        if routed.as_ref().is_ok_and(|record| !self.request.selection.has_topic_of(record)) {
+            return Ok(());
+        }
+        let reason = match (self.exclusion(row), routed, row.time.and(row.sort_key)) {
+            (Some(reason), ..) => reason,
+            (None, _, None) => Skipped::Unordered,
+            (None, Err(error), _) => {
+                self.tally.first_error.get_or_insert_with(|| format!("id {:?}: {}", row.event_id, error.reason));
+                Skipped::Rejected
+            }
+            (None, Ok(record), Some(sort_key)) => {
+                if let Some(spool) = &mut self.spool {
+                    spool.push(sort_key, &row.event_id, &record)?;
+                }
+                self.tally.archived_tombstones += u64::from(self.request.archive.is_some() && record.value.is_none());
+                *self.tally.topics.entry(record.topic).or_default() += 1;
+                return Ok(());
+            }
+        };
+        *self.tally.skipped.entry(reason).or_default() += 1;
+        Ok(())
+    }
+
+    fn exclusion(&self, row: &StoredRow) -> Option<Skipped> {
+        match row.state {
+            _ if self.erased.contains(&row.event_id) => Some(Skipped::Erased),
+            _ if self.dead_letters.iter().any(|ids| ids.contains(&row.event_id)) => Some(Skipped::DeadLetter),
+            DeliveryState::Dead => Some(Skipped::DeadLetter),
+            DeliveryState::Pending => Some(Skipped::Pending),
+            DeliveryState::Unproven if !self.request.includes_unproven => Some(Skipped::Unproven),
+            DeliveryState::Unproven | DeliveryState::Settled => None,
+        }
+    }
+}
+
+/// A dead letter has the name that its table had then, so one with an unknown name may belong to any table.
+fn of_table<'a>(all: &'a EventIds, settings: &Settings, table: &TableName) -> Vec<&'a BTreeSet<String>> {
+    let is_known = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
+    all.iter().filter(|(name, _)| *name == table || !is_known(name)).map(|(_, ids)| ids).collect()
+}
+
+impl Tally {
+    pub(super) fn events(&self) -> u64 {
+        self.topics.values().sum()
+    }
+
+    pub(super) fn lines(&self, request: &Request) -> Vec<String> {
+        let events = counted(self.events(), "event");
+        let until = request.until().map(|until| format!(" and before {}", until.to_rfc3339())).unwrap_or_default();
+        let to = request.to.as_ref().map(|topic| format!(" to {topic}")).unwrap_or_default();
+        let mut lines = vec![format!("{events} to resend{to}, written since {}{until}", request.since().to_rfc3339())];
+        lines.extend(self.topics.iter().take(MAX_LISTED).map(|(topic, count)| format!("  {topic}: {count}")));
+        if self.topics.len() > MAX_LISTED {
+            lines.push(format!("  and {} more topics", self.topics.len() - MAX_LISTED));
+        }
+        for (skipped, count) in &self.skipped {
+            let reason = match skipped {
+                Skipped::Pending => "not published yet, or not confirmed while an older transaction is open",
+                Skipped::Unproven => "not proven to be published; to send them anyway, add --include-unproven",
+                Skipped::DeadLetter => "dead-lettered or dropped",
+                Skipped::Erased => "erased",
+                Skipped::Unordered => "no value in the time or order column; choose another with --by or --order-by",
+                Skipped::Rejected => "rejected by the current configuration",
+            };
+            lines.push(format!("skipping {}: {reason}", counted(*count, "row")));
+        }
+        lines
+    }
+
+    pub(super) fn warn_about_null_payloads(&self) {
+        if self.archived_tombstones > 0 {
+            let what = format!("sending {} without a value", counted(self.archived_tombstones, "event"));
+            let cause = "an archive stores the JSON value null like SQL NULL, which is a tombstone";
+            output::warning(&Diagnostic::new(codes::REPLAY_NULL_PAYLOADS, what).cause(cause));
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Decides for each outbox which rows count as published, and in which order they are sent.
+
+use std::time::Duration;
+
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::time::Timestamp;
+use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::admin::repair::{self, TracksCommits};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::{Proof, Ranges};
+use walpost_postgres::internal::stored::{Order, RowQuery};
+use walpost_postgres::internal::{horizon, long_reads};
+use walpost_postgres::retention::coverage::Periods;
+use walpost_postgres::snapshot::Time;
+
+use super::Request;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::polled::Polled;
+use crate::operations::schema_check::local_time;
+use crate::operations::setup::SetupError;
+use crate::operations::tables::{self, Readable};
+use crate::operations::{backfill, history, orphaned_dlq, prune, selection, slot_copy};
+use crate::output;
+use crate::wall_clock::wall_clock;
+
+/// A running relay confirms a published row within about a second.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(600);
+const CONFIRM_WAITS: u32 = 3;
+
+/// How to read one outbox.
+pub(super) struct Plan {
+    /// The outbox with the filters of the selection.
+    pub(super) outbox: Outbox,
+    pub(super) query: RowQuery,
+    pruned_before: Option<Timestamp>,
+}
+
+struct Planner<'a> {
+    sql: &'a sql::Session,
+    settings: &'a Settings,
+    request: &'a Request,
+    publications: Vec<Publication>,
+    /// Set if the rows come from tables in WAL mode.
+    horizon: Option<i64>,
+}
+
+pub(super) async fn outboxes(
+    sql: &sql::Session,
+    settings: &Settings,
+    request: &Request,
+) -> Result<Vec<Plan>, SetupError> {
+    let publications = selection::prepare(sql, settings).await?;
+    let outboxes = request.selection.narrow(sql, settings.outboxes()).await?;
+    let mut horizon = None;
+    if !settings.is_polling() && request.archive.is_none() {
+        long_reads::mark(sql).await?;
+        if !backfill::pending(sql, settings, true).await?.is_empty() {
+            let failure = Diagnostic::new(codes::BACKFILLING, "cannot replay").cause("a backfill has not finished");
+            return Err(CommandError::because(Exit::Usage, failure.hint("let the relay finish it first")).into());
+        }
+        horizon = Some(await_horizon(sql, settings).await?);
+        orphaned_dlq::ensure_none(sql, settings).await?;
+    }
+    for finding in local_time::of_outboxes(sql, settings).await? {
+        complain!("warning: {}", finding.without_severity());
+    }
+    let planner = Planner { sql, settings, request, publications, horizon };
+    let mut plans = Vec::new();
+    for outbox in outboxes.iter() {
+        plans.push(planner.plan(outbox).await?);
+    }
+    Ok(plans)
+}
+
+/// Returns the relay's horizon, after a short wait for the rows that it has just published.
+async fn await_horizon(sql: &sql::Session, settings: &Settings) -> Result<i64, SetupError> {
+    let wanted = horizon::sample(sql).await?.xid;
+    for _ in 0..CONFIRM_WAITS {
+        let horizon = slot_copy::horizon(sql, settings).await?;
+        if horizon >= wanted {
+            return Ok(horizon);
+        }
+        tokio::time::sleep(CONFIRM_INTERVAL).await;
+    }
+    slot_copy::horizon(sql, settings).await
+}
+
+impl Planner<'_> {
+    async fn plan(&self, outbox: &Outbox) -> Result<Plan, SetupError> {
+        let Self { sql, settings, request, .. } = *self;
+        let readable = selection::open_table(sql, settings, outbox, &self.publications, request.by.as_deref()).await?;
+        let Time::Column(time) = &readable.table.time else {
+            return Err(CommandError::with_message(Exit::Usage, readable.no_time_column()).into());
+        };
+        let mut query = selection::query(outbox, &readable);
+        query.restrict_to(sql, request.since(), request.until()).await?;
+        query.order = self.order(&readable, &query, time).await?;
+        // An archive holds only rows that were settled.
+        if let Some(horizon) = self.horizon {
+            query.use_proof(self.proof(&readable).await?.as_ref(), horizon);
+        } else if let Some(polled) = Polled::of(settings).filter(|_| request.archive.is_none()) {
+            query.use_status(&polled.open(sql, None).await?);
+        }
+        let retained = settings.retention().older_than.map(|age| wall_clock().before(age));
+        let pruned_before = history::pruned_before(sql, &outbox.table).await?.max(retained);
+        Ok(Plan { outbox: outbox.clone(), query, pruned_before })
+    }
+
+    async fn order(&self, readable: &Readable, query: &RowQuery, time: &str) -> Result<Vec<Order>, SetupError> {
+        let serial = match self.settings.is_polling() {
+            true => Some(self.settings.poll().columns.id.clone()),
+            false => query.serial_column(self.sql).await?,
+        };
+        let usual = serial.map_or_else(|| Order::Time(time.to_owned()), Order::Integer);
+        let first = match &self.request.order_by {
+            Some(name) => Some(named_order(readable, name)?),
+            None => self.knows_commit_order(query).await?.then_some(Order::Commit),
+        };
+        Ok(first.into_iter().chain([usual]).collect())
+    }
+
+    /// An update gives a row the commit time of that update.
+    async fn knows_commit_order(&self, query: &RowQuery) -> Result<bool, SetupError> {
+        if self.horizon.is_none() || repair::tracks_commits(self.sql).await? == TracksCommits::No {
+            return Ok(false);
+        }
+        let table = repair::outbox(self.sql, &query.table.name).await?;
+        Ok(table.is_some_and(|table| table.changes.updates == 0) && query.has_commit_times(self.sql).await?)
+    }
+
+    /// Returns the proof that a prune would use, if there is one.
+    async fn proof(&self, readable: &Readable) -> Result<Option<Proof>, SetupError> {
+        let Self { sql, settings, .. } = *self;
+        let table = &readable.table;
+        // The periods belong to the configured filters, without those of the selection.
+        let outbox = settings.outboxes().iter().find(|outbox| outbox.table == table.name);
+        let Some((outbox, periods)) = outbox.zip(Periods::open(sql, settings.name()).await?) else { return Ok(None) };
+        let periods = periods.load().await?;
+        let subject = match prune::followed(sql, settings, &self.publications, &periods, outbox).await {
+            Err(SetupError::Refused(reason)) => {
+                if periods.iter().any(|period| period.table == table.name) {
+                    complain!("warning: {reason}");
+                }
+                return Ok(None);
+            }
+            subject => subject?,
+        };
+        let ranges = Ranges::open(sql, settings.name()).await?;
+        Ok(Some(Proof::of(sql, ranges, &subject, table, readable.zone.as_deref()).await?))
+    }
+}
+
+fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
+    if tables::is_timestamp(&readable.shape, name) {
+        return Ok(Order::Time(name.to_owned()));
+    }
+    if readable.shape.kind_of(name).is_some_and(Kind::is_integer) {
+        return Ok(Order::Integer(name.to_owned()));
+    }
+    let what = format!("{} has no integer or timestamp column \"{name}\"", readable.table.name);
+    Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::SELECTION_INVALID, what).hint("correct --order-by")))
+}
+
+impl Plan {
+    pub(super) fn describe(&self) -> String {
+        format!("{}: ordered by {}", self.outbox.table, self.order_column().unwrap_or("commit time"))
+    }
+
+    fn order_column(&self) -> Option<&str> {
+        self.query.order.first()?.column()
+    }
+}
+
+/// Warns about the events of the period that the replay cannot find.
+pub(super) fn warn_about_missing_rows(settings: &Settings, request: &Request, plans: &[Plan]) {
+    if settings.reads(Input::Messages) {
+        output::warning(&Diagnostic::new(codes::REPLAY_INCOMPLETE, "logical messages leave no rows to resend"));
+    }
+    for plan in plans {
+        let Some(pruned) = plan.pruned_before else { continue };
+        let rows = |side: &str| format!("rows of {} from {side} {}", plan.outbox.table, pruned.to_rfc3339());
+        let (what, hint) = match request.archive {
+            None if request.since() < pruned => {
+                (rows("before") + " may have been pruned", "if they were archived, replay with --archive first")
+            }
+            Some(_) if request.until().is_none_or(|until| until > pruned) => {
+                (rows("after") + " are not in the archive", "to resend them, replay without --archive next")
+            }
+            _ => continue,
+        };
+        output::warning(&Diagnostic::new(codes::REPLAY_INCOMPLETE, what).hint(hint));
+    }
+}
+
+/// Warns about what cannot be proven for the events that are sent.
+pub(super) fn warn_about_events(settings: &Settings, request: &Request, plans: &[Plan]) {
+    // A polling relay publishes in ID order, and deletes the rows that are dropped or erased.
+    if settings.is_polling() {
+        return;
+    }
+    if let Some(column) = plans.iter().find_map(Plan::order_column).filter(|_| request.order_by.is_none()) {
+        let what =
+            format!("the commit order is unknown, and \"{column}\" can differ from it where transactions overlapped");
+        let hint = "name the column that orders each key's events with --order-by";
+        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(hint));
+    }
+    let what = "erasures by walpost versions before 0.1.1 are unknown, so those events are sent if their rows remain";
+    output::warning(&Diagnostic::new(codes::REPLAY_ERASURES_UNKNOWN, what));
+    let remembered = wall_clock().before(settings.dead_letter().keep_ended());
+    if request.since() < remembered {
+        let what = format!("dead letters that were dropped before {} may be sent", remembered.to_rfc3339());
+        let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("the DLQ no longer has them");
+        output::warning(&warning.hint("to see whether there were any, run: walpost history"));
+    }
+}

@@ -1,0 +1,159 @@
+//! What a replay selects, and the progress from which it resumes.
+//!
+//! [`Progress`] is stored as JSON in `walpost.history`, so its field names are part of that table's format.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::time::Timestamp;
+use walpost_postgres::admin::repair;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::history;
+use walpost_postgres::internal::support::SupportTable;
+
+use crate::commands::hint::{command, quoted};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::history::HIDDEN_KEY;
+use crate::operations::selection::Selection;
+use crate::operations::setup::SetupError;
+
+/// The options of `walpost replay`.
+#[derive(Debug)]
+pub(crate) struct Replay {
+    /// With `resume`, only its keys count.
+    pub(crate) request: Request,
+    pub(crate) resume: Option<i64>,
+    pub(crate) key_files: Vec<PathBuf>,
+    pub(crate) note: Option<String>,
+    pub(crate) is_agreed: bool,
+}
+
+/// The options that decide which records are sent.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    /// The period, in microseconds since 2000.
+    pub(crate) since: i64,
+    pub(crate) until: Option<i64>,
+    pub(crate) selection: Selection,
+    pub(crate) to: Option<String>,
+    pub(crate) archive: Option<String>,
+    pub(crate) by: Option<String>,
+    pub(crate) order_by: Option<String>,
+    pub(crate) includes_unproven: bool,
+    pub(crate) skips_bad: bool,
+}
+
+/// A number of records from the start. The digest of their event IDs shows whether a later read starts with them too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) events: u64,
+    digest: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) request: Request,
+    key_count: usize,
+    /// The value of the header `walpost-replay`.
+    pub(super) started_at: String,
+    pub(super) position: Position,
+}
+
+impl Position {
+    pub(super) fn after(self, event_id: &[u8]) -> Self {
+        let hash = Sha256::new().chain_update(self.digest.to_be_bytes()).chain_update(event_id).finalize();
+        Self { events: self.events + 1, digest: u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()) }
+    }
+}
+
+impl Request {
+    pub(super) fn since(&self) -> Timestamp {
+        Timestamp::from_postgres_micros(self.since)
+    }
+
+    pub(super) fn until(&self) -> Option<Timestamp> {
+        self.until.map(Timestamp::from_postgres_micros)
+    }
+
+    pub(super) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
+        let own_topics = [settings.checkpoint().topic(), settings.dead_letter().topic()];
+        let (cause, hint) = if self.until.is_some_and(|until| until <= self.since) {
+            ("--until is not later than --since", "swap the two values")
+        } else if self.to.as_deref().is_some_and(|topic| own_topics.contains(&topic)) {
+            ("--to names a topic in which walpost keeps its state", "choose another topic")
+        } else if settings.outboxes().is_empty() {
+            ("there is no outbox table, and logical messages leave no rows", "reset the consumer's offsets instead")
+        } else if settings.is_polling() && settings.poll().deletes && self.archive.is_none() {
+            ("the relay deletes each published row", "to keep future rows, set poll.after_publish = \"mark\"")
+        } else {
+            return Ok(());
+        };
+        Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::USAGE, "cannot replay").cause(cause).hint(hint)))
+    }
+
+    /// Returns the options for the audit trail.
+    pub(super) fn describe(&self) -> String {
+        let mut options = vec![format!("--since {}", self.since().to_rfc3339())];
+        options.extend(self.until().map(|until| format!("--until {}", until.to_rfc3339())));
+        options.extend(self.selection.keys.first().map(|_| format!("--key {HIDDEN_KEY}")));
+        let lists = [
+            ("topic", self.selection.topics.as_slice()),
+            ("type", self.selection.types.as_slice()),
+            ("to", self.to.as_slice()),
+            ("archive", self.archive.as_slice()),
+            ("by", self.by.as_slice()),
+            ("order-by", self.order_by.as_slice()),
+        ];
+        for (name, values) in lists {
+            options.extend(values.iter().map(|value| format!("--{name} {}", quoted(value))));
+        }
+        options.extend(self.includes_unproven.then(|| "--include-unproven".to_owned()));
+        options.extend(self.skips_bad.then(|| "--skip-bad".to_owned()));
+        options.join(" ")
+    }
+}
+
+impl Progress {
+    /// Returns the stored progress for `--resume`, and otherwise the start of a new replay.
+    pub(super) async fn load(sql: &sql::Session, settings: &Settings, options: &Replay) -> Result<Self, SetupError> {
+        let keys = &options.request.selection.keys;
+        let Some(id) = options.resume else {
+            let started_at = repair::now(sql).await?.to_rfc3339();
+            let request = options.request.clone();
+            return Ok(Self { request, key_count: keys.len(), started_at, position: Position::default() });
+        };
+        let stored = match SupportTable::History.is_usable(sql).await? {
+            true => history::progress(sql, settings.name(), id).await?,
+            false => None,
+        };
+        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, format!("cannot resume replay {id}"));
+        let failure = match stored.and_then(|json| serde_json::from_str::<Self>(&json).ok()) {
+            Some(mut progress) if progress.key_count == keys.len() => {
+                progress.request.selection.keys.clone_from(keys);
+                return Ok(progress);
+            }
+            Some(Self { key_count, .. }) => failure
+                .cause(format!("it had {key_count} --key options, and this command has {}", keys.len()))
+                .hint("pass the same keys again, because they are never stored"),
+            None => failure
+                .cause(format!("the relay {:?} has no unfinished replay that began with that ID", settings.name()))
+                .hint(format!("to list the replays, run: {}", command("history"))),
+        };
+        Err(CommandError::because(Exit::Usage, failure).into())
+    }
+
+    pub(super) fn at(&self, position: Position) -> Self {
+        Self { position, ..self.clone() }
+    }
+
+    /// Returns the next step after an interruption.
+    pub(super) fn resume_hint(&self, id: Option<i64>) -> String {
+        let Some(id) = id else { return "without walpost.history, the replay can only start over".to_owned() };
+        let keys: Vec<String> =
+            self.request.selection.keys.iter().map(|key| format!(" --key {}", quoted(key))).collect();
+        format!("to resume, run: {}", command(&format!("replay --resume {id}{} --yes", keys.concat())))
+    }
+}

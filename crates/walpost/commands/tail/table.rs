@@ -1,0 +1,107 @@
+//! Reads and routes the rows of the outbox tables for `walpost tail`.
+
+use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::record::Record;
+use walpost_core::router::Input;
+use walpost_core::router::outbox::{Outbox, Outboxes};
+use walpost_core::wal::preview::Preview;
+use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::erased;
+use walpost_postgres::internal::stored::{Order, RowQuery, StoredRow};
+use walpost_postgres::snapshot::Time;
+
+use super::Tail;
+use crate::config::Settings;
+use crate::operations::setup::SetupError;
+use crate::operations::{preview, selection, tables};
+use crate::output;
+
+pub(super) struct Tables<'a> {
+    pub(super) sql: &'a sql::Session,
+    pub(super) settings: &'a Settings,
+    pub(super) options: &'a Tail,
+    /// The outboxes with the filters of the selection.
+    pub(super) outboxes: Outboxes,
+}
+
+impl Tables<'_> {
+    /// Returns the events for `--last`, the oldest first.
+    pub(super) async fn newest(&self, restrict: impl Fn(&mut RowQuery)) -> Result<Vec<Record>, SetupError> {
+        let Tail { last, ref selection, .. } = *self.options;
+        if last == 0 {
+            return Ok(Vec::new());
+        }
+        if self.settings.reads(Input::Messages) {
+            complain!("note: logical messages leave no rows, so --last shows none of them");
+        }
+        let publications = selection::prepare(self.sql, self.settings).await?;
+        let mut newest = Vec::new();
+        for outbox in self.outboxes.iter().filter(|outbox| outbox.input() == Input::Table) {
+            let (mut query, mut preview) = self.open(outbox, &publications).await?;
+            restrict(&mut query);
+            // Only the router knows a row's topic.
+            let limit = selection.topics.is_empty().then_some(last);
+            let mut rows = query.newest(self.settings.source().connection(), self.sql.endpoint(), limit).await?;
+            let end = newest.len() + last;
+            let mut time = i64::MAX;
+            while newest.len() < end
+                && let Some(row) = rows.next().await?
+            {
+                // The tables are merged by a time that never contradicts the order within one.
+                time = time.min(row.time.map_or(time, |time| time.postgres_micros()));
+                newest.extend(self.route(&mut preview, &row).await?.map(|record| (time, record)));
+            }
+            newest.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
+            newest.truncate(last);
+        }
+        if newest.is_empty() {
+            complain!("note: no existing row matches");
+        }
+        Ok(newest.into_iter().rev().map(|(_, record)| record).collect())
+    }
+
+    /// Returns a query for an outbox's rows, and a preview that can route them.
+    pub(super) async fn open(
+        &self,
+        outbox: &Outbox,
+        publications: &[Publication],
+    ) -> Result<(RowQuery, Preview), SetupError> {
+        let Self { sql, settings, .. } = *self;
+        let readable = selection::open_table(sql, settings, outbox, publications, None).await?;
+        let mut query = selection::query(outbox, &readable);
+        erased::exclude(sql, &mut query.table, &tables::id_path(outbox)).await?;
+        let serial = match settings.is_polling() {
+            true => Some(settings.poll().columns.id.clone()),
+            false => query.serial_column(sql).await?,
+        };
+        match (serial, readable.table.time) {
+            (Some(name), _) => query.order.push(Order::Integer(name)),
+            (None, Time::Column(name)) => query.order.push(Order::Time(name)),
+            (None, Time::Commit) => {}
+        }
+        let mut preview = Preview::new(self.outboxes.clone());
+        preview::route(&mut preview, sql, &query.table.relation()).await?;
+        Ok((query, preview))
+    }
+
+    /// Returns a row's record, if it is selected.
+    pub(super) async fn route(&self, preview: &mut Preview, row: &StoredRow) -> Result<Option<Record>, SetupError> {
+        let Some(mut record) = self.selected(preview::route_stored(preview, self.sql, row).await?) else {
+            return Ok(None);
+        };
+        // A polling relay uses the row's ID as its position.
+        let id = row.sort_key.filter(|_| self.settings.is_polling()).map_or(0, |[id, ..]| id);
+        record.identity.ordinal = id.cast_unsigned();
+        Ok(Some(record))
+    }
+
+    /// Returns a record if it has a selected topic, and warns about a row that has no record.
+    pub(super) fn selected(&self, routed: Option<Result<Record, RowError>>) -> Option<Record> {
+        let warn = |error: &RowError| {
+            output::warning(&Diagnostic::new(codes::TAIL_BAD_ROW, "a row cannot be published").cause(&error.reason));
+        };
+        routed?.inspect_err(warn).ok().filter(|record| self.options.selection.has_topic_of(record))
+    }
+}

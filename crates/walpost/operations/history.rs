@@ -1,0 +1,199 @@
+//! Records operations in the audit trail.
+//!
+//! An entry is written before its operation acts, so a killed command leaves one too. A failure to write it is a
+//! warning, because a setup without the table, or with its DLQ in Kafka and its database down, must keep working.
+
+use std::path::Path;
+use std::time::Duration;
+
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::history::{self, Start};
+use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::{ConnectionSettings, Error as PostgresError};
+
+use crate::config::{Environment, Process, Settings};
+use crate::operations::prune::Request;
+use crate::operations::support;
+use crate::output;
+use crate::wall_clock::wall_clock;
+
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Stands for a key, which is never recorded because it may be erased later.
+pub(crate) const HIDDEN_KEY: &str = "[key]";
+
+/// Who records an operation.
+#[derive(Debug)]
+pub(crate) struct Audit<'a> {
+    settings: &'a Settings,
+    operator: String,
+    note: Option<String>,
+}
+
+/// The entry of a running operation.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    connection: ConnectionSettings,
+    /// `None` if it could not be written.
+    pub(crate) id: Option<i64>,
+}
+
+impl<'a> Audit<'a> {
+    /// Removes `keys` from the note.
+    pub(crate) fn new(settings: &'a Settings, note: Option<&str>, keys: &[String]) -> Self {
+        let note = note.map(|note| keys.iter().fold(note.to_owned(), |note, key| without_key(&note, key)));
+        Self { settings, operator: operator_name(&Process), note }
+    }
+
+    pub(crate) async fn begin(&self, operation: &str, subject: &str) -> Entry {
+        self.write(self.start(operation, subject)).await
+    }
+
+    pub(crate) async fn begin_prune(&self, table: &TableName, request: Request<'_>) -> Entry {
+        self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
+    }
+
+    /// Adds a round of `[retention]` to the entry of this day. The relay has already warned about a missing table.
+    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, rows: u64) {
+        let add = async {
+            let sql = connect(self.settings.source().connection()).await?;
+            if !SupportTable::History.is_usable(&sql).await? {
+                return Ok(());
+            }
+            let subject = prune_subject(table, request);
+            history::add_to_today(&sql, self.prune_start("retention", &subject, request), rows).await
+        };
+        if rows > 0
+            && let Err(error) = add.await
+        {
+            crate::telemetry::events::warning(&not_recorded().cause(chain(&error)).to_string());
+        }
+    }
+
+    fn start<'s>(&'s self, operation: &'s str, subject: &'s str) -> Start<'s> {
+        let relay = self.settings.name();
+        Start { relay, operation, subject, note: self.note.as_deref(), operator: &self.operator, pruned_before: None }
+    }
+
+    fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
+        Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
+    }
+
+    async fn write(&self, start: Start<'_>) -> Entry {
+        let write = async {
+            let sql = connect(self.settings.source().connection()).await?;
+            if SupportTable::History.is_usable(&sql).await? {
+                return history::begin(&sql, start).await.map(Ok);
+            }
+            Ok(Err(not_recorded().cause("the table is missing or not writable").hint(support::remedy(&sql).await?)))
+        };
+        let written = write.await.unwrap_or_else(|error| Err(not_recorded().cause(chain(&error))));
+        Entry::of(self.settings, written.inspect_err(output::warning).ok())
+    }
+}
+
+impl Entry {
+    pub(crate) fn of(settings: &Settings, id: Option<i64>) -> Self {
+        Self { connection: settings.source().connection().clone(), id }
+    }
+
+    /// Records that the operation has succeeded for this many events.
+    pub(crate) async fn finish(&self, events: u64) {
+        self.end(events, true).await;
+    }
+
+    /// Records the number of events of an operation that may have failed.
+    pub(crate) async fn end(&self, events: u64, is_finished: bool) {
+        let Some(id) = self.id else { return };
+        let update = async { history::update(&connect(&self.connection).await?, id, events, None, is_finished).await };
+        if let Err(error) = update.await {
+            let what = format!("entry {id} of walpost.history lacks the result of this operation");
+            output::warning(&Diagnostic::new(codes::HISTORY_NOT_RECORDED, what).cause(chain(&error)));
+        }
+    }
+}
+
+/// Opens a session for the audit trail. The operation's own may be inside a transaction, or may have failed.
+pub(crate) async fn connect(connection: &ConnectionSettings) -> Result<sql::Session, PostgresError> {
+    sql::Session::connect(connection, STATEMENT_TIMEOUT).await
+}
+
+/// Returns the time before which a recorded prune may have removed rows of a table.
+pub(crate) async fn pruned_before(sql: &sql::Session, table: &TableName) -> Result<Option<Timestamp>, PostgresError> {
+    if !SupportTable::History.is_usable(sql).await? {
+        return Ok(None);
+    }
+    history::pruned_before(sql, &table.to_string()).await
+}
+
+fn prune_subject(table: &TableName, request: Request<'_>) -> String {
+    let age = match request.older_than.as_secs() {
+        0 => "of any age".to_owned(),
+        seconds if seconds.is_multiple_of(86_400) => format!("older than {}d", seconds / 86_400),
+        seconds => format!("older than {seconds}s"),
+    };
+    let archived = request.archive.map(|directory| format!(", archived in {}", directory.display()));
+    format!("{table}, published rows {age}{}", archived.unwrap_or_default())
+}
+
+fn not_recorded() -> Diagnostic {
+    Diagnostic::new(codes::HISTORY_NOT_RECORDED, "cannot record this operation in walpost.history")
+}
+
+/// Replaces a key wherever it is not part of a longer word.
+fn without_key(note: &str, key: &str) -> String {
+    let mut result = String::new();
+    let mut copied = 0;
+    for (start, _) in note.match_indices(key).filter(|_| !key.is_empty()) {
+        let end = start + key.len();
+        if !note[..start].ends_with(char::is_alphanumeric) && !note[end..].starts_with(char::is_alphanumeric) {
+            result.push_str(&note[copied..start]);
+            result.push_str(HIDDEN_KEY);
+            copied = end;
+        }
+    }
+    result + &note[copied..]
+}
+
+/// Returns `user@host`, which is recorded with a mark in addition to the database role.
+pub(crate) fn operator_name(environment: &dyn Environment) -> String {
+    let user = environment
+        .variable("USER")
+        .or_else(|| environment.variable("LOGNAME"))
+        .unwrap_or_else(|| "unknown".to_owned());
+    let host =
+        environment.read(Path::new("/proc/sys/kernel/hostname")).ok().or_else(|| environment.variable("HOSTNAME"));
+    match host.as_deref().map(str::trim) {
+        Some(host) if !host.is_empty() => format!("{user}@{host}"),
+        _ => user,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::fake::Fake;
+
+    #[test]
+    fn operator_name_has_user_and_host_when_known() {
+        let host = ("/proc/sys/kernel/hostname", "db-1\n");
+        let fake = |user: Option<&str>| match user {
+            Some(user) => Fake::default().with_variable("USER", user),
+            None => Fake::default(),
+        };
+        assert_eq!(operator_name(&fake(Some("alice")).with_file(host.0, host.1)), "alice@db-1");
+        assert_eq!(operator_name(&fake(None).with_file(host.0, host.1)), "unknown@db-1");
+        assert_eq!(operator_name(&fake(Some("alice")).with_variable("HOSTNAME", "box")), "alice@box");
+        assert_eq!(operator_name(&fake(Some("alice"))), "alice");
+    }
+
+    #[test]
+    fn note_loses_the_key_only_as_a_whole_word() {
+        assert_eq!(without_key("42 asked in ticket 1420 (user 42)", "42"), "[key] asked in ticket 1420 (user [key])");
+        assert_eq!(without_key("é", ""), "é");
+    }
+}

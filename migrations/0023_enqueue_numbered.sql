@@ -1,0 +1,159 @@
+-- Adds an event to the outbox in the caller's transaction, and returns its message ID. It runs with the caller's
+-- privileges, and works in WAL mode and in poll mode.
+-- `walpost init --with-enqueue` creates it, and adapts the INSERT to the configured table and its columns.
+CREATE SCHEMA IF NOT EXISTS walpost;
+
+-- A call would be ambiguous while an earlier form exists too, so one statement replaces it.
+DO $install$
+DECLARE
+    outbox regclass := '"public"."outbox"';
+    common text := 'jsonb, integer, text, text, uuid, timestamptz, boolean';
+    old_jsonb regprocedure := to_regprocedure(format('walpost.enqueue(text, text, text, jsonb, %s)', common));
+    old_json regprocedure := to_regprocedure(format('walpost.enqueue(bpchar, text, text, json, %s, bool)', common));
+    new_jsonb text := format('walpost.enqueue(text, text, text, jsonb, %s, bool, bool)', common);
+    new_json text := format('walpost.enqueue(bpchar, text, text, json, %s, bool, bool)', common);
+    is_first boolean := to_regprocedure(new_jsonb) IS NULL;
+    form record;
+    privilege record;
+    setting text;
+BEGIN
+
+-- The last number of each aggregate. It belongs to the function, so that numbers continue if the outbox is replaced.
+IF to_regclass('walpost.sequence') IS NULL THEN
+    CREATE TABLE walpost.sequence (
+        function_name  text COLLATE "C" NOT NULL,
+        aggregate_type text COLLATE "C" NOT NULL,
+        aggregate_id   text COLLATE "C" NOT NULL,
+        last_sequence  bigint           NOT NULL,
+        CONSTRAINT sequence_pkey PRIMARY KEY (function_name, aggregate_type, aggregate_id)
+    );
+    COMMENT ON TABLE walpost.sequence IS 'Format 1. Deleting a row makes the events of its aggregate start at 1 again.';
+END IF;
+
+-- The outbox's writers may number events.
+FOR privilege IN
+    SELECT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
+    FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner)))
+    WHERE oid = outbox AND privilege_type = 'INSERT'
+      AND has_table_privilege('walpost.sequence', 'UPDATE WITH GRANT OPTION')
+LOOP
+    EXECUTE format('GRANT SELECT, INSERT, UPDATE ON walpost.sequence TO %s', privilege.role);
+END LOOP;
+
+CREATE OR REPLACE FUNCTION walpost.enqueue(
+    aggregate_type text,
+    aggregate_id   text,
+    event_type     text,
+    payload        jsonb,
+    headers        jsonb       DEFAULT NULL,
+    schema_version integer     DEFAULT NULL,
+    correlation_id text        DEFAULT NULL,
+    causation_id   text        DEFAULT NULL,
+    message_id     uuid        DEFAULT NULL,
+    -- Poll mode publishes the event no earlier than this. WAL mode ignores it.
+    not_before     timestamptz DEFAULT NULL,
+    -- Waits for other transactions that locked this key, so that the key's rows get their IDs in commit order.
+    lock_key       boolean     DEFAULT false,
+    -- Allows the payload NULL.
+    is_tombstone   boolean     DEFAULT false,
+    -- Gives the aggregate's events the header `sequence`: 1, 2, 3 in commit order.
+    numbered       boolean     DEFAULT false
+) RETURNS uuid LANGUAGE plpgsql AS $enqueue$
+DECLARE
+    -- Kafka's clients accept 1,000,000 bytes by default. Change the limit with SET walpost.max_event_bytes.
+    max_bytes bigint := coalesce(nullif(current_setting('walpost.max_event_bytes', true), '')::bigint, 990000);
+    bytes bigint := octet_length(concat(aggregate_id, event_type, payload, headers, correlation_id, causation_id));
+    missing text := CASE
+        WHEN coalesce(aggregate_type, '') = '' THEN 'aggregate_type'
+        WHEN coalesce(aggregate_id, '') = '' THEN 'aggregate_id'
+        WHEN coalesce(event_type, '') = '' THEN 'event_type'
+        WHEN payload IS NULL AND is_tombstone IS NOT TRUE THEN 'payload'
+    END;
+    number bigint;
+BEGIN
+    IF missing IS NOT NULL THEN
+        RAISE not_null_violation USING MESSAGE = format('walpost.enqueue: %s must not be NULL or empty', missing);
+    ELSIF is_tombstone AND payload IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a tombstone must have the payload NULL';
+    ELSIF jsonb_typeof(headers) <> 'object' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers must be a JSON object';
+    ELSIF NOT isfinite(not_before) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: not_before must be a finite time';
+    ELSIF numbered AND not_before IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: a numbered event cannot have not_before',
+            DETAIL = 'Later events of its aggregate would overtake it.';
+    ELSIF numbered AND headers ? 'sequence' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: headers of a numbered event has a sequence',
+            HINT = 'Remove it with headers - ''sequence''.';
+    ELSIF bytes > max_bytes THEN
+        RAISE program_limit_exceeded USING
+            MESSAGE = format('walpost.enqueue: the event has %s bytes, but the limit is %s', bytes, max_bytes),
+            HINT = 'Send a reference to the data, or raise walpost.max_event_bytes and the limits of Kafka.';
+    END IF;
+    IF lock_key THEN
+        PERFORM pg_advisory_xact_lock(hashtext(aggregate_type), hashtext(aggregate_id));
+    END IF;
+    IF numbered THEN
+        -- The row lock lasts until the commit, and a rollback returns the number.
+        INSERT INTO walpost.sequence AS counter VALUES ('walpost.enqueue', aggregate_type, aggregate_id, 1)
+        ON CONFLICT ON CONSTRAINT sequence_pkey DO UPDATE SET last_sequence = counter.last_sequence + 1
+        RETURNING counter.last_sequence INTO number;
+        headers := coalesce(headers, '{}') || jsonb_build_object('sequence', number);
+    END IF;
+    -- A UUID of version 7, which keeps new entries of the unique index together.
+    message_id := coalesce(message_id, (lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0')
+        || '7' || right(gen_random_uuid()::text, 21))::uuid);
+    -- The insert:
+    INSERT INTO "public"."outbox" (aggregate_type, aggregate_id, event_type, payload, headers, schema_version,
+        correlation_id, causation_id, message_id, next_attempt_at)
+    VALUES (aggregate_type, aggregate_id, event_type, payload, headers, coalesce(schema_version, 1),
+        correlation_id, causation_id, message_id, not_before);
+    RETURN message_id;
+END
+$enqueue$;
+
+-- Each new form takes the owner, the privileges and the settings of the one that it replaces.
+FOR form IN
+    SELECT new_form, proowner, prosecdef, proconfig, coalesce(proacl, acldefault('f', proowner)) AS acl
+    FROM (VALUES (to_regprocedure(new_jsonb), old_jsonb), (to_regprocedure(new_json), coalesce(old_json, old_jsonb)))
+        AS forms (new_form, old_form)
+    JOIN pg_proc ON oid = old_form
+    WHERE is_first AND new_form IS NOT NULL
+LOOP
+    EXECUTE format('ALTER FUNCTION %s OWNER TO %s', form.new_form, form.proowner::regrole);
+    FOR privilege IN
+        SELECT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role
+        FROM pg_proc, aclexplode(coalesce(proacl, acldefault('f', proowner))) WHERE oid = form.new_form
+    LOOP
+        EXECUTE format('REVOKE ALL ON FUNCTION %s FROM %s', form.new_form, privilege.role);
+    END LOOP;
+    FOR privilege IN
+        SELECT coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') AS role, is_grantable FROM aclexplode(form.acl)
+    LOOP
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s %s', form.new_form, privilege.role,
+            CASE WHEN privilege.is_grantable THEN 'WITH GRANT OPTION' END);
+    END LOOP;
+    IF form.prosecdef THEN
+        EXECUTE format('ALTER FUNCTION %s SECURITY DEFINER', form.new_form);
+    END IF;
+    FOREACH setting IN ARRAY coalesce(form.proconfig, '{}') LOOP
+        DECLARE
+            name text := split_part(setting, '=', 1);
+            before text := current_setting(name, true);
+        BEGIN
+            PERFORM set_config(name, substr(setting, length(name) + 2), true);
+            EXECUTE pg_catalog.format('ALTER FUNCTION %s SET %I FROM CURRENT', form.new_form, name);
+            PERFORM pg_catalog.set_config(name, before, true);
+        END;
+    END LOOP;
+END LOOP;
+
+IF old_jsonb IS NOT NULL THEN
+    EXECUTE format('DROP FUNCTION %s', old_jsonb);
+END IF;
+IF old_json IS NOT NULL AND to_regprocedure(new_json) IS NOT NULL THEN
+    EXECUTE format('DROP FUNCTION %s', old_json);
+END IF;
+
+END
+$install$;

@@ -1,0 +1,52 @@
+//! `tail`, `replay` and the audit trail in poll mode, through a pooler.
+
+use walpost_testkit::relay::{Config, toml_string};
+use walpost_testkit::servers::{PgBouncer, Scratch, shared_postgres};
+
+use super::{Polling, number_of};
+use crate::rig::LIMIT;
+
+#[test]
+fn tail_shows_late_commits_and_marks_nothing() {
+    let mut rig = Polling::ready("poll_tail");
+    rig.sql("DELETE FROM walpost.destination");
+    rig.configure(Config::stdout);
+    rig.write(1, 4, 1);
+    rig.sql("CREATE TABLE late AS SELECT * FROM outbox WHERE id = 2; DELETE FROM outbox WHERE id = 2");
+    let tail = rig.walpost.begin(&["tail", "--last", "2", "--type", "Changed"]).unwrap();
+    tail.wait_for_log("[tail_may_miss_rows]", LIMIT).unwrap();
+    rig.sql("SELECT walpost.enqueue('order', 'k', 'Other', '0')");
+    rig.write(5, 5, 1);
+    tail.wait_for_output(3, LIMIT).unwrap();
+    rig.sql("INSERT INTO outbox TABLE late");
+    assert_eq!(tail.wait_for_output(4, LIMIT).unwrap().iter().map(number_of).collect::<Vec<_>>(), [3, 4, 5, 2]);
+    let relay = rig.start_polling();
+    relay.wait_for_output(6, LIMIT).unwrap();
+    let published = relay.stop(LIMIT).unwrap().output;
+    for line in tail.kill9().unwrap().output.lines() {
+        assert!(published.contains(line), "{line}\n{published}");
+    }
+}
+
+#[test]
+fn replays_sent_rows_from_the_table_and_the_archive() {
+    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    let mut rig = Polling::ready("poll_replay");
+    let url = pooler.url(rig.database.name());
+    rig.set("source", "url", &toml_string(&url));
+    let call = |line: &str| rig.call(&line.split(' ').collect::<Vec<_>>());
+    rig.write(1, 6, 1);
+    rig.sql("UPDATE outbox SET status = 'sent' WHERE id IN (2, 3); UPDATE outbox SET status = 'sent' WHERE id = 1");
+    rig.sql("UPDATE outbox SET status = 'dead' WHERE id IN (4, 5)");
+    call("replay --since 1h --yes").assert_said(0, &["ordered by id", "1 row: not published", "2 rows: dead-lettered"]);
+    assert_eq!(call("tail --last 9 --no-follow").records().unwrap().len(), 6);
+    let directory = Scratch::new("archive").unwrap();
+    let archive = format!("--yes --archive {}", directory.path().display());
+    call(&format!("prune --older-than published {archive}")).assert_success();
+    call(&format!("replay --since 1h {archive}")).assert_success();
+    assert_eq!(rig.numbers(), [1, 2, 3, 1, 2, 3]);
+    call("dlq drop 4 --yes").assert_success();
+    call("dlq erase --key k0 --yes").assert_success();
+    let entries = ["replay, 3 events", "prune, 3 events", "dlq drop, 1 event", "dead letters 5, key [key]"];
+    call("history").assert_said(0, &entries);
+}
