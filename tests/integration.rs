@@ -31,6 +31,7 @@ mod import;
 mod input;
 mod json_fields;
 mod kafka_client;
+mod languages;
 mod layout;
 mod limits;
 mod neighbours;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::account::is_root;
-use super::jars::{APICURIO, DEBEZIUM, KAFKA, NAMASTACK, services_folder};
+use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK, services_folder};
 use super::process::run;
 use super::scratch::create_dir;
 use super::{Error, Result};
@@ -50,6 +50,8 @@ pub enum Need {
     PgBouncer,
     /// namastack outbox, and a JDK to compile an application for it.
     Namastack,
+    /// A JDK, Maven and Checkstyle, for the Java example.
+    Java,
 }
 
 /// Installs any missing packages and jars.
@@ -64,6 +66,7 @@ pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
         (Need::Debezium, &DEBEZIUM),
         (Need::Namastack, &NAMASTACK),
         (Need::Apicurio, &APICURIO),
+        (Need::Java, &CHECKSTYLE),
     ];
     for (need, jars) in programs {
         if needs.contains(&need) && !jars.are_downloaded() {
@@ -217,9 +220,9 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(pgbouncer_program().is_file() || is_program("pgbouncer"), "pgbouncer");
                 require(is_program("setpriv"), "util-linux");
             }
-            Need::Namastack => {
+            Need::Namastack | Need::Java => {
                 require(is_program("javac") && is_program("jar"), "openjdk-17-jdk-headless");
-                require(NAMASTACK.are_downloaded() || is_program("mvn"), "maven");
+                require(is_program("mvn"), "maven");
             }
             Need::Debezium | Need::Apicurio => {
                 let jars = if *need == Need::Debezium { &DEBEZIUM } else { &APICURIO };

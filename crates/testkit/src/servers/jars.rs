@@ -64,6 +64,14 @@ pub(super) const APICURIO: Jars = Jars {
     artifacts: &["io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all"],
 };
 
+/// Checkstyle, in a version that runs on Java 17.
+pub(super) const CHECKSTYLE: Jars = Jars {
+    name: "checkstyle",
+    version: "12.3.1",
+    size: "18 MB",
+    artifacts: &["com.puppycrawl.tools:checkstyle:12.3.1"],
+};
+
 /// The log4j settings that all Java servers start with, which send the log to stdout.
 pub(super) const LOGGING_TO_CONSOLE: &str = "\
 status = error

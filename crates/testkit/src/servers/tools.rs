@@ -62,6 +62,8 @@ impl Tool {
     /// Python with OpenTelemetry's protobuf definitions.
     pub const OTLP_PYTHON: Self =
         Self { program: "python", ..Self::new(Source::PyPi("1.38.0"), "opentelemetry-proto") };
+    pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
+    pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };
 
     const fn new(source: Source, package: &'static str) -> Self {
         Self { source, package, program: package, also: &[] }

@@ -1,0 +1,255 @@
+//! Installs, lints and builds the examples in other languages.
+//!
+//! All work happens in a copy under [`services_folder`], because the release packages include the `examples` directory.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::install::install_dependencies;
+use super::jars::CHECKSTYLE;
+use super::process::run;
+use super::scratch::{create_dir, write_file};
+use super::{Error, Need, Result, Tool, dependent, services_folder};
+
+/// The language of an example.
+#[derive(Clone, Copy, Debug)]
+pub enum Language {
+    /// `examples/java`
+    Java,
+    /// `examples/python`
+    Python,
+    /// `examples/go`
+    Go,
+    /// `examples/typescript`
+    TypeScript,
+}
+
+/// One of the two programs of an example.
+#[derive(Clone, Copy, Debug)]
+pub enum Program {
+    /// Writes one order and its event.
+    Writer,
+    /// Reserves stock until it fails or is killed.
+    Consumer,
+}
+
+/// The files and commands of one example. `install`, `lint` and `build` are shell commands.
+#[derive(Debug)]
+struct Recipe {
+    directory: &'static str,
+    /// The files that pin the dependencies.
+    manifests: &'static [&'static str],
+    sources: &'static [&'static str],
+    install: &'static [&'static str],
+    lint: &'static [&'static str],
+    build: &'static [&'static str],
+    writer: &'static [&'static str],
+    consumer: &'static [&'static str],
+}
+
+const JAVA: Recipe = Recipe {
+    directory: "java",
+    manifests: &["pom.xml"],
+    sources: &["src"],
+    install: &["rm -rf target", "mvn --batch-mode --quiet dependency:copy-dependencies"],
+    lint: &[
+        "javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp 'target/dependency/*' -d target/lint \
+         src/main/java/example/*.java",
+        "java -XX:TieredStopAtLevel=1 -Dorg.checkstyle.google.severity=error -cp \"$CHECKSTYLE\" \
+         com.puppycrawl.tools.checkstyle.Main -c /google_checks.xml src",
+    ],
+    build: &["mvn --batch-mode --quiet compile"],
+    writer: &["java", "-cp", "target/classes:target/dependency/*", "example.Writer"],
+    consumer: &["java", "-cp", "target/classes:target/dependency/*", "example.Consumer"],
+};
+
+const PYTHON: Recipe = Recipe {
+    directory: "python",
+    manifests: &["requirements.txt", "requirements-dev.txt"],
+    sources: &["pyproject.toml", "writer.py", "consumer.py"],
+    install: &["python3 -m venv --clear .venv", ".venv/bin/pip install --quiet --no-compile -r requirements-dev.txt"],
+    lint: &["\"$RUFF\" check *.py", "\"$RUFF\" format --diff *.py", ".venv/bin/mypy *.py"],
+    build: &[],
+    writer: &[".venv/bin/python", "writer.py"],
+    consumer: &[".venv/bin/python", "consumer.py"],
+};
+
+const GO: Recipe = Recipe {
+    directory: "go",
+    manifests: &["go.mod", "go.sum"],
+    sources: &["writer", "consumer"],
+    install: &["go mod download"],
+    // `go vet` compiles every dependency. That is faster without optimization and debug information.
+    lint: &["gofmt -d .", "CGO_ENABLED=0 go vet -gcflags='all=-N -l -dwarf=false' ./..."],
+    build: &["CGO_ENABLED=0 go build -gcflags='all=-N -l -dwarf=false' -buildvcs=false -o bin/ ./..."],
+    writer: &["bin/writer"],
+    consumer: &["bin/consumer"],
+};
+
+const TYPESCRIPT: Recipe = Recipe {
+    directory: "typescript",
+    manifests: &["package.json", "package-lock.json"],
+    sources: &["tsconfig.json", "eslint.config.js", "src"],
+    install: &["npm ci --ignore-scripts --no-audit"],
+    lint: &["npm run build -- --noEmit", "npm run lint"],
+    build: &["npm run build"],
+    writer: &["node", "dist/writer.js"],
+    consumer: &["node", "dist/consumer.js"],
+};
+
+impl Language {
+    fn recipe(self) -> &'static Recipe {
+        match self {
+            Self::Java => &JAVA,
+            Self::Python => &PYTHON,
+            Self::Go => &GO,
+            Self::TypeScript => &TYPESCRIPT,
+        }
+    }
+
+    /// Installs any missing tools, and returns the environment variable through which the recipe finds them.
+    fn install_tools(self) -> Result<(&'static str, OsString)> {
+        match self {
+            Self::Java => {
+                install_dependencies(&[Need::Java])?;
+                Ok(("CHECKSTYLE", CHECKSTYLE.class_path()?.into()))
+            }
+            Self::Python => {
+                install_dependencies(&[Need::Python])?;
+                Ok(("RUFF", Tool::RUFF.path()?.into()))
+            }
+            Self::Go => Ok(("PATH", path_with(Tool::GO, "go version", (1, 26))?)),
+            Self::TypeScript => Ok(("PATH", path_with(Tool::NODE, "node --version && npm --version", (20, 19))?)),
+        }
+    }
+}
+
+/// A current copy of an example, with its dependencies. Other tests of the same example wait until it is dropped.
+#[derive(Debug)]
+pub struct Example {
+    recipe: &'static Recipe,
+    directory: PathBuf,
+    variable: (&'static str, OsString),
+    _lock: File,
+}
+
+impl Example {
+    /// Copies an example, and installs its tools and dependencies if necessary.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the installation does. A missing or outdated Go or Node.js needs `micromamba` on the `PATH`.
+    pub fn install(language: Language) -> Result<Self> {
+        let recipe = language.recipe();
+        let variable = language.install_tools()?;
+        let directory = services_folder().join(format!("example-{}", recipe.directory));
+        create_dir(&directory)?;
+        let lock = File::create(directory.join("lock")).map_err(Error::io("create the example's lock file"))?;
+        lock.lock().map_err(Error::io("lock the example"))?;
+        let example = Self { recipe, directory, variable, _lock: lock };
+        example.copy_files()?;
+        example.update_dependencies()?;
+        Ok(example)
+    }
+
+    /// Runs the linters and the type checker.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Command`] with the findings.
+    pub fn lint(&self) -> Result<()> {
+        self.run_scripts(self.recipe.lint)
+    }
+
+    /// Builds both programs.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Command`] with the compiler's output.
+    pub fn build(&self) -> Result<()> {
+        self.run_scripts(self.recipe.build)
+    }
+
+    /// Returns the command for a built program. Start it with [`spawn_dependent`](super::spawn_dependent).
+    #[must_use]
+    pub fn command(&self, program: Program) -> Command {
+        let words = match program {
+            Program::Writer => self.recipe.writer,
+            Program::Consumer => self.recipe.consumer,
+        };
+        self.prepare(dependent(words[0]), &words[1..])
+    }
+
+    fn copy_files(&self) -> Result<()> {
+        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(self.recipe.directory);
+        for name in self.recipe.manifests.iter().chain(self.recipe.sources) {
+            run(self.prepare(Command::new("rm"), &["-rf", name]), "rm")?;
+            let mut copy = Command::new("cp");
+            copy.arg("-R").arg(original.join(name)).arg(&self.directory);
+            run(copy, "cp")?;
+        }
+        Ok(())
+    }
+
+    fn update_dependencies(&self) -> Result<()> {
+        let manifests = run(self.prepare(Command::new("cat"), self.recipe.manifests), "cat")?;
+        // Holds the manifests of the last complete installation.
+        let marker = self.directory.join("installed");
+        if fs::read_to_string(&marker).is_ok_and(|installed| installed == manifests) {
+            return Ok(());
+        }
+        eprintln!("installing the dependencies of examples/{}", self.recipe.directory);
+        write_file(&marker, "")?;
+        self.run_scripts(self.recipe.install)?;
+        write_file(&marker, &manifests)
+    }
+
+    fn run_scripts(&self, scripts: &[&str]) -> Result<()> {
+        for script in scripts {
+            // Some tools print their findings to stdout, and only a summary to stderr.
+            let merged = format!("{script} 2>&1");
+            run(self.prepare(Command::new("sh"), &["-c", &merged]), script)?;
+        }
+        Ok(())
+    }
+
+    fn prepare(&self, mut command: Command, arguments: &[&str]) -> Command {
+        let (name, value) = &self.variable;
+        command.args(arguments).current_dir(&self.directory).env(name, value);
+        command
+    }
+}
+
+/// Returns a `PATH` with a toolchain: the system's if `version_script` prints at least `minimum`, or else `tool`.
+fn path_with(tool: Tool, version_script: &str, minimum: (u32, u32)) -> Result<OsString> {
+    let system_path = std::env::var_os("PATH").unwrap_or_default();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", version_script]);
+    let output = run(shell, version_script).unwrap_or_default();
+    if parse_version(&output).is_some_and(|version| version >= minimum) {
+        return Ok(system_path);
+    }
+    let mut directory = tool.path()?;
+    directory.pop();
+    Ok([directory.into_os_string(), system_path].join(OsStr::new(":")))
+}
+
+/// Returns the first two numbers of a text, as the major and minor version.
+fn parse_version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.split(|ch: char| !ch.is_ascii_digit()).filter_map(|digits| digits.parse().ok());
+    Some((numbers.next()?, numbers.next()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_toolchain_versions() {
+        assert_eq!(parse_version("go version go1.26.3 linux/amd64"), Some((1, 26)));
+        assert_eq!(parse_version("v20.19.4\n10.8.2"), Some((20, 19)));
+        assert_eq!(parse_version(""), None);
+    }
+}
