@@ -61,3 +61,4 @@ mod trial;
 mod tutorial;
 mod values;
 mod wording;
+mod writing;
