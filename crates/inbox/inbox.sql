@@ -164,5 +164,93 @@ BEGIN
 END
 $prune$;
 
+-- Records the time since an event occurred. Call it after the work, in the transaction in which `receive` returned
+-- 'first'. It ignores any other message, so a duplicate does not count.
+CREATE OR REPLACE FUNCTION walpost_inbox.record_latency(consumer text, message_id text, occurred_at timestamptz)
+RETURNS void LANGUAGE plpgsql
+SET enable_seqscan = off SET enable_sort = off AS $record_latency$
+#variable_conflict use_variable
+DECLARE
+    id text := coalesce(substring(message_id FROM '^"([^"\\]*)"$'), message_id);
+    problem text := CASE
+        WHEN coalesce(octet_length(consumer), 0) NOT BETWEEN 1 AND 200 THEN 'consumer must have 1 to 200 bytes'
+        WHEN coalesce(octet_length(id), 0) NOT BETWEEN 1 AND 2000 THEN 'message_id must have 1 to 2000 bytes'
+        WHEN isfinite(occurred_at) IS NOT TRUE THEN 'occurred_at must be a finite time'
+    END;
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE SQLSTATE 'WP001' USING MESSAGE = '[inbox_input_invalid] cannot record the latency: ' || problem;
+    END IF;
+    -- The writer's clock may be ahead of this server's.
+    UPDATE walpost_inbox.message SET latency = greatest(clock_timestamp() - occurred_at, '0')
+    WHERE ctid = (
+        -- The range and the order force the primary key. With an equality, a plan made for a small table can use
+        -- message_by_age, and read all of the consumer's IDs in each call.
+        SELECT m.ctid FROM walpost_inbox.message AS m
+        WHERE m.consumer = consumer AND m.message_id BETWEEN id AND id AND m.received_at = now()
+        ORDER BY m.message_id
+    );
+END
+$record_latency$;
+
+-- Reports the latencies of the messages that a consumer received in the last `period`. If it recorded none, the count
+-- is 0 and the other columns are NULL.
+CREATE OR REPLACE FUNCTION walpost_inbox.latency(consumer text, period interval)
+RETURNS TABLE (count bigint, p50 interval, p95 interval, p99 interval, max interval)
+LANGUAGE plpgsql STABLE AS $latency$
+#variable_conflict use_variable
+DECLARE
+    problem text := CASE
+        WHEN coalesce(octet_length(consumer), 0) NOT BETWEEN 1 AND 200 THEN 'consumer must have 1 to 200 bytes'
+        WHEN coalesce(period, '0') NOT BETWEEN '1 microsecond' AND '1000 years'
+            THEN 'period must be positive and at most 1000 years'
+    END;
+BEGIN
+    IF problem IS NOT NULL THEN
+        RAISE SQLSTATE 'WP001' USING MESSAGE = '[inbox_input_invalid] cannot report the latency: ' || problem;
+    END IF;
+    RETURN QUERY
+    SELECT count(m.latency),
+        percentile_disc(0.50) WITHIN GROUP (ORDER BY m.latency),
+        percentile_disc(0.95) WITHIN GROUP (ORDER BY m.latency),
+        percentile_disc(0.99) WITHIN GROUP (ORDER BY m.latency),
+        max(m.latency)
+    FROM walpost_inbox.message AS m
+    WHERE m.consumer = consumer AND m.received_at >= now() - period;
+END
+$latency$;
+
+-- The latency column is an optional part of format 1, so an older inbox.sql still installs, and its functions still
+-- work. Adding it rewrites no rows, but locks the table until the commit, so this step is the last.
+IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'walpost_inbox.message'::regclass AND attname = 'latency') THEN
+    DECLARE
+        max_attempts CONSTANT integer := 20;
+        caller_timeout CONSTANT text := current_setting('lock_timeout');
+    BEGIN
+        -- Autovacuum yields only to a session that has waited for deadlock_timeout. This lock blocks no consumer.
+        SET LOCAL lock_timeout = '20s';
+        LOCK TABLE walpost_inbox.message IN SHARE UPDATE EXCLUSIVE MODE;
+
+        -- Consumers queue behind a waiting ALTER TABLE, so each attempt is short.
+        SET LOCAL lock_timeout = '500ms';
+        FOR attempt IN 1..max_attempts LOOP
+            BEGIN
+                ALTER TABLE walpost_inbox.message ADD COLUMN IF NOT EXISTS latency interval;
+                EXIT;
+            EXCEPTION WHEN lock_not_available THEN
+                IF attempt = max_attempts THEN
+                    RAISE;
+                END IF;
+                PERFORM pg_sleep(0.5);
+            END;
+        END LOOP;
+        PERFORM set_config('lock_timeout', caller_timeout, true);
+    EXCEPTION WHEN lock_not_available THEN
+        RAISE lock_not_available USING MESSAGE =
+            'cannot add the column latency to walpost_inbox.message: other transactions kept the table locked; '
+            'wait for long transactions and backups to end, and install the inbox again';
+    END;
+END IF;
+
 END
 $install$;

@@ -11,6 +11,8 @@
 //! The features `tokio-postgres` and `sqlx` each add a module with `install`, `receive` and `prune`. Both call the SQL
 //! functions in [`SCHEMA`], which make all decisions. Both work through PgBouncer in transaction mode.
 //!
+//! Each module also has `record_latency` and `latency`, which measure a consumer's [`Latency`].
+//!
 //! The feature `decrypt` adds a `Keyring`, which decrypts the values that the relay's redaction rules encrypted.
 //!
 //! # Concurrency
@@ -27,6 +29,7 @@ mod error;
 mod inbox;
 #[cfg(feature = "decrypt")]
 mod keyring;
+mod latency;
 mod message;
 #[cfg(feature = "sqlx")]
 pub mod sqlx;
@@ -40,6 +43,7 @@ pub use error::{Error, ErrorKind};
 pub use inbox::{Delivery, Inbox, OnGap, OnUnknownVersion};
 #[cfg(feature = "decrypt")]
 pub use keyring::Keyring;
+pub use latency::Latency;
 pub use message::Message;
 
 /// The SQL statement that creates the schema `walpost_inbox`, with its tables and functions. It is idempotent.

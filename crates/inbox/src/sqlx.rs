@@ -1,17 +1,18 @@
 //! The inbox for sqlx. It uses only unnamed statements, which PgBouncer supports in transaction mode.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use sqlx::{Connection as _, Executor as _, PgConnection, PgTransaction};
+use sqlx::{Connection as _, Executor as _, PgConnection, PgTransaction, Row as _};
 
-use crate::statements::{Arguments, PRUNE, RECEIVE, delivery};
-use crate::{Delivery, Error, Inbox, Message, SCHEMA};
+use crate::statements::{Arguments, LATENCY, PRUNE, RECEIVE, RECORD_LATENCY, delivery, epoch_seconds, read_latency};
+use crate::{Delivery, Error, Inbox, Latency, Message, SCHEMA};
 
 /// Creates the inbox, or updates its functions. Several instances may call this at the same time.
 ///
 /// # Errors
 ///
-/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format.
+/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format. An upgrade that
+/// adds a column also fails if other transactions keep the table locked for 20 seconds.
 pub async fn install(connection: &mut PgConnection) -> Result<(), Error> {
     connection.execute(sqlx::raw_sql(SCHEMA)).await.map(drop).map_err(wrap)
 }
@@ -62,6 +63,41 @@ pub async fn prune(connection: &mut PgConnection, inbox: &Inbox, older_than: Dur
             return Ok(total);
         }
     }
+}
+
+/// Records the time since the message's event occurred. Call this after the work, in the transaction in which
+/// [`receive`] returned [`Delivery::First`]. It ignores any other message. A time in the future counts as zero latency.
+///
+/// # Errors
+///
+/// See [`ErrorKind`](crate::ErrorKind). An error from the server aborts the transaction.
+pub async fn record_latency(
+    transaction: &mut PgTransaction<'_>,
+    inbox: &Inbox,
+    message: &Message,
+    occurred_at: SystemTime,
+) -> Result<(), Error> {
+    let query = sqlx::query(RECORD_LATENCY)
+        .persistent(false)
+        .bind(&inbox.consumer)
+        .bind(message.id())
+        .bind(epoch_seconds(occurred_at));
+    query.execute(&mut **transaction).await.map(drop).map_err(wrap)
+}
+
+/// Reports the latency of the messages that the consumer received in the last `period`, or `None` if it recorded none.
+///
+/// # Errors
+///
+/// Fails if `period` is zero or above 1000 years, or the query fails.
+pub async fn latency(connection: &mut PgConnection, inbox: &Inbox, period: Duration) -> Result<Option<Latency>, Error> {
+    // As in `prune`, the transaction keeps both round trips on one server connection.
+    let mut transaction = connection.begin().await.map_err(wrap)?;
+    let query = sqlx::query(LATENCY).persistent(false).bind(&inbox.consumer).bind(period.as_secs_f64());
+    let row = query.fetch_optional(&mut *transaction).await.map_err(wrap)?;
+    transaction.commit().await.map_err(wrap)?;
+    let Some(row) = row else { return Ok(None) };
+    read_latency(|name| row.try_get(name)).map(Some).map_err(wrap)
 }
 
 fn wrap(error: sqlx::Error) -> Error {

@@ -1,18 +1,19 @@
 //! The inbox for tokio-postgres. It uses only unnamed statements, which PgBouncer supports in transaction mode.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Transaction};
 
-use crate::statements::{Arguments, PRUNE, RECEIVE, delivery};
-use crate::{Delivery, Error, Inbox, Message, SCHEMA};
+use crate::statements::{Arguments, LATENCY, PRUNE, RECEIVE, RECORD_LATENCY, delivery, epoch_seconds, read_latency};
+use crate::{Delivery, Error, Inbox, Latency, Message, SCHEMA};
 
 /// Creates the inbox, or updates its functions. Several instances may call this at the same time.
 ///
 /// # Errors
 ///
-/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format.
+/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format. An upgrade that
+/// adds a column also fails if other transactions keep the table locked for 20 seconds.
 pub async fn install(client: &Client) -> Result<(), Error> {
     client.batch_execute(SCHEMA).await.map_err(wrap)
 }
@@ -58,6 +59,37 @@ pub async fn prune(client: &Client, inbox: &Inbox, older_than: Duration) -> Resu
             return Ok(total);
         }
     }
+}
+
+/// Records the time since the message's event occurred. Call this after the work, in the transaction in which
+/// [`receive`] returned [`Delivery::First`]. It ignores any other message. A time in the future counts as zero latency.
+///
+/// # Errors
+///
+/// See [`ErrorKind`](crate::ErrorKind). An error from the server aborts the transaction.
+pub async fn record_latency(
+    transaction: &Transaction<'_>,
+    inbox: &Inbox,
+    message: &Message,
+    occurred_at: SystemTime,
+) -> Result<(), Error> {
+    let seconds = epoch_seconds(occurred_at);
+    let parameters: [(&(dyn ToSql + Sync), Type); 3] =
+        [(&inbox.consumer, Type::TEXT), (&message.id(), Type::TEXT), (&seconds, Type::FLOAT8)];
+    transaction.query_typed_one(RECORD_LATENCY, &parameters).await.map(drop).map_err(wrap)
+}
+
+/// Reports the latency of the messages that the consumer received in the last `period`, or `None` if it recorded none.
+///
+/// # Errors
+///
+/// Fails if `period` is zero or above 1000 years, or the query fails.
+pub async fn latency(client: &Client, inbox: &Inbox, period: Duration) -> Result<Option<Latency>, Error> {
+    let seconds = period.as_secs_f64();
+    let parameters: [(&(dyn ToSql + Sync), Type); 2] = [(&inbox.consumer, Type::TEXT), (&seconds, Type::FLOAT8)];
+    let row = client.query_typed_opt(LATENCY, &parameters).await.map_err(wrap)?;
+    let Some(row) = row else { return Ok(None) };
+    read_latency(|name| row.try_get(name)).map(Some).map_err(wrap)
 }
 
 fn wrap(error: tokio_postgres::Error) -> Error {

@@ -1,11 +1,11 @@
 //! Calls the inbox through either driver, so that each test covers both.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{Connection as _, Executor as _, PgConnection};
 use tokio_postgres::{Client, NoTls};
-use walpost_inbox::{Delivery, Error, ErrorKind, Inbox, Message, SCHEMA};
+use walpost_inbox::{Delivery, Error, ErrorKind, Inbox, Latency, Message, SCHEMA};
 use walpost_testkit::servers::{Database, shared_postgres};
 
 pub(crate) const DRIVERS: [Driver; 2] = [Driver::TokioPostgres, Driver::Sqlx];
@@ -63,6 +63,47 @@ impl Driver {
         }
     }
 
+    /// Receives a message and records its latency in one transaction, even if it is a duplicate.
+    pub(crate) async fn consume(
+        self,
+        url: &str,
+        inbox: &Inbox,
+        message: &Message,
+        occurred_at: SystemTime,
+    ) -> Delivery {
+        match self {
+            Self::TokioPostgres => {
+                let mut client = connect(url).await;
+                let transaction = client.transaction().await.unwrap();
+                let delivery = walpost_inbox::tokio_postgres::receive(&transaction, inbox, message).await.unwrap();
+                walpost_inbox::tokio_postgres::record_latency(&transaction, inbox, message, occurred_at).await.unwrap();
+                transaction.commit().await.unwrap();
+                delivery
+            }
+            Self::Sqlx => {
+                let mut connection = connect_sqlx(url).await;
+                let mut transaction = connection.begin().await.unwrap();
+                let delivery = walpost_inbox::sqlx::receive(&mut transaction, inbox, message).await.unwrap();
+                walpost_inbox::sqlx::record_latency(&mut transaction, inbox, message, occurred_at).await.unwrap();
+                transaction.commit().await.unwrap();
+                delivery
+            }
+        }
+    }
+
+    pub(crate) async fn latency(
+        self,
+        url: &str,
+        inbox: &Inbox,
+        period: Duration,
+    ) -> Result<Option<Latency>, ErrorKind> {
+        let result = match self {
+            Self::TokioPostgres => walpost_inbox::tokio_postgres::latency(&connect(url).await, inbox, period).await,
+            Self::Sqlx => walpost_inbox::sqlx::latency(&mut connect_sqlx(url).await, inbox, period).await,
+        };
+        result.map_err(|error| error.kind())
+    }
+
     pub(crate) async fn prune(self, url: &str, inbox: &Inbox, older_than: Duration) -> Result<u64, ErrorKind> {
         let result = match self {
             Self::TokioPostgres => walpost_inbox::tokio_postgres::prune(&connect(url).await, inbox, older_than).await,
@@ -118,16 +159,21 @@ pub(crate) fn event_with_version(order: &str, sequence: i64, version: i32) -> Me
 
 /// Runs `work` while another transaction has run `before`. When `work` waits for a lock, that transaction runs `after`.
 pub(crate) async fn contend<T>(url: &str, before: &str, work: impl Future<Output = T>, after: &str) -> T {
-    const WAITING: &str = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
     let holder = connect(url).await;
     holder.batch_execute(&format!("BEGIN; {before}")).await.unwrap();
     let release = async {
-        let start = Instant::now();
-        while holder.query(WAITING, &[]).await.unwrap().is_empty() {
-            assert!(start.elapsed() < Duration::from_secs(120), "nothing waited for: {before}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        wait_for_waiter(&holder, before).await;
         holder.batch_execute(after).await.unwrap();
     };
     tokio::join!(work, release).0
+}
+
+/// Waits until `holder` blocks another session. `what` names the lock in the failure message.
+pub(crate) async fn wait_for_waiter(holder: &Client, what: &str) {
+    const WAITING: &str = "SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))";
+    let start = Instant::now();
+    while holder.query(WAITING, &[]).await.unwrap().is_empty() {
+        assert!(start.elapsed() < Duration::from_secs(120), "nothing waited for: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }

@@ -6,6 +6,7 @@ mod concurrency;
 mod decrypt;
 mod driver;
 mod install;
+mod latency;
 mod plain_sql;
 mod prune;
 mod receive;

@@ -14,8 +14,12 @@ fn manual_works_with_the_documented_privileges() {
     let reservations = "CREATE TABLE reservations (order_id text); GRANT INSERT ON reservations TO PUBLIC";
     database.psql(&format!("CREATE ROLE {role}; {reservations}; {}", grants.concat())).unwrap();
     let run = || database.psql(&format!("SET ROLE {role};\n{}", calls.join("\n"))).unwrap().concat();
-    assert_eq!(run(), ["first", "first", "skipped", "0"]);
-    assert_eq!(run(), ["duplicate", "duplicate", "skipped", "0"]);
+    for delivery in ["first", "duplicate"] {
+        let cells = run();
+        assert_eq!(cells[..5], [delivery, delivery, "skipped", "0", delivery]);
+        let [.., count, _p50, _p95, _p99, _max] = cells.as_slice() else { panic!("{cells:?}") };
+        assert_eq!(count, "1");
+    }
 }
 
 #[tokio::test]
@@ -42,6 +46,13 @@ async fn rejects_invalid_arguments_by_name() {
         ("prune('c', NULL)", "older_than"),
         ("prune('c', '-1 day')", "older_than"),
         ("prune('c', '1 day', NULL)", "batch_rows"),
+        ("record_latency(NULL, 'a', now())", "consumer"),
+        ("record_latency('c', '', now())", "message_id"),
+        ("record_latency('c', 'a', NULL)", "occurred_at"),
+        ("record_latency('c', 'a', '-infinity')", "occurred_at"),
+        ("latency('', '1 day')", "consumer"),
+        ("latency('c', NULL)", "period"),
+        ("latency('c', '-1 day')", "period"),
     ];
     for (call, name) in cases {
         let error = client.batch_execute(&format!("SELECT walpost_inbox.{call}")).await.unwrap_err();
