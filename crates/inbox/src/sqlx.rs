@@ -11,8 +11,8 @@ use crate::{Delivery, Error, Inbox, Latency, Message, SCHEMA};
 ///
 /// # Errors
 ///
-/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format. An upgrade that
-/// adds a column also fails if other transactions keep the table locked for 20 seconds.
+/// Fails if the role cannot create the schema or does not own it, or if the database has a newer format. An upgrade
+/// that adds a column also fails if other transactions keep the table locked for 20 seconds.
 pub async fn install(connection: &mut PgConnection) -> Result<(), Error> {
     connection.execute(sqlx::raw_sql(SCHEMA)).await.map(drop).map_err(wrap)
 }
