@@ -251,10 +251,11 @@ fn documented_configurations_are_valid() {
             if !block.contains("[[outbox]]") {
                 config += "[[outbox]]\ntable = \"public.outbox\"\n";
             }
-            if block.contains("[sink.topic_creation]") && !block.contains("[sink.kafka]") {
+            let reconciles = block.contains("[reconcile]");
+            if (reconciles || block.contains("[sink.topic_creation]")) && !block.contains("[sink.kafka]") {
                 config += "[sink.kafka]\n\"bootstrap.servers\" = \"127.0.0.1:9092\"\n";
             }
-            if block.contains("[sink.") && !block.contains("[sink]") {
+            if (reconciles || block.contains("[sink.")) && !block.contains("[sink]") {
                 config += "[sink]\ntype = \"kafka\"\n";
             } else if !block.contains("[sink") && !is_whole {
                 config += "[sink]\ntype = \"stdout\"\n";

@@ -36,6 +36,10 @@ use crate::operations::setup::Extras;
 use crate::{commands, config, debezium, output, telemetry};
 
 const EXAMPLES: &str = "\
+Options:
+  -h, --help     Print help
+  -V, --version  Print version
+
 Examples:
   walpost config check -c walpost.toml     validate the configuration
   walpost init -c walpost.toml --dry-run   print the SQL that prepares the database

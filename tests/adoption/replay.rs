@@ -106,6 +106,9 @@ fn archive_gives_the_original_records_in_the_named_order() {
     call(&rig, "replay --since 1h").assert_said(0, &["[replay_incomplete]", "nothing to resend"]);
     let replay = format!("replay --since 1h --order-by id --yes {archive}");
     call(&rig, &replay).assert_said(0, &["resent 3 events", "[replay_null_payloads]"]);
+    let file = directory.path().read_dir().unwrap().next().unwrap().unwrap().path();
+    std::fs::copy(file, directory.path().join("public.events-20990101T000000Z-9-0.v1.jsonl.gz")).unwrap();
+    call(&rig, &replay).assert_said(2, &["[archive_mismatch]", "row count 9"]);
     rig.sql("ALTER TABLE events RENAME payload TO body");
     rig.configure(|config| config.outbox("public.events", &[("table.field.event.payload", "body")]));
     call(&rig, &replay).assert_said(2, &["[archive_mismatch]", "no column \"body\""]);
@@ -132,7 +135,7 @@ fn resumes_after_a_kill_unless_the_rows_have_changed() {
     assert_first_deliveries_count_to(&replayed(&rig), 3000);
     call(&rig, resume).assert_said(2, &["[replay_not_resumable]"]);
     rig.sql("DELETE FROM events WHERE id = 1; TRUNCATE walpost.history; INSERT INTO walpost.history TABLE interrupted");
-    call(&rig, resume).assert_said(0, &["[replay_restarts]", "resent 2999 events"]);
+    call(&rig, resume).assert_said(2, &["[replay_not_resumable]", "start a new replay"]);
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn keeps_the_order_through_a_broker_crash() {
 }
 
 #[test]
-fn uses_commit_order_until_a_row_is_updated() {
+fn uses_commit_order_until_rows_are_updated_or_rewritten() {
     let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();
     let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "replay_commits");
     rig.sql("CREATE TABLE events (id int PRIMARY KEY, aggregateid text, payload text, created_at timestamptz)");
@@ -195,10 +198,12 @@ fn uses_commit_order_until_a_row_is_updated() {
     catch_up(&rig);
     let times = |records: Vec<Received>| records.iter().map(|record| record.timestamp_ms).collect::<Vec<_>>();
     let original = times(records(&rig));
-    call(&rig, "replay --since 1h --yes").assert_said(0, &["ordered by commit time"]);
+    call(&rig, "replay --since 1h --yes").assert_said(0, &["ordered by commit time", "from one statement"]);
     assert_first_deliveries_count_to(&replayed(&rig), 3);
     assert_eq!(times(replayed(&rig)), original);
     rig.sql("UPDATE events SET payload = 'x' WHERE id = 1");
     eventually("the statistics", || rig.value("SELECT pg_stat_get_tuples_updated('events'::regclass)") == "1");
     call(&rig, "replay --since 1h").assert_said(0, &["ordered by created_at", "[replay_order_unproven]"]);
+    rig.sql("ALTER TABLE events ALTER payload TYPE varchar(9); SELECT pg_stat_reset()");
+    call(&rig, "replay --since 1h").assert_said(0, &["ordered by created_at"]);
 }

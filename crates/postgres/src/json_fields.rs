@@ -59,3 +59,9 @@ pub(crate) fn expression(qualifier: &str, path: &str) -> String {
     let steps: Vec<String> = parts.map(quote_literal).collect();
     if steps.is_empty() { column } else { format!("walpost.json_text({column}, ARRAY[{}]::text[])", steps.join(", ")) }
 }
+
+/// Returns the SQL expression for the event ID of the row `o`, as a dead letter stores it.
+pub(crate) fn event_id(column: &str) -> String {
+    // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
+    format!("left(format('%s', {}), 100)", expression("o.", column))
+}

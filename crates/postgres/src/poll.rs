@@ -50,6 +50,7 @@ use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
 
 use crate::admin::inspect::Table;
+use crate::snapshot::stored::RowQuery;
 
 /// The names of the columns that hold a row's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,14 +194,17 @@ impl PolledTable {
         &self.shape
     }
 
-    /// Returns the expression for the first letter of a row's [state](crate::snapshot::stored::DeliveryState).
-    pub(crate) fn delivery_state(&self) -> String {
-        format!("CASE WHEN {} THEN 'S' WHEN {} THEN 'D' ELSE 'P' END", self.sql.is_sent, self.sql.is_dead)
-    }
-
     /// Returns the outbox.
     #[must_use]
     pub fn outbox(&self) -> &Outbox {
         &self.outbox
+    }
+}
+
+impl RowQuery {
+    /// Takes each row's state from its status column.
+    pub fn use_status(&mut self, table: &PolledTable) {
+        self.state =
+            format!("CASE WHEN {} THEN 'S' WHEN {} THEN 'D' ELSE 'P' END", table.sql.is_sent, table.sql.is_dead);
     }
 }

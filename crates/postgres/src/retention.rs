@@ -25,7 +25,7 @@ pub use prune::{Criteria, Pruner, Removed, Tally};
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
-use crate::json_fields;
+pub(crate) use crate::json_fields::event_id;
 pub use crate::xid::oldest_running_xid;
 
 /// Returns whether the role may delete the rows of the table with this OID.
@@ -34,10 +34,4 @@ pub use crate::xid::oldest_running_xid;
 /// The session has ended.
 pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
     field(&session.query_one("SELECT has_table_privilege($1::oid, 'DELETE')", &[&table]).await?, 0)
-}
-
-/// Returns the SQL expression for the event ID of the row `o`, as a dead letter stores it.
-pub(crate) fn event_id(column: &str) -> String {
-    // `format` calls the type's output function, like pgoutput. A dead letter keeps 100 characters of its ID.
-    format!("left(format('%s', {}), 100)", json_fields::expression("o.", column))
 }

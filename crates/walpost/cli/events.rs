@@ -16,7 +16,7 @@ pub(super) const TAIL_EXAMPLES: &str = "\
 Examples:
   walpost tail --key order-1017            follow the events of one key
   walpost tail --last 5 --no-follow        show the newest rows as records, and exit
-  walpost tail | jq -r .value              follow the values";
+  walpost tail --type OrderPlaced --json   follow one type as JSON lines";
 
 pub(super) const REPLAY_EXAMPLES: &str = "\
 Examples:

@@ -105,7 +105,7 @@ fn unescaped(literal: &str) -> String {
 
 /// Returns the command lines that a text mentions.
 fn commands(text: &str) -> Vec<Vec<String>> {
-    let is_examples = text.starts_with("Examples:");
+    let is_examples = text.lines().any(|line| line.starts_with("Examples:"));
     let starts = text.match_indices("walpost ").filter(|(at, _)| {
         let before = text[..*at].chars().next_back();
         before.is_none_or(|c| !c.is_alphanumeric() && !"-_./\"".contains(c))
@@ -171,7 +171,7 @@ fn takes_value(command: &Command, flag: &str) -> bool {
 /// Replaces a placeholder with a sample value.
 fn value(token: &str) -> String {
     match token.trim_end_matches(PUNCTUATION) {
-        "TIME" => "2026-01-31T12:00:00Z".to_owned(),
+        "TIME" | "{since}" => "2026-01-31T12:00:00Z".to_owned(),
         open if open.starts_with('{') => "1".to_owned(),
         word => word.to_owned(),
     }

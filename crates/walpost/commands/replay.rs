@@ -14,7 +14,7 @@ mod spool;
 mod topics;
 
 use collect::{Collector, Tally};
-use request::{Position, Progress};
+use request::Progress;
 pub(crate) use request::{Replay, Request};
 use spool::Spool;
 use tokio::task::LocalSet;
@@ -82,18 +82,17 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
 async fn send_all(
     settings: &Settings,
     options: &Replay,
-    mut progress: Progress,
+    progress: Progress,
     mut spool: Spool,
     erasures: i64,
 ) -> Result<u64, CommandError> {
     let total = spool.len();
     let mut records = spool.sorted()?;
     if !records.skip_to(progress.position)? {
-        let warning = Diagnostic::new(codes::REPLAY_RESTARTS, "starting from the first event again")
-            .cause("the selected rows are no longer those that this replay has sent");
-        output::warning(&warning);
-        progress.position = Position::default();
-        records = spool.sorted()?;
+        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
+            .cause("the selected rows do not start with those that this replay has sent")
+            .hint("check --key. If rows were pruned or changed, start a new replay");
+        return Err(CommandError::because(Exit::Usage, failure));
     }
     let request = &progress.request;
     let audit = Audit::new(settings, options.note.as_deref(), &request.selection.keys);
@@ -103,10 +102,10 @@ async fn send_all(
     let first = Entry::of(settings, options.resume.or(own.id));
     let remaining = total - progress.position.events;
     send::run(settings, &first, &progress, records, total, erasures).await?;
-    first.finish(total).await;
     if options.resume.is_some() {
-        own.finish(remaining).await;
+        first.finish(progress.position.events).await;
     }
+    own.finish(remaining).await;
     Ok(remaining)
 }
 

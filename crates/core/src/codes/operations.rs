@@ -138,9 +138,8 @@ section! {
     REPLAY_DROPS_UNKNOWN = "replay_drops_unknown":
         "The DLQ forgets a dropped event after `dead_letter.keep_ended_days`, so it may be sent.";
     REPLAY_NULL_PAYLOADS = "replay_null_payloads": "An archive does not distinguish JSON's `null` from SQL NULL.";
-    REPLAY_RESTARTS = "replay_restarts": "The rows have changed since the interruption, so the replay starts over.";
     REPLAY_INTERRUPTED = "replay_interrupted": "The replay stopped early. Fix the cause, and resume it.";
-    REPLAY_NOT_RESUMABLE = "replay_not_resumable": "`--resume` names no unfinished replay of this relay.";
+    REPLAY_NOT_RESUMABLE = "replay_not_resumable": "The ID is no unfinished replay, or its keys or rows differ.";
     REPLAY_SPOOL_FAILED = "replay_spool_failed": "The temporary file failed. Set `TMPDIR` to a directory with room.";
     ARCHIVE_MISMATCH = "archive_mismatch": "The archive has no file of the outbox, or its rows do not fit the table.";
     HISTORY_NOT_RECORDED = "history_not_recorded":

@@ -9,12 +9,13 @@ use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
 use crate::snapshot::preparation::wall_time;
+use crate::snapshot::stored::RowQuery;
 use crate::snapshot::{Table, Time};
 use crate::xid;
 
 /// The condition that the row `o` is published as soon as the relay has settled its transaction.
 #[derive(Debug, Clone)]
-pub struct Proof(pub(crate) String);
+pub struct Proof(pub(super) String);
 
 impl Proof {
     /// Combines the ranges of all leaves. Without stored `ranges`, the period alone proves the rows.
@@ -53,6 +54,15 @@ impl Proof {
             sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
         }
         Ok(Self(format!("(({sql}) IS TRUE)")))
+    }
+}
+
+impl RowQuery {
+    /// Takes each row's state from its transaction ID, as a prune does.
+    pub fn use_proof(&mut self, proof: Option<&Proof>, horizon: i64) {
+        let is_proven = proof.map_or("false", |proof| &proof.0);
+        let transaction = xid::of_row();
+        self.state = format!("CASE WHEN {transaction} >= {horizon} THEN 'P' WHEN {is_proven} THEN 'S' ELSE 'U' END");
     }
 }
 

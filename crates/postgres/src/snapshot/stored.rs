@@ -10,9 +10,7 @@ use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{BULK_TIMEOUT, Session, field};
-use crate::poll::PolledTable;
-use crate::retention::event_id;
-use crate::retention::proof::Proof;
+use crate::json_fields::event_id;
 use crate::xid;
 
 /// Sorts the rows of a table. Equal keys have no known order.
@@ -87,7 +85,7 @@ pub struct RowQuery {
     zone: Option<String>,
     pub(crate) conditions: Vec<String>,
     /// The expression for the first letter of a [`DeliveryState`].
-    state: String,
+    pub(crate) state: String,
 }
 
 impl RowQuery {
@@ -122,18 +120,6 @@ impl RowQuery {
         self.conditions.push(format!("{} < {transaction}", xid::of_row()));
     }
 
-    /// Takes each row's state from its status column.
-    pub fn use_status(&mut self, table: &PolledTable) {
-        self.state = table.delivery_state();
-    }
-
-    /// Takes each row's state from its transaction ID, as a prune does.
-    pub fn use_proof(&mut self, proof: Option<&Proof>, horizon: i64) {
-        let is_proven = proof.map_or("false", |proof| &proof.0);
-        let transaction = xid::of_row();
-        self.state = format!("CASE WHEN {transaction} >= {horizon} THEN 'P' WHEN {is_proven} THEN 'S' ELSE 'U' END");
-    }
-
     /// Returns the table's serial column, unless its sequence is cached and so has no order across sessions.
     ///
     /// # Errors
@@ -148,6 +134,13 @@ impl RowQuery {
     /// # Errors
     /// The table cannot be read.
     pub async fn has_commit_times(&self, session: &Session) -> Result<bool, Error> {
+        // ALTER TABLE gives the rows that it rewrites its own commit time, and only the new file shows that.
+        const WAS_REWRITTEN: &str = "
+SELECT FROM pg_class
+WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))) AND relfilenode NOT IN (0, oid)";
+        if !session.query(WAS_REWRITTEN, &[&self.table.id]).await?.is_empty() {
+            return Ok(false);
+        }
         let is_unknown = "pg_xact_commit_timestamp(o.xmin) IS NULL".to_owned();
         let from = self.table.source_where(self.conditions.iter().cloned().chain([is_unknown]));
         field(&session.query_one(&format!("SELECT NOT EXISTS (SELECT {from})"), &[]).await?, 0)

@@ -81,8 +81,9 @@ fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option
             found.push(format!("{count} {name}"));
         }
     }
+    let since = since.to_rfc3339();
     let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the topics differ from the outbox")
         .cause(found.join(", "))
-        .hint(format!("to list the events, run: walpost reconcile --since {}", since.to_rfc3339()));
+        .hint(format!("to list the events, run: walpost reconcile --since {since}"));
     (!found.is_empty()).then_some(problem)
 }

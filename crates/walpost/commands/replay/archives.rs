@@ -43,6 +43,8 @@ struct ArchiveFile {
     pruned_at: String,
     modified: SystemTime,
     path: PathBuf,
+    /// The number of rows, if its name has one.
+    rows: Option<i64>,
 }
 
 impl Archives {
@@ -84,19 +86,27 @@ impl Archives {
         let earliest = name_of_time(since.before(MARGIN));
         let is_old = |file: &ArchiveFile| file.pruned_at.len() == earliest.len() && file.pruned_at < earliest;
         let mut lines_read = 0;
-        for ArchiveFile { path, .. } in self.files.iter().filter(|file| file.table == table && !is_old(file)) {
+        for ArchiveFile { path, rows, .. } in self.files.iter().filter(|file| file.table == table && !is_old(file)) {
             let unreadable = |error: OpenError| CommandError::with_message(Exit::Usage, describe(path, &error));
             let file = File::open(path).map_err(|error| unreadable(error.into()))?;
             let mut lines = archive::read(file, &self.keys).map_err(unreadable)?.lines();
+            let lines_before = lines_read;
             loop {
                 let batch = next_batch(&mut lines).map_err(|error| unreadable(error.into()))?;
-                let Some(first) = batch.first() else { break };
-                check_columns(path, first, plan)?;
+                if batch.is_empty() {
+                    break;
+                }
+                check_columns(path, &batch, plan)?;
                 let rows = plan.query.of_archive(sql, &batch, lines_read).await;
                 for row in rows.map_err(|error| conversion_error(path, error))? {
                     add(&row).await?;
                 }
                 lines_read += i64::try_from(batch.len()).unwrap_or_default();
+            }
+            let found = lines_read - lines_before;
+            if let Some(named) = rows.filter(|named| *named != found) {
+                let cause = format!("its name has the row count {named}, but its content has {found}");
+                return Err(mismatch(path, &cause, "restore the file. If you edited it, correct its name").into());
             }
         }
         Ok(())
@@ -117,6 +127,7 @@ fn files_in(directory: &str) -> io::Result<Vec<ArchiveFile>> {
         files.push(ArchiveFile {
             table: parts.next().unwrap_or_default(),
             pruned_at: parts.next().unwrap_or_default(),
+            rows: parts.next().and_then(|rows| rows.parse().ok()),
             modified: entry.metadata()?.modified()?,
             path: entry.path(),
         });
@@ -139,18 +150,22 @@ fn next_batch(lines: &mut impl Iterator<Item = io::Result<String>>) -> io::Resul
 }
 
 /// The server would read a renamed column as NULL, which turns a payload into a tombstone.
-fn check_columns(path: &Path, line: &str, plan: &Plan) -> Result<(), CommandError> {
-    let Ok(members) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(line) else {
-        return Err(mismatch(path, "a line is not a JSON object", "restore the file from a backup"));
-    };
+fn check_columns(path: &Path, lines: &[String], plan: &Plan) -> Result<(), CommandError> {
     let mut needed = plan.outbox.router.required_columns();
     needed.extend(plan.query.order.first().and_then(Order::column));
     if let Time::Column(name) = &plan.query.table.time {
         needed.push(name);
     }
-    let Some(missing) = needed.iter().find(|name| !members.contains_key(**name)) else { return Ok(()) };
-    let hint = "replay with a configuration that does not read that column, or add it to a copy of the file";
-    Err(mismatch(path, &format!("its rows have no column \"{missing}\""), hint))
+    for line in lines {
+        let Ok(members) = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(line) else {
+            return Err(mismatch(path, "a line is not a JSON object", "restore the file from a backup"));
+        };
+        if let Some(missing) = needed.iter().find(|name| !members.contains_key(**name)) {
+            let hint = "replay with a configuration that does not read that column, or add it to a copy of the file";
+            return Err(mismatch(path, &format!("a row has no column \"{missing}\""), hint));
+        }
+    }
+    Ok(())
 }
 
 /// The server's message would quote the value, which redaction may be meant to hide.

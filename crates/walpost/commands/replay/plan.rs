@@ -208,6 +208,13 @@ pub(super) fn warn_about_events(settings: &Settings, request: &Request, plans: &
         let hint = "name the column that orders each key's events with --order-by";
         output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(hint));
     }
+    let has_ties = |plan: &&Plan| !plan.query.order.iter().any(|order| matches!(order, Order::Integer(_)));
+    if let Some(plan) = plans.iter().find(has_ties) {
+        let unit = if request.archive.is_some() { "transaction" } else { "statement" };
+        let what = format!("a key's events from one {unit} may be out of order");
+        let cause = format!("{} has no serial column", plan.outbox.table);
+        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause));
+    }
     let what = "erasures by walpost versions before 0.1.1 are unknown, so those events are sent if their rows remain";
     output::warning(&Diagnostic::new(codes::REPLAY_ERASURES_UNKNOWN, what));
     let remembered = wall_clock().before(settings.dead_letter().keep_ended());

@@ -154,6 +154,9 @@ impl Progress {
         let Some(id) = id else { return "without walpost.history, the replay can only start over".to_owned() };
         let keys: Vec<String> =
             self.request.selection.keys.iter().map(|key| format!(" --key {}", quoted(key))).collect();
-        format!("to resume, run: {}", command(&format!("replay --resume {id}{} --yes", keys.concat())))
+        format!(
+            "to resume after an interruption, run: {}",
+            command(&format!("replay --resume {id}{} --yes", keys.concat()))
+        )
     }
 }

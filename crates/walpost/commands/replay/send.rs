@@ -70,7 +70,7 @@ pub(super) async fn run(
         stop,
     };
     tracker.save_or_warn().await;
-    complain!("sending; if this is interrupted: {}", progress.resume_hint(entry.id));
+    complain!("sending; {}", progress.resume_hint(entry.id));
     let outcome = tokio::select! {
         outcome = sender.send(settings, records) => outcome,
         interruption = tracker.track(total, erasures) => Err(interruption),

@@ -41,6 +41,9 @@ impl Tables<'_> {
         for outbox in self.outboxes.iter().filter(|outbox| outbox.input() == Input::Table) {
             let (mut query, mut preview) = self.open(outbox, &publications).await?;
             restrict(&mut query);
+            if !matches!(query.order[..], [Order::Integer(_)]) {
+                complain!("note: {} has no serial column, so --last may not show the published order", outbox.table);
+            }
             // Only the router knows a row's topic.
             let limit = selection.topics.is_empty().then_some(last);
             let mut rows = query.newest(self.settings.source().connection(), self.sql.endpoint(), limit).await?;
