@@ -60,7 +60,7 @@ CREATE OR REPLACE FUNCTION walpost_inbox.receive(
     on_unknown_version text      DEFAULT 'fail'
 ) RETURNS text LANGUAGE plpgsql
 -- A session that planned a sequential scan while the tables were small would keep that plan as they grow.
-SET enable_seqscan = off AS $receive$
+SET enable_seqscan = off SET enable_sort = off AS $receive$
 #variable_conflict use_variable
 DECLARE
     id text := coalesce(substring(message_id FROM '^"([^"\\]*)"$'), message_id);
@@ -107,7 +107,13 @@ BEGIN
         -- Waits for a concurrent transaction with the same ID, and inserts only if that transaction rolls back.
         INSERT INTO walpost_inbox.message VALUES (consumer, id) ON CONFLICT DO NOTHING;
         is_duplicate := NOT FOUND;
-    ELSIF EXISTS (SELECT FROM walpost_inbox.message AS m WHERE (m.consumer, m.message_id) = (consumer, id)) THEN
+    ELSIF (
+        -- The range and the order force the primary key. With an equality, a plan made for a small table can use
+        -- message_by_age, and read all of the consumer's IDs in each call.
+        SELECT true FROM walpost_inbox.message AS m
+        WHERE m.consumer = consumer AND m.message_id BETWEEN id AND id
+        ORDER BY m.message_id
+    ) THEN
         -- A duplicate above the position was processed without the sequence check. It gives an aggregate its first
         -- position, but does not pass over later events that are still missing.
         IF is_stale OR (is_gap AND has_position) THEN
@@ -184,8 +190,7 @@ BEGIN
     -- The writer's clock may be ahead of this server's.
     UPDATE walpost_inbox.message SET latency = greatest(clock_timestamp() - occurred_at, '0')
     WHERE ctid = (
-        -- The range and the order force the primary key. With an equality, a plan made for a small table can use
-        -- message_by_age, and read all of the consumer's IDs in each call.
+        -- The range and the order force the primary key, as in `receive`.
         SELECT m.ctid FROM walpost_inbox.message AS m
         WHERE m.consumer = consumer AND m.message_id BETWEEN id AND id AND m.received_at = now()
         ORDER BY m.message_id

@@ -69,6 +69,7 @@ fn plan_for_an_empty_inbox_uses_the_primary_key() {
             FOR n IN 1..100 LOOP
                 PERFORM walpost_inbox.receive('c', n::text);
                 PERFORM walpost_inbox.record_latency('c', n::text, now());
+                ASSERT walpost_inbox.receive('c', n::text, 'order', '1', 0) = 'duplicate';
             END LOOP;
         END $$;
         SELECT pg_stat_get_xact_numscans('walpost_inbox.message_by_age'::regclass);
