@@ -8,7 +8,7 @@ use std::thread;
 
 use anyhow::{Context as _, Result, anyhow};
 use walpost_testkit::servers::{
-    KAFKA_VARIABLE, Kafka, Need, PROGRAMS_VARIABLE, install, postgres_of, postgres_versions,
+    KAFKA_VARIABLE, Kafka, Language, Need, PROGRAMS_VARIABLE, install, postgres_of, postgres_versions,
 };
 
 use crate::steps::{Steps, run_cargo, run_tests};
@@ -144,8 +144,20 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     if is_full {
         steps.step("optional features", || test_features(&kafka))?;
     }
-    let selection = if is_full { WITH_SLOW } else { &[] };
-    test_halves(&kafka, selection).and(steps.ensure_passed())
+    let selection = if is_full { WITH_SLOW.to_vec() } else { skip_unavailable_linters() };
+    test_halves(&kafka, &selection).and(steps.ensure_passed())
+}
+
+/// Returns the arguments that skip the linters of an example whose toolchain cannot be installed. CI skips nothing.
+fn skip_unavailable_linters() -> Vec<&'static str> {
+    let mut arguments = Vec::new();
+    for (language, tests) in [(Language::Go, "languages::go_"), (Language::TypeScript, "languages::typescript_")] {
+        if std::env::var_os("CI").is_none() && !language.is_available() {
+            say!("warning: the {language:?} example is not linted; install micromamba, which provides its toolchain");
+            arguments.extend(["--skip", tests]);
+        }
+    }
+    arguments
 }
 
 /// Runs the small test programs beside the integration tests, because most of them leave the CPUs idle. Their output

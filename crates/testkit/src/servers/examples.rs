@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::install::install_dependencies;
+use super::install::{install_dependencies, is_program};
 use super::jars::CHECKSTYLE;
 use super::process::run;
 use super::scratch::{create_dir, write_file};
@@ -99,7 +99,29 @@ const TYPESCRIPT: Recipe = Recipe {
     consumer: &["node", "dist/consumer.js"],
 };
 
+/// A toolchain for which Debian's version is too old.
+struct Toolchain {
+    tool: Tool,
+    version_script: &'static str,
+    minimum: (u32, u32),
+}
+
+const GO_TOOLCHAIN: Toolchain = Toolchain { tool: Tool::GO, version_script: "go version", minimum: (1, 26) };
+const NODE_TOOLCHAIN: Toolchain =
+    Toolchain { tool: Tool::NODE, version_script: "node --version && npm --version", minimum: (20, 19) };
+
 impl Language {
+    /// Returns whether its toolchain is installed, or can be.
+    #[must_use]
+    pub fn is_available(self) -> bool {
+        let toolchain = match self {
+            Self::Java | Self::Python => return true,
+            Self::Go => GO_TOOLCHAIN,
+            Self::TypeScript => NODE_TOOLCHAIN,
+        };
+        is_program("micromamba") || toolchain.is_on_path()
+    }
+
     fn recipe(self) -> &'static Recipe {
         match self {
             Self::Java => &JAVA,
@@ -120,8 +142,8 @@ impl Language {
                 install_dependencies(&[Need::Python])?;
                 Ok(("RUFF", Tool::RUFF.path()?.into()))
             }
-            Self::Go => Ok(("PATH", path_with(Tool::GO, "go version", (1, 26))?)),
-            Self::TypeScript => Ok(("PATH", path_with(Tool::NODE, "node --version && npm --version", (20, 19))?)),
+            Self::Go => Ok(("PATH", GO_TOOLCHAIN.search_path()?)),
+            Self::TypeScript => Ok(("PATH", NODE_TOOLCHAIN.search_path()?)),
         }
     }
 }
@@ -222,18 +244,24 @@ impl Example {
     }
 }
 
-/// Returns a `PATH` with a toolchain: the system's if `version_script` prints at least `minimum`, or else `tool`.
-fn path_with(tool: Tool, version_script: &str, minimum: (u32, u32)) -> Result<OsString> {
-    let system_path = std::env::var_os("PATH").unwrap_or_default();
-    let mut shell = Command::new("sh");
-    shell.args(["-c", version_script]);
-    let output = run(shell, version_script).unwrap_or_default();
-    if parse_version(&output).is_some_and(|version| version >= minimum) {
-        return Ok(system_path);
+impl Toolchain {
+    fn is_on_path(&self) -> bool {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", self.version_script]);
+        let output = run(shell, self.version_script).unwrap_or_default();
+        parse_version(&output).is_some_and(|version| version >= self.minimum)
     }
-    let mut directory = tool.path()?;
-    directory.pop();
-    Ok([directory.into_os_string(), system_path].join(OsStr::new(":")))
+
+    /// Returns a `PATH` that has it, and installs it first if necessary.
+    fn search_path(&self) -> Result<OsString> {
+        let system_path = std::env::var_os("PATH").unwrap_or_default();
+        if self.is_on_path() {
+            return Ok(system_path);
+        }
+        let mut directory = self.tool.path()?;
+        directory.pop();
+        Ok([directory.into_os_string(), system_path].join(OsStr::new(":")))
+    }
 }
 
 /// Returns the first two numbers of a text, as the major and minor version.

@@ -235,7 +235,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
     missing
 }
 
-fn is_program(name: &str) -> bool {
+pub(super) fn is_program(name: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(name).is_file()))
 }
 
