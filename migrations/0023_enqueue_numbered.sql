@@ -16,6 +16,7 @@ DECLARE
     form record;
     privilege record;
     setting text;
+    dependents text;
 BEGIN
 
 -- The last number of each aggregate. It belongs to the function, so that numbers continue if the outbox is replaced.
@@ -155,5 +156,10 @@ IF old_json IS NOT NULL AND to_regprocedure(new_json) IS NOT NULL THEN
     EXECUTE format('DROP FUNCTION %s', old_json);
 END IF;
 
+-- The server's own hint suggests CASCADE, which would drop the application's functions.
+EXCEPTION WHEN dependent_objects_still_exist THEN
+    GET STACKED DIAGNOSTICS dependents = PG_EXCEPTION_DETAIL;
+    RAISE dependent_objects_still_exist USING MESSAGE = 'cannot replace walpost.enqueue: ' || dependents,
+        HINT = 'In one transaction, drop those objects, run this statement, and create them again.';
 END
 $install$;

@@ -4,6 +4,7 @@ pub(crate) mod backfill;
 pub(crate) mod coverage;
 pub(crate) mod destination;
 pub(crate) mod dlq_listing;
+pub(crate) mod filtered_updates;
 pub(crate) mod history;
 pub(crate) mod horizon;
 pub(crate) mod long_reads;

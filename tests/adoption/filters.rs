@@ -2,7 +2,7 @@
 
 use super::beside::use_relay;
 use super::{call, catch_up, counts, events_rig, ids, keys, metric, prune_published, records, stop};
-use crate::rig::{Rig, eventually};
+use crate::rig::{LIMIT, Rig, eventually};
 
 const ROWS: &str = "INSERT INTO events (aggregateid, aggregatetype, type) VALUES \
                     ('placed', 'order', 'Placed'), ('viewed', 'order', 'Viewed'), ('untyped', 'order', NULL), \
@@ -58,6 +58,24 @@ fn filtered_rows_do_not_become_published_when_the_filter_is_removed() {
     catch_up(&rig).assert_said(0, &["[rows_unproven]"]);
     prune_published(&rig).assert_said(0, &["removed 0 rows"]);
     call(&rig, "replay --since 1h").assert_said(0, &["skipping 5 rows: not proven"]);
+}
+
+#[test]
+fn update_of_a_filtered_table_gives_a_warning_before_a_prune_or_replay() {
+    const WARNING: &str = "filtered_table_updated";
+    let mut rig = filtered_rig("filters_updated");
+    rig.sql(ROWS);
+    catch_up(&rig);
+    assert!(!call(&rig, "check").output.contains(WARNING));
+    rig.sql("UPDATE events SET aggregatetype = 'order' WHERE aggregateid = 'invoice'");
+    eventually("the statistics", || rig.value("SELECT pg_stat_get_tuples_updated('events'::regclass)") == "1");
+    catch_up(&rig);
+    for command in ["check", "prune --older-than published", "replay --since 1h"] {
+        call(&rig, command).assert_said(0, &[WARNING]);
+    }
+    assert_eq!(counts(&call(&rig, "reconcile --since 7d --json")), "matching=2 missing=1");
+    rig.configure(|config| config.set("retention", "older_than", r#""1d""#));
+    rig.start_streaming().wait_for_log(WARNING, LIMIT).unwrap();
 }
 
 #[test]

@@ -136,6 +136,9 @@ fn resumes_after_a_kill_unless_the_rows_have_changed() {
     call(&rig, resume).assert_said(2, &["[replay_not_resumable]"]);
     rig.sql("DELETE FROM events WHERE id = 1; TRUNCATE walpost.history; INSERT INTO walpost.history TABLE interrupted");
     call(&rig, resume).assert_said(2, &["[replay_not_resumable]", "start a new replay"]);
+    call(&rig, "replay --resume 1 --key a").assert_said(2, &["[replay_not_resumable]"]);
+    rig.sql("DELETE FROM events");
+    call(&rig, resume).assert_said(2, &["[replay_not_resumable]"]);
 }
 
 #[test]
@@ -206,4 +209,39 @@ fn uses_commit_order_until_rows_are_updated_or_rewritten() {
     call(&rig, "replay --since 1h").assert_said(0, &["ordered by created_at", "[replay_order_unproven]"]);
     rig.sql("ALTER TABLE events ALTER payload TYPE varchar(9); SELECT pg_stat_reset()");
     call(&rig, "replay --since 1h").assert_said(0, &["ordered by created_at"]);
+}
+
+#[test]
+fn orders_by_a_header_and_skips_events_without_it() {
+    let (mut rig, _) = events_rig("replay_header");
+    rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
+    rig.init();
+    rig.sql(
+        "INSERT INTO events (aggregateid, headers) \
+         SELECT 'a', json_build_object('sequence', n) FROM unnest(ARRAY[10, 8, NULL, 9]) AS n",
+    );
+    catch_up(&rig);
+    let replay = call(&rig, "replay --since 1h --order-by header:sequence --yes");
+    replay.assert_said(0, &["ordered by the header sequence", "skipping 1 row: no time, or no value"]);
+    assert_eq!(ids(&replayed(&rig)), ["2", "4", "1"]);
+}
+
+#[test]
+fn period_in_the_repeated_hour_misses_no_row() {
+    let (mut rig, _) = events_rig("replay_summer_time");
+    rig.sql("ALTER TABLE events ALTER created_at TYPE timestamp");
+    rig.configure(|config| config.outbox_key("time_zone", r#""Europe/Berlin""#));
+    rig.init();
+    // The clocks went from 03:00 to 02:00 at 01:00 UTC.
+    rig.sql(
+        "INSERT INTO events (aggregateid, created_at) \
+         SELECT 'a', date '2025-10-26' + unnest('{01:59:59, 02:59:59, 02:00, 03:00}'::time[])",
+    );
+    catch_up(&rig);
+    let across = call(&rig, "replay --since 2025-10-26T00:40:30Z --until 2025-10-26T01:20:30Z --yes");
+    across.assert_said(0, &["[replay_repeated_hour]"]);
+    assert_eq!(ids(&replayed(&rig)), ["2", "3"]);
+    let after = call(&rig, "replay --since 2025-10-26T02:00:00Z --until 2026-06-01T00:00:00Z");
+    after.assert_said(0, &["1 event to resend"]);
+    assert!(!after.log.says("[replay_repeated_hour]"));
 }

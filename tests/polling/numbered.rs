@@ -57,6 +57,14 @@ fn upgrade_keeps_grants_numbers_and_old_calls() {
     let before = rig.sql(settings);
     rig.call(&["init", "--with-enqueue"]).assert_success();
     assert_eq!(rig.sql(settings), before);
+    rig.sql(first_form);
+    rig.call(&["check"]).assert_said(5, &["[enqueue_ambiguous]"]);
+    let with_enqueue = ["init", "--with-enqueue"];
+    rig.sql("CREATE VIEW caller AS SELECT 'walpost.enqueue(text,text,text,jsonb,jsonb,int,text,text,uuid,timestamptz,bool)'::regprocedure");
+    rig.call(&with_enqueue).assert_said(4, &["cannot replace walpost.enqueue: view … caller depends"]);
+    rig.sql("DROP VIEW caller");
+    rig.call(&with_enqueue).assert_success();
+    rig.call(&["check"]).assert_success();
     for arguments in [
         "'1'",
         "'1'::jsonb, lock_key => 'true'",

@@ -1,10 +1,10 @@
 //! `tail`, `replay` and the audit trail in poll mode, through a pooler.
 
 use walpost_testkit::relay::{Config, toml_string};
-use walpost_testkit::servers::{PgBouncer, Scratch, shared_postgres};
+use walpost_testkit::servers::{PgBouncer, Scratch, Signal, shared_postgres};
 
 use super::{Polling, number_of};
-use crate::rig::LIMIT;
+use crate::rig::{LIMIT, eventually};
 
 #[test]
 fn tail_shows_late_commits_and_marks_nothing() {
@@ -49,4 +49,26 @@ fn replays_sent_rows_from_the_table_and_the_archive() {
     call("dlq erase --key k0 --yes").assert_success();
     let entries = ["replay, 3 events", "prune, 3 events", "dlq drop, 1 event", "dead letters 5, key [key]"];
     call("history").assert_said(0, &entries);
+}
+
+#[test]
+fn suspended_read_does_not_block_a_migration() {
+    const READERS: &str = "SELECT count(*) FROM pg_stat_activity \
+                           WHERE datname = current_database() AND query LIKE 'COPY%' AND xact_start IS NOT NULL";
+    let rig = Polling::ready("poll_suspended");
+    rig.write(1, 1, 1);
+    // Reading these rows takes seconds, but they compress well.
+    rig.sql(
+        "UPDATE outbox SET payload = to_jsonb(repeat('x', 100000));
+         INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, status)
+         SELECT 'order', 'k', 'E', payload, 'sent' FROM outbox, generate_series(1, 50000)",
+    );
+    for arguments in [&["replay", "--since", "1h"][..], &["tail", "--last", "1", "--topic", "none"]] {
+        let command = rig.walpost.begin(arguments).unwrap();
+        eventually("the read", || rig.value(READERS) == "1");
+        command.signal(Signal::Stop).unwrap();
+        rig.sql("BEGIN; SET LOCAL lock_timeout = '20s'; LOCK TABLE outbox; COMMIT");
+        command.signal(Signal::Continue).unwrap();
+        command.wait(LIMIT).unwrap().assert_said(12, &["[read_yielded]"]);
+    }
 }

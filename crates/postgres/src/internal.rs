@@ -75,7 +75,8 @@ pub mod retention {
 pub mod reads {
     pub use crate::snapshot::gap::{GapTable, Sequence, Surplus};
     pub use crate::snapshot::held::HeldRows;
-    pub use crate::snapshot::preparation::{estimated_rows, wall_time};
+    pub use crate::snapshot::local_time::{earliest_from, has_repeated_hour, wall_time};
+    pub use crate::snapshot::preparation::estimated_rows;
 }
 
 /// Large transactions that the server sends before they commit.

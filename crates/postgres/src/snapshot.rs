@@ -24,6 +24,7 @@
 
 pub(crate) mod gap;
 pub(crate) mod held;
+pub(crate) mod local_time;
 mod ordered;
 pub(crate) mod preparation;
 mod reader;

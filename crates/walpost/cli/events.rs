@@ -101,7 +101,7 @@ pub(super) struct Replay {
     /// The timestamp column that gives a row's age [default: outbox.time_column]
     #[arg(long, value_name = "COLUMN")]
     by: Option<String>,
-    /// The integer or timestamp column that orders each key's events
+    /// The integer or timestamp column that orders each key's events, or header:sequence for numbered events
     #[arg(long, value_name = "COLUMN")]
     order_by: Option<String>,
     /// Also send rows that were written while the relay did not follow the table

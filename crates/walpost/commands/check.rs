@@ -16,6 +16,7 @@ use walpost_postgres::admin::inspect::{InspectedTable, Inspection, Publication};
 use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::admin::{failover, inspect, preflight};
 use walpost_postgres::client::sql;
+use walpost_postgres::poll::internal::ambiguous_enqueue;
 
 use super::Outcome;
 #[cfg(feature = "kafka")]
@@ -28,7 +29,9 @@ use crate::exit::Exit;
 use crate::operations::polled::Polled;
 use crate::operations::tables::time_column;
 use crate::operations::trial::Trial;
-use crate::operations::{backfill, destination, orphaned_dlq, patterns, prune, registry_check, schema_check, support};
+use crate::operations::{
+    backfill, destination, filtered_updates, orphaned_dlq, patterns, prune, registry_check, schema_check, support,
+};
 use crate::telemetry::{events, lock_wait};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -136,6 +139,7 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         findings.extend(patterns::unpublished(&sql, configured).await?);
         findings.extend(backfill_findings(configured, &sql, &inspection).await?);
         findings.extend(prune::findings(&sql, configured).await?);
+        findings.extend(filtered_updates::findings(&sql, configured).await?);
         let is_pruned = settings.retention().older_than.is_some();
         for (outbox, _) in
             configured.outboxes().iter().zip(&inspection.tables).filter(|(_, table)| table.found.is_some())
@@ -153,6 +157,7 @@ async fn progress_findings(
     with_start: bool,
 ) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = support::findings(sql, settings).await?;
+    findings.extend(ambiguous_enqueue(sql, settings.outboxes()).await?);
     if with_start {
         findings.extend(destination::change(sql, settings).await?);
     }

@@ -20,7 +20,7 @@ use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
-use crate::operations::{long_reads, orphaned_dlq, slot_copy};
+use crate::operations::{filtered_updates, long_reads, orphaned_dlq, slot_copy};
 use crate::progress;
 
 /// The options of `walpost prune`.
@@ -105,6 +105,9 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     let settled = Settled { horizon, dead_letters: dlq_admin::event_ids(settings, &State::OPEN).await? };
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
+    for finding in filtered_updates::findings(&sql, settings).await? {
+        say!("warning: {}", finding.without_severity());
+    }
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
         if is_agreed {

@@ -16,7 +16,7 @@ mod topics;
 use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
-use spool::Spool;
+use spool::{Sorted, Spool};
 use tokio::task::LocalSet;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::client::sql;
@@ -28,7 +28,7 @@ use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::{Audit, Entry};
 use crate::operations::setup::SetupError;
-use crate::operations::{long_reads, patterns};
+use crate::operations::{long_reads, patterns, selection};
 use crate::output;
 
 /// Previews the replay, or runs it if `--yes` was given.
@@ -50,7 +50,8 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     request.validate(settings)?;
     let erasures = erased::count(&sql).await?;
     let plans = plan::outboxes(&sql, settings, request).await?;
-    let spool = options.is_agreed.then(Spool::new).transpose()?;
+    let is_sorted = options.is_agreed || progress.position.events > 0;
+    let spool = is_sorted.then(Spool::new).transpose()?;
     let (tally, spool) = Collector::run(&sql, settings, request, &plans, &options.key_files, spool).await?;
     drop(sql);
     for line in plans.iter().map(plan::Plan::describe).chain(tally.lines(request)) {
@@ -65,8 +66,11 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
         tally.warn_about_null_payloads();
     }
     match spool {
-        _ if tally.events() == 0 => print("there is nothing to resend"),
-        None if progress.position.events > 0 => {
+        _ if tally.events() == 0 && progress.position.events == 0 => {
+            print(&format!("there is nothing to resend{}", selection::filter_note(settings)));
+        }
+        Some(mut spool) if !options.is_agreed => {
+            remaining_records(&mut spool, &progress)?;
             print(&format!("dry run, nothing was sent; to resume after event {}, add --yes", progress.position.events));
         }
         None => print("dry run, nothing was sent; to apply, add --yes"),
@@ -87,13 +91,7 @@ async fn send_all(
     erasures: i64,
 ) -> Result<u64, CommandError> {
     let total = spool.len();
-    let mut records = spool.sorted()?;
-    if !records.skip_to(progress.position)? {
-        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
-            .cause("the selected rows do not start with those that this replay has sent")
-            .hint("check --key. If rows were pruned or changed, start a new replay");
-        return Err(CommandError::because(Exit::Usage, failure));
-    }
+    let records = remaining_records(&mut spool, &progress)?;
     let request = &progress.request;
     let audit = Audit::new(settings, options.note.as_deref(), &request.selection.keys);
     let resumed = options.resume.map(|id| format!("resumes replay {id}: ")).unwrap_or_default();
@@ -107,6 +105,17 @@ async fn send_all(
     }
     own.finish(remaining).await;
     Ok(remaining)
+}
+
+fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<Sorted<'a>, CommandError> {
+    let mut records = spool.sorted()?;
+    if !records.skip_to(progress.position)? {
+        let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, "cannot resume, so nothing was sent")
+            .cause("the selected rows do not start with those that this replay has sent")
+            .hint("check --key. If rows were pruned or changed, start a new replay");
+        return Err(CommandError::because(Exit::Usage, failure));
+    }
+    Ok(records)
 }
 
 /// Skipping a row would leave a hole in its key's events.

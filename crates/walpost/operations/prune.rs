@@ -25,7 +25,7 @@ use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
 use walpost_postgres::admin::{inspect, preflight, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::reads::wall_time;
+use walpost_postgres::internal::reads::earliest_from;
 use walpost_postgres::internal::retention::{self, OtherRelay, Proof, Ranges, SideEffects, Subject, Upcoming};
 use walpost_postgres::retention::coverage::{Period, Periods};
 use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
@@ -284,7 +284,7 @@ impl Inspector<'_> {
         let cutoff = Timestamp::from_postgres_micros(cutoff - cutoff.rem_euclid(unit));
         let has_cutoff = !request.older_than.is_zero();
         let mut criteria = Criteria::default();
-        criteria.cutoff = has_cutoff.then_some(wall_time(sql, cutoff, zone.as_deref()).await?);
+        criteria.cutoff = has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?);
         criteria.has_time = has_time;
         criteria.id_column.clone_from(&subject.id_column);
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.

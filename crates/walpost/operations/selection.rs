@@ -110,3 +110,9 @@ pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
     table.columns.retain(|column| used.contains(&column.name.as_str()));
     RowQuery::new(table, tables::id_path(outbox), readable.zone.clone())
 }
+
+/// Returns the end of a message that no row was found.
+pub(crate) fn filter_note(settings: &Settings) -> &'static str {
+    let has_filters = settings.outboxes().iter().any(|outbox| !outbox.router.extensions().filters.is_empty());
+    if has_filters { "; the filters of the configuration apply too" } else { "" }
+}

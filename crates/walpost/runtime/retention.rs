@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::dlq::admin::State;
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
@@ -20,16 +21,17 @@ use crate::backends::dlq_admin::{self, EventIds};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::history::Audit;
-use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::setup::SetupError;
+use crate::operations::{filtered_updates, long_reads};
+use crate::telemetry::events;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often to repeat the warning about kept rows.
+/// How often to repeat a warning.
 const WARNING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// A running relay advances its horizon at least once a minute.
@@ -45,7 +47,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 
 async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
     let request = Request { older_than, by: None, archive: settings.retention().archive.as_deref() };
-    let mut warnings = KeptWarnings::default();
+    let mut warnings = Warnings::default();
     loop {
         background::await_active(status).await;
         let work = async {
@@ -77,12 +79,13 @@ async fn round(
     settings: &Settings,
     status: &SharedStatus,
     request: Request<'_>,
-    warnings: &mut KeptWarnings,
+    warnings: &mut Warnings,
 ) -> Result<(), SetupError> {
     let connection = settings.source().connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
     mark(&sql).await?;
+    warnings.log_updates(&filtered_updates::findings(&sql, settings).await?);
     let mut kept = KeptRows::default();
     for target in prune::targets(&sql, settings, request, &settled).await? {
         let Ok(target) = target.inspect_err(log_failure) else { continue };
@@ -140,16 +143,17 @@ async fn await_settled(
     Ok(Some(Settled { horizon: sample.xid, dead_letters }))
 }
 
-/// Warns about expired rows that stay until an operator acts.
+/// Warns about expired rows that stay until an operator acts, and about updates of filtered tables.
 #[derive(Default)]
-struct KeptWarnings {
+struct Warnings {
     /// When each table's warning was last logged.
     logged_at: BTreeMap<TableName, Instant>,
     /// The horizon of each table's slowest other relay, and since when it has had that value.
     other_horizons: BTreeMap<TableName, (i64, Instant)>,
+    updates_logged_at: Option<Instant>,
 }
 
-impl KeptWarnings {
+impl Warnings {
     fn log(&mut self, target: &Target, tally: &Tally) {
         let table = target.name();
         let stuck = target.slowest_relay.as_ref().filter(|relay| self.is_stuck(table, relay.released_xid));
@@ -165,6 +169,16 @@ impl KeptWarnings {
         }
         if let Some(reason) = stuck.map(prune::other_relay_reason) {
             tracing::warn!(code = "prune_keeps_rows", %table, rows = tally.for_other_relays, reason, "keeping expired rows");
+        }
+    }
+
+    fn log_updates(&mut self, findings: &[Finding]) {
+        if self.updates_logged_at.is_some_and(|logged_at| logged_at.elapsed() < WARNING_INTERVAL) {
+            return;
+        }
+        for finding in findings {
+            events::finding(finding);
+            self.updates_logged_at = Some(Instant::now());
         }
     }
 

@@ -77,7 +77,9 @@ section! {
     OUTBOX_DELETE_DENIED = "outbox_delete_denied": "The role lacks `DELETE` on the outbox. Run the printed GRANT.";
     OUTBOX_EXISTS = "outbox_exists": "`--partitioned` applies only to a table that `init` creates.";
     PRUNE_UNPROVEN = "prune_unproven":
-        "walpost cannot prove that the rows were published, and removes none. Follow the hint.";
+        "walpost cannot prove that the rows were published, so it neither removes nor resends them. Follow the hint.";
+    FILTERED_TABLE_UPDATED = "filtered_table_updated":
+        "An update may have made an excluded row look published. See [Filters](outboxes.md#filters).";
     PRUNE_CASCADE = "prune_cascade":
         "Deleting published rows would delete or change other events. Remove the foreign key's action, or the \
          trigger.";
@@ -132,6 +134,8 @@ section! {
         "The current configuration rejects some published rows. Fix it, or add `--skip-bad`.";
     REPLAY_ORDER_UNPROVEN = "replay_order_unproven":
         "The commit order is unknown, and a time column may differ from it. See [Order](replay.md#order).";
+    REPLAY_REPEATED_HOUR = "replay_repeated_hour":
+        "The time column holds local time, and the period touches the hour in which summer time ended.";
     REPLAY_INCOMPLETE = "replay_incomplete": "Some events of the period have no row here, so they are not resent.";
     REPLAY_ERASURES_UNKNOWN = "replay_erasures_unknown":
         "Nothing records the events that an earlier version erased, so they may be sent.";

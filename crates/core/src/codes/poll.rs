@@ -86,6 +86,8 @@ section! {
     ROW_RETRYING = "row_retrying": "A row's topic is missing or denied; the relay retries the row.";
     ROW_DEAD = "row_dead": "A row cannot be published, and blocks its key. Replay or drop it.";
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";
+    ENQUEUE_AMBIGUOUS = "enqueue_ambiguous":
+        "The function has forms of two releases, so calls fail. Run `walpost init --with-enqueue`.";
     ENQUEUE_EXISTS = "enqueue_exists":
         "The function already inserts into another table. Set `outbox.enqueue_function`.";
     ENQUEUE_UNSUPPORTED = "enqueue_unsupported":

@@ -7,6 +7,9 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
 
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
@@ -14,6 +17,13 @@ use crate::client::sql::Session;
 
 /// The first key of the advisory lock: "walp" in ASCII.
 const CLASS: u32 = 0x7761_6c70;
+
+/// The first key of the lock that the server's loop holds while it runs.
+const WATCHER_CLASS: u32 = CLASS + 1;
+
+/// How long a read waits for that loop, and how often it checks. The watcher reports its own failures.
+const WATCHER_WAIT: Duration = Duration::from_secs(2);
+const WATCHER_POLL: Duration = Duration::from_millis(20);
 
 /// The second key, which distinguishes this process from others.
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(std::process::id()) >> 33);
@@ -48,13 +58,23 @@ pub(crate) fn mark_transaction() -> String {
     format!("SELECT pg_advisory_xact_lock_shared({CLASS}, {})", *PROCESS)
 }
 
+/// Waits until the server's loop has seen a mark. Only from then on can a read end without help from this process.
+pub(crate) async fn await_watcher(session: &Session) -> Result<(), Error> {
+    let deadline = Instant::now() + WATCHER_WAIT;
+    while session.text_rows(&holders(WATCHER_CLASS)).await?.is_empty() && Instant::now() < deadline {
+        sleep(WATCHER_POLL).await;
+    }
+    Ok(())
+}
+
 /// Waits until no session is marked, and then returns `None`. If a marked session blocks another process for a while,
 /// terminates all marked sessions instead, and returns the PID of that process.
 ///
 /// # Errors
 /// The session has ended, or the role cannot use PL/pgSQL.
 pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> {
-    let marked = marked();
+    let marked = holders(CLASS);
+    let process = *PROCESS;
     // The commit releases the snapshot, which would otherwise delay VACUUM and CREATE INDEX CONCURRENTLY.
     let statement = format!(
         "DO $$
@@ -64,6 +84,7 @@ pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> 
              LOOP
                  SET LOCAL search_path = pg_catalog;
                  EXIT WHEN NOT EXISTS ({marked});
+                 PERFORM pg_advisory_xact_lock_shared({WATCHER_CLASS}, {process});
                  SELECT pid INTO waiter FROM pg_locks
                  WHERE NOT granted AND waitstart < clock_timestamp() - interval '{PATIENCE}'
                    AND pg_blocking_pids(pid) && ARRAY({marked});
@@ -90,7 +111,7 @@ pub async fn end_when_blocking(session: &Session) -> Result<Option<i32>, Error> 
 /// # Errors
 /// The session has ended.
 pub async fn end_all(session: &Session) -> Result<bool, Error> {
-    let query = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader", marked());
+    let query = format!("SELECT pg_terminate_backend(pid) FROM ({}) AS reader", holders(CLASS));
     Ok(!session.query(&query, &[]).await?.is_empty())
 }
 
@@ -104,9 +125,10 @@ pub async fn end_slot_creation(session: &Session, slot: &SlotName) -> Result<(),
     session.query(query, &[&slot.as_str()]).await.map(drop)
 }
 
-fn marked() -> String {
+/// Returns the query for the sessions of this process that hold a lock of this class.
+fn holders(class: u32) -> String {
     format!(
-        "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({CLASS}, {}, 2)",
+        "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({class}, {}, 2)",
         *PROCESS
     )
 }

@@ -6,6 +6,6 @@ pub use super::join::{Conflict, SharedSettings, records_settings};
 pub use super::old_snapshot::old_snapshot;
 pub use super::progress::stuck_row;
 pub use super::rejected::RejectedRows;
-pub use super::setup::enqueue::other_enqueue_target;
+pub use super::setup::enqueue::{ambiguous_enqueue, other_enqueue_target};
 pub use super::time::{default_time_zones, knows_time_zone, latest_local_time};
 pub use super::write::Written;

@@ -8,7 +8,7 @@ use super::ranges::{Ranges, Subject};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
-use crate::snapshot::preparation::wall_time;
+use crate::snapshot::local_time::latest_until;
 use crate::snapshot::stored::RowQuery;
 use crate::snapshot::{Table, Time};
 use crate::xid;
@@ -84,7 +84,7 @@ async fn is_not_an_old_row(
     if !has_time {
         return Ok("false".to_owned());
     }
-    Ok(table.time.compared(">=", wall_time(session, range.began_at, zone).await?))
+    Ok(table.time.compared(">=", latest_until(session, range.began_at, zone).await?))
 }
 
 // A crash resets the statistics. A rewrite, like most other DDL, gives the table's pg_class row a new xmin.

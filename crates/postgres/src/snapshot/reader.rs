@@ -145,17 +145,29 @@ impl Lines {
 pub(super) async fn begin(session: &Session, table: &Table, snapshot: Option<&str>) -> Result<(), Error> {
     let snapshot =
         snapshot.map(|name| format!("SET TRANSACTION SNAPSHOT {};", quote_literal(name))).unwrap_or_default();
+    let lock = lock_statements(session, table);
+    session.execute_batch(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {lock}")).await
+}
+
+/// Like [`begin`], for a single statement of a command that a pager or Ctrl-Z can stop at any moment.
+pub(super) async fn begin_watched(session: &Session, table: &Table) -> Result<(), Error> {
+    let mark = long_reads::mark_transaction();
+    session.execute_batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; {mark}")).await?;
+    long_reads::await_watcher(session).await?;
+    session.execute_batch(&lock_statements(session, table)).await
+}
+
+fn lock_statements(session: &Session, table: &Table) -> String {
     let only = if table.is_partitioned { "" } else { "ONLY " };
-    let statements = format!(
-        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} SET LOCAL lock_timeout = {timeout};
+    format!(
+        "SET LOCAL lock_timeout = {timeout};
          LOCK TABLE {only}{name} IN ACCESS SHARE MODE; {settings}; {mark};
          SET LOCAL statement_timeout = 0; SET LOCAL row_security = off; SET LOCAL tcp_user_timeout = 0",
         timeout = LOCK_TIMEOUT.as_millis(),
         name = quote_table(&table.name),
         settings = session.local_settings(),
         mark = long_reads::mark_transaction(),
-    );
-    session.execute_batch(&statements).await
+    )
 }
 
 /// A serial or identity column that counts upwards.

@@ -3,8 +3,8 @@
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
-use super::preparation::wall_time;
-use super::reader::{self, TableReader, begin, unescaped};
+use super::local_time::{earliest_from, latest_until};
+use super::reader::{self, TableReader, begin_watched, unescaped};
 use super::{Table, Time, encoded, micros};
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
@@ -53,6 +53,8 @@ pub enum Order {
     Integer(String),
     /// A timestamp column.
     Time(String),
+    /// A header of the record. The server cannot know it, so the caller puts its value into the sort key.
+    Header(String),
 }
 
 impl Order {
@@ -60,7 +62,7 @@ impl Order {
     #[must_use]
     pub fn column(&self) -> Option<&str> {
         match self {
-            Self::Commit => None,
+            Self::Commit | Self::Header(_) => None,
             Self::Integer(name) | Self::Time(name) => Some(name),
         }
     }
@@ -68,6 +70,7 @@ impl Order {
     fn number(&self) -> String {
         match self {
             Self::Commit => Time::Commit.sql(),
+            Self::Header(_) => "0".to_owned(),
             Self::Integer(name) => column(name),
             Self::Time(name) => micros(&column(name)),
         }
@@ -95,7 +98,7 @@ impl RowQuery {
         Self { table, order: Vec::new(), id_path, zone, conditions: Vec::new(), state: "'S'".to_owned() }
     }
 
-    /// Selects only the rows of a period, and those that have no time.
+    /// Selects only the rows that may be from a period, and those that have no time.
     ///
     /// # Errors
     /// The session has ended.
@@ -107,9 +110,9 @@ impl RowQuery {
     ) -> Result<(), Error> {
         let time @ Time::Column(name) = &self.table.time else { return Ok(()) };
         let zone = self.zone.as_deref();
-        let mut is_within = time.compared(">=", wall_time(session, since, zone).await?);
+        let mut is_within = time.compared(">=", earliest_from(session, since, zone).await?);
         if let Some(until) = until {
-            is_within = format!("{is_within} AND {}", time.compared("<", wall_time(session, until, zone).await?));
+            is_within = format!("{is_within} AND {}", time.compared("<", latest_until(session, until, zone).await?));
         }
         self.conditions.push(format!("({is_within}) OR {} IS NULL", column(name)));
         Ok(())
@@ -219,7 +222,7 @@ WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass
         suffix: &str,
     ) -> Result<StoredRows, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        begin(&session, &self.table, None).await?;
+        begin_watched(&session, &self.table).await?;
         let copy = format!("COPY ({} {suffix}) TO STDOUT", self.select());
         TableReader::start(session, &self.table, &copy).await.map(StoredRows)
     }

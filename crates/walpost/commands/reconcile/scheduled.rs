@@ -7,7 +7,7 @@ use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 
 use super::{Reconcile, compare};
-use crate::compare::{Ignored, Report};
+use crate::compare::{Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::long_reads;
@@ -82,8 +82,12 @@ fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option
         }
     }
     let since = since.to_rfc3339();
+    let pruned = match report.count(Kind::Unknown) {
+        0 => "",
+        _ => "; the events of pruned rows count as unknown, unless reconcile.ignore lists that result",
+    };
     let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the topics differ from the outbox")
-        .cause(found.join(", "))
+        .cause(found.join(", ") + pruned)
         .hint(format!("to list the events, run: walpost reconcile --since {since}"));
     (!found.is_empty()).then_some(problem)
 }

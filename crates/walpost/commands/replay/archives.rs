@@ -18,6 +18,7 @@ use walpost_postgres::snapshot::Time;
 use super::plan::Plan;
 use crate::commands::archive::describe;
 use crate::commands::counted;
+use crate::commands::hint::quoted;
 use crate::config::{Process, Settings, key_file};
 use crate::exit::{CommandError, Exit};
 use crate::operations::prune::archive::{self, OpenError, name_of_table, name_of_time};
@@ -174,7 +175,8 @@ fn conversion_error(path: &Path, error: PostgresError) -> SetupError {
         return error.into();
     };
     let cause = format!("a value does not fit the current type of its column (SQLSTATE {state})");
-    mismatch(path, &cause, "to see the rows, run: walpost archive read FILE").into()
+    let file = quoted(&path.to_string_lossy());
+    mismatch(path, &cause, &format!("to see the rows, run: walpost archive read {file}")).into()
 }
 
 fn mismatch(path: &Path, cause: &str, hint: &str) -> CommandError {

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use indicatif::ProgressBar;
 use walpost_core::dlq::admin::State;
 use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::record::Record;
 use walpost_core::table::TableName;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased::ErasedIds;
-use walpost_postgres::internal::stored::{DeliveryState, StoredRow};
+use walpost_postgres::internal::stored::{DeliveryState, Order, SortKey, StoredRow};
 
 use super::Request;
 use super::archives::Archives;
@@ -91,24 +92,28 @@ impl Collector<'_> {
             collector.erased = ErasedIds::load(sql, table).await?;
             preview::route(&mut collector.preview, sql, &table.relation()).await?;
             if let Some(archives) = &archives {
-                archives.read(sql, plan, request.since(), async |row| collector.add(row).await).await?;
+                archives.read(sql, plan, request.since(), async |row| collector.add(plan, row).await).await?;
                 continue;
             }
             let mut rows = plan.query.scan(settings.source().connection(), sql.endpoint()).await?;
             while let Some(row) = rows.next().await? {
-                collector.add(&row).await?;
+                collector.add(plan, &row).await?;
             }
         }
         Ok((collector.tally, collector.spool))
     }
 
-    async fn add(&mut self, row: &StoredRow) -> Result<(), SetupError> {
+    async fn add(&mut self, plan: &Plan, row: &StoredRow) -> Result<(), SetupError> {
         self.bar.inc(1);
         let Some(routed) = preview::route_stored(&mut self.preview, self.sql, row).await? else { return Ok(()) };
         if routed.as_ref().is_ok_and(|record| !self.request.selection.has_topic_of(record)) {
             return Ok(());
         }
-        let reason = match (self.exclusion(row), routed, row.time.and(row.sort_key)) {
+        let mut sort_key = row.time.and(row.sort_key);
+        if let (Some(Order::Header(name)), Ok(record)) = (plan.query.order.first(), &routed) {
+            sort_key = sort_key.and_then(|key| ordered_by_header(key, record, name));
+        }
+        let reason = match (self.exclusion(row), routed, sort_key) {
             (Some(reason), ..) => reason,
             (None, _, None) => Skipped::Unordered,
             (None, Err(error), _) => {
@@ -140,6 +145,13 @@ impl Collector<'_> {
     }
 }
 
+/// Returns `None` unless the record has this header, with an integer.
+fn ordered_by_header(mut key: SortKey, record: &Record, name: &str) -> Option<SortKey> {
+    let header = record.headers.iter().find(|header| &*header.name == name)?;
+    key[0] = str::from_utf8(header.value.as_ref()?).ok()?.trim_matches('"').parse().ok()?;
+    Some(key)
+}
+
 /// A dead letter has the name that its table had then, so one with an unknown name may belong to any table.
 fn of_table<'a>(all: &'a EventIds, settings: &Settings, table: &TableName) -> Vec<&'a BTreeSet<String>> {
     let is_known = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
@@ -158,7 +170,7 @@ impl Tally {
         let mut lines = vec![format!("{events} to resend{to}, written since {}{until}", request.since().to_rfc3339())];
         lines.extend(self.topics.iter().take(MAX_LISTED).map(|(topic, count)| format!("  {topic}: {count}")));
         if self.topics.len() > MAX_LISTED {
-            lines.push(format!("  and {} more topics", self.topics.len() - MAX_LISTED));
+            lines.push(format!("  and {}", counted((self.topics.len() - MAX_LISTED) as u64, "more topic")));
         }
         for (skipped, count) in &self.skipped {
             let reason = match skipped {
@@ -166,7 +178,7 @@ impl Tally {
                 Skipped::Unproven => "not proven to be published; to send them anyway, add --include-unproven",
                 Skipped::DeadLetter => "dead-lettered or dropped",
                 Skipped::Erased => "erased",
-                Skipped::Unordered => "no value in the time or order column; choose another with --by or --order-by",
+                Skipped::Unordered => "no time, or no value to order by; choose another with --by or --order-by",
                 Skipped::Rejected => "rejected by the current configuration",
             };
             lines.push(format!("skipping {}: {reason}", counted(*count, "row")));

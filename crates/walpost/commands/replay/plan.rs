@@ -10,6 +10,7 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::reads::has_repeated_hour;
 use walpost_postgres::internal::retention::{Proof, Ranges};
 use walpost_postgres::internal::stored::{Order, RowQuery};
 use walpost_postgres::internal::{horizon, long_reads};
@@ -23,7 +24,7 @@ use crate::operations::polled::Polled;
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
 use crate::operations::tables::{self, Readable};
-use crate::operations::{backfill, history, orphaned_dlq, prune, selection, slot_copy};
+use crate::operations::{backfill, filtered_updates, history, orphaned_dlq, prune, selection, slot_copy};
 use crate::output;
 use crate::wall_clock::wall_clock;
 
@@ -64,6 +65,9 @@ pub(super) async fn outboxes(
         }
         horizon = Some(await_horizon(sql, settings).await?);
         orphaned_dlq::ensure_none(sql, settings).await?;
+        for finding in filtered_updates::findings(sql, settings).await? {
+            complain!("warning: {}", finding.without_severity());
+        }
     }
     for finding in local_time::of_outboxes(sql, settings).await? {
         complain!("warning: {}", finding.without_severity());
@@ -99,6 +103,7 @@ impl Planner<'_> {
         let mut query = selection::query(outbox, &readable);
         query.restrict_to(sql, request.since(), request.until()).await?;
         query.order = self.order(&readable, &query, time).await?;
+        self.warn_about_repeated_hour(&readable, time).await?;
         // An archive holds only rows that were settled.
         if let Some(horizon) = self.horizon {
             query.use_proof(self.proof(&readable).await?.as_ref(), horizon);
@@ -108,6 +113,17 @@ impl Planner<'_> {
         let retained = settings.retention().older_than.map(|age| wall_clock().before(age));
         let pruned_before = history::pruned_before(sql, &outbox.table).await?.max(retained);
         Ok(Plan { outbox: outbox.clone(), query, pruned_before })
+    }
+
+    async fn warn_about_repeated_hour(&self, readable: &Readable, time: &str) -> Result<(), SetupError> {
+        let Some(zone) = &readable.zone else { return Ok(()) };
+        let until = self.request.until().unwrap_or_else(wall_clock);
+        if has_repeated_hour(self.sql, self.request.since(), until, zone).await? {
+            let what = format!("all rows that may be from the period are sent, and \"{time}\" does not order them all");
+            let cause = format!("the clocks of {zone} were set back, so they showed one hour twice");
+            output::warning(&Diagnostic::new(codes::REPLAY_REPEATED_HOUR, what).cause(cause));
+        }
+        Ok(())
     }
 
     async fn order(&self, readable: &Readable, query: &RowQuery, time: &str) -> Result<Vec<Order>, SetupError> {
@@ -155,6 +171,9 @@ impl Planner<'_> {
 }
 
 fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
+    if let Some(header) = name.strip_prefix("header:").filter(|header| !header.is_empty()) {
+        return Ok(Order::Header(header.to_owned()));
+    }
     if tables::is_timestamp(&readable.shape, name) {
         return Ok(Order::Time(name.to_owned()));
     }
@@ -162,12 +181,17 @@ fn named_order(readable: &Readable, name: &str) -> Result<Order, CommandError> {
         return Ok(Order::Integer(name.to_owned()));
     }
     let what = format!("{} has no integer or timestamp column \"{name}\"", readable.table.name);
-    Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::SELECTION_INVALID, what).hint("correct --order-by")))
+    let hint = "pass such a column to --order-by, or header:sequence for numbered events";
+    Err(CommandError::because(Exit::Usage, Diagnostic::new(codes::SELECTION_INVALID, what).hint(hint)))
 }
 
 impl Plan {
     pub(super) fn describe(&self) -> String {
-        format!("{}: ordered by {}", self.outbox.table, self.order_column().unwrap_or("commit time"))
+        let table = &self.outbox.table;
+        match self.query.order.first() {
+            Some(Order::Header(name)) => format!("{table}: ordered by the header {name}"),
+            _ => format!("{table}: ordered by {}", self.order_column().unwrap_or("commit time")),
+        }
     }
 
     fn order_column(&self) -> Option<&str> {
@@ -205,10 +229,12 @@ pub(super) fn warn_about_events(settings: &Settings, request: &Request, plans: &
     if let Some(column) = plans.iter().find_map(Plan::order_column).filter(|_| request.order_by.is_none()) {
         let what =
             format!("the commit order is unknown, and \"{column}\" can differ from it where transactions overlapped");
-        let hint = "name the column that orders each key's events with --order-by";
+        let hint =
+            "name the column that orders each key's events with --order-by, or header:sequence if they are numbered";
         output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(hint));
     }
-    let has_ties = |plan: &&Plan| !plan.query.order.iter().any(|order| matches!(order, Order::Integer(_)));
+    let is_number = |order: &Order| matches!(order, Order::Integer(_) | Order::Header(_));
+    let has_ties = |plan: &&Plan| !plan.query.order.iter().any(is_number);
     if let Some(plan) = plans.iter().find(has_ties) {
         let unit = if request.archive.is_some() { "transaction" } else { "statement" };
         let what = format!("a key's events from one {unit} may be out of order");

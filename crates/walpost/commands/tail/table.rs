@@ -60,7 +60,7 @@ impl Tables<'_> {
             newest.truncate(last);
         }
         if newest.is_empty() {
-            complain!("note: no existing row matches");
+            complain!("note: no existing row matches{}", selection::filter_note(self.settings));
         }
         Ok(newest.into_iter().rev().map(|(_, record)| record).collect())
     }
@@ -91,9 +91,9 @@ impl Tables<'_> {
 
     /// Returns a row's record, if it is selected.
     pub(super) async fn route(&self, preview: &mut Preview, row: &StoredRow) -> Result<Option<Record>, SetupError> {
-        let Some(mut record) = self.selected(preview::route_stored(preview, self.sql, row).await?) else {
-            return Ok(None);
-        };
+        let routed = preview::route_stored(preview, self.sql, row).await?;
+        let with_id = |error: RowError| RowError::new(format!("{} (id {:?})", error.reason, row.event_id));
+        let Some(mut record) = self.selected(routed.map(|routed| routed.map_err(with_id))) else { return Ok(None) };
         // A polling relay uses the row's ID as its position.
         let id = row.sort_key.filter(|_| self.settings.is_polling()).map_or(0, |[id, ..]| id);
         record.identity.ordinal = id.cast_unsigned();

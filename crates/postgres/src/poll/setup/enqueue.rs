@@ -2,6 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{self, Options};
@@ -194,6 +195,27 @@ pub async fn other_enqueue_target(session: &Session, outbox: &Outbox) -> Result<
         row.text(1).unwrap_or_default()
     );
     Ok(Some(Finding::error(format!("outbox {}", outbox.table), message, remedy)))
+}
+
+/// Returns a finding for each function of these outboxes that has a form of an earlier release beside the current one.
+///
+/// # Errors
+/// The catalog cannot be read.
+pub async fn ambiguous_enqueue(session: &Session, outboxes: &[Outbox]) -> Result<Vec<Finding>, Error> {
+    const AMBIGUOUS: &str = "
+SELECT DISTINCT proname FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
+WHERE nspname = 'walpost' AND 'lock_key' = ANY (proargnames)
+GROUP BY proname, proargtypes[0] HAVING count(*) > 1";
+    let mut findings = Vec::new();
+    for row in session.text_rows(AMBIGUOUS).await? {
+        let Some(name) = outboxes.iter().map(function_name).find(|name| row.text(0) == Some(name)) else { continue };
+        let message = format!(
+            "{} the application's calls fail, because an earlier release has added its own form of the function",
+            codes::ENQUEUE_AMBIGUOUS
+        );
+        findings.push(Finding::error(format!("walpost.{name}"), message, "run: walpost init --with-enqueue"));
+    }
+    Ok(findings)
 }
 
 /// Returns the expression that converts an argument to the type of its column.
