@@ -27,7 +27,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("20-topics", 2, DRAIN_METRICS),
     ("500-topics", 3, DRAIN_METRICS),
     ("shards", 2, DRAIN_METRICS),
-    ("table", 3, &["events_per_second", "cpu_us", "peak_mb"]),
+    ("table", 4, &["events_per_second", "cpu_us", "peak_mb"]),
     ("kill", 2, &["repeats", "events_before_kill"]),
     ("latency-500", 3, LATENCY_METRICS),
     ("latency-5000", 3, LATENCY_METRICS),
