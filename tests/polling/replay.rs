@@ -54,7 +54,7 @@ fn replays_sent_rows_from_the_table_and_the_archive() {
 #[test]
 fn suspended_read_does_not_block_a_migration() {
     const READERS: &str = "SELECT count(*) FROM pg_stat_activity \
-                           WHERE datname = current_database() AND query LIKE 'COPY%' AND xact_start IS NOT NULL";
+                           WHERE datname = current_database() AND query LIKE 'COPY%' AND backend_type = 'client backend'";
     let rig = Polling::ready("poll_suspended");
     rig.write(1, 1, 1);
     // Reading these rows takes seconds, but they compress well.
