@@ -33,6 +33,7 @@ macro_rules! optional {
     };
 }
 
+mod destinations;
 mod dlq;
 mod general;
 mod import;
@@ -47,6 +48,7 @@ mod relay;
 mod rows;
 mod slot;
 
+pub use destinations::*;
 pub use dlq::*;
 pub use general::*;
 pub use import::*;
@@ -76,6 +78,7 @@ pub const SECTIONS: &[Section] = &[
     rows::CONTRACTS_AND_REDACTION_SECTION,
     kafka::KAFKA_SECTION,
     kafka::TOPICS_SECTION,
+    destinations::OTHER_DESTINATIONS_SECTION,
     dlq::DEAD_LETTERS_SECTION,
     operations::REPAIR_SECTION,
     operations::BACKFILL_PRUNING_AND_COMPARISON_SECTION,

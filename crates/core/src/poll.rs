@@ -9,7 +9,7 @@
 //!
 //! 1. A row is marked as sent only after the sink has acknowledged its record.
 //! 2. The first deliveries of a key are in ID order, apart from scheduled rows and rows that committed late.
-//! 3. Only a failure of its own record or topic counts against a row. An outage does not.
+//! 3. Only a failure of its own record or topic makes a row dead. An outage does not.
 //! 4. Once the faults end, every row is sent, dead, or parked behind a dead row.
 //!
 //! The order does not depend on the leases. An instance that lost a lease without noticing publishes the same rows in
@@ -71,6 +71,9 @@ pub struct Settings {
     /// Unstable. The most rows of one topic that become dead. Further rows that fail are retried.
     #[doc(hidden)]
     pub flood_limit: u64,
+    /// Unstable. Whether the sink isolates keys, so that a failure need not stop the other keys.
+    #[doc(hidden)]
+    pub isolates_keys: bool,
 }
 
 impl Default for Settings {
@@ -89,6 +92,7 @@ impl Default for Settings {
             retry_initial: Duration::from_millis(100),
             retry_ceiling: Duration::from_secs(30),
             flood_limit: u64::MAX,
+            isolates_keys: false,
         }
     }
 }

@@ -53,7 +53,7 @@ section! {
     SINK_REFUSED = "sink_refused": "The sink rejects the relay's settings or ACLs. Run `walpost check`.";
     SINK_STALLED = "sink_stalled": "The sink has acknowledged nothing for too long.",
         Advice::reason(Severity::Error, "Delivery is stalled", "kafka-is-down",
-            "Check that the brokers respond, and that each partition has a leader and enough in-sync replicas.");
+            "Check that the sink responds. If it is Kafka, each partition needs a leader and enough in-sync replicas.");
     SINK_UNREACHABLE = "sink_unreachable": "The sink is unreachable; the cause follows.",
         Advice::reason(Severity::Error, "Kafka is unreachable", "kafka-is-down",
             "Check the brokers and their disks, DNS and `bootstrap.servers`. The relay resumes by itself.");

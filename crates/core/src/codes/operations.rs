@@ -131,7 +131,7 @@ section! {
     REPLAY_COMPACTED = "replay_compacted":
         "The topic is compacted, or may be, so old events would replace newer values. Add `--to`.";
     REPLAY_BAD_ROWS = "replay_bad_rows":
-        "The current configuration rejects some published rows. Fix it, or add `--skip-bad`.";
+        "The current configuration or the sink rejects some published rows. Fix it, or add `--skip-bad`.";
     REPLAY_ORDER_UNPROVEN = "replay_order_unproven":
         "The commit order is unknown, and a time column may differ from it. See [Order](replay.md#order).";
     REPLAY_REPEATED_HOUR = "replay_repeated_hour":

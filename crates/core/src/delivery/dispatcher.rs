@@ -11,12 +11,15 @@
 //!
 //! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
 //!
-//! [`admission`] limits how much is pending, [`retry`] handles failed deliveries, and [`replay`] queues marked dead
-//! letters.
+//! [`admission`] limits how much is pending, [`retry`] and [`by_key`] handle failed deliveries, and [`replay`] queues
+//! marked dead letters.
 
 mod admission;
+mod by_key;
 mod replay;
 mod retry;
+
+use std::collections::BTreeMap;
 
 use retry::{FatalError, Flow};
 #[cfg(test)]
@@ -67,6 +70,10 @@ pub(crate) struct Dispatcher<P> {
     pub(crate) stale_reports: u64,
     pub(crate) throttle: Throttle,
     pub(crate) retry_limits: RetryLimits,
+    /// Whether the sink [isolates keys](by_key).
+    isolates_keys: bool,
+    /// The last failure of each record that is retried while other keys go on.
+    failing: BTreeMap<Ticket, Failure>,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -114,6 +121,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
             stale_reports: 0,
             throttle: Throttle::default(),
             retry_limits: RetryLimits::default(),
+            isolates_keys: false,
+            failing: BTreeMap::new(),
         }
     }
 
@@ -274,6 +283,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 }
                 self.note_progress(ticket);
             }
+            Err(failure) if self.concerns_one_key(ticket, &failure) => self.key_failed(ticket, failure, now),
             Err(failure) => {
                 // A record with attempts left is retried like one that failed in a batch.
                 let has_attempts_left = self.count_attempt(ticket, &failure, was_alone, now);
@@ -302,7 +312,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns why delivery is stalled, if it is.
     pub(crate) fn stall_reason(&self) -> Option<&Failure> {
         let held = self.held.as_ref().map(|held| &held.limit_error);
-        self.stall_reason.as_ref().or(held).or(self.dlq.stall_reason())
+        self.stall_reason.as_ref().or(held).or(self.dlq.stall_reason()).or_else(|| self.first_key_failure())
     }
 
     /// Returns the failure that blocks all rows until an outside change, such as a closed route or a DLQ limit.
@@ -436,6 +446,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Ends the retry state, if the delivery or dead-lettering of `ticket` shows that the failure is over.
     fn note_progress(&mut self, ticket: Ticket) {
+        if !self.failing.is_empty() {
+            self.forget_key_failure(ticket);
+        }
         match self.flow {
             Flow::Normal => {}
             // The success of a later record says nothing about the first retried one.

@@ -14,7 +14,8 @@
 //! confirmed it.
 //!
 //! A row is written only when every earlier row is settled or is being dead-lettered too. Otherwise an earlier row
-//! could fail, or be read again after a crash, and find its key parked by a later row.
+//! could fail, or be read again after a crash, and find its key parked by a later row. If the sink isolates keys, a
+//! row can be retried for long while others go on, so only the earlier rows of the same key count.
 //!
 //! # Counts
 //!
@@ -36,6 +37,7 @@
 mod limit_errors;
 mod open_entries;
 mod queue;
+mod same_key;
 mod unparking;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +70,9 @@ pub(crate) struct DlqTracker {
     writes: Queue<QueuedWrite>,
     /// The earlier row that the next write waits for.
     blocked_by: Option<Ticket>,
+    pub(super) isolates_keys: bool,
+    /// The write for which `blocked_by` was found, if the sink isolates keys.
+    blocked_write: Option<Ticket>,
     /// Marked dead letters, from their acceptance until their conclusion is stored.
     replays: BTreeMap<DeadLetterId, Footprint>,
     /// Keys that accept no more marked dead letters until all active replays are concluded.
@@ -151,6 +156,8 @@ impl DlqTracker {
             }),
             writes: Queue::default(),
             blocked_by: None,
+            isolates_keys: false,
+            blocked_write: None,
             replays: BTreeMap::new(),
             paused_keys: BTreeSet::new(),
             proven_keys: BTreeSet::new(),
@@ -259,7 +266,13 @@ impl DlqTracker {
     fn is_next_write_blocked(&mut self, ledger: &Ledger<impl Copy + Ord>) -> bool {
         let waits_for_earlier = |write: &&QueuedWrite| write.waits_for_earlier && !self.is_transactional;
         let Some(next) = self.writes.unsubmitted().next().filter(waits_for_earlier) else { return false };
-        self.blocked_by = ledger.first_undecided(self.blocked_by.take(), next.ticket);
+        if self.isolates_keys {
+            let from = self.blocked_by.filter(|_| self.blocked_write == Some(next.ticket));
+            self.blocked_by = self.first_undecided_of_key(ledger, from, next.ticket);
+            self.blocked_write = Some(next.ticket);
+        } else {
+            self.blocked_by = ledger.first_undecided(self.blocked_by.take(), next.ticket);
+        }
         self.blocked_by.is_some()
     }
 

@@ -104,10 +104,20 @@ impl<P: Copy> Resender<P> {
         self.failure.is_some()
     }
 
+    /// Gives up on the first record if the sink has rejected it alone, and returns it. No record may be in flight.
+    pub fn skip_rejected(&mut self) -> Option<(Record, Failure)> {
+        let failure = self.failure.take_if(|failure| failure.class == Class::Row && self.first < self.suspects_end)?;
+        let record = self.entries.front()?.record.clone()?;
+        self.reported(Delivery { ticket: Ticket(self.first), outcome: Ok(()) });
+        self.next = self.first;
+        Some((record, failure))
+    }
+
     /// Goes back to the first unacknowledged record, and returns the failure. No record may be in flight.
     pub fn rewind(&mut self) -> Option<Failure> {
         if self.failure.as_ref().is_some_and(|failure| failure.class == Class::Row) {
-            self.suspects_end = self.next;
+            // A refused record is the next one, and not before it.
+            self.suspects_end = self.next.max(self.first + 1);
         }
         self.next = self.first;
         self.failure.take()

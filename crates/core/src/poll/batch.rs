@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Failed, Outcomes, Row};
 use crate::port::Ticket;
 use crate::record::Record;
+use crate::time::Moment;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
@@ -43,6 +44,8 @@ pub(super) struct Batch {
     /// Whether a row that had failed before was sent, so that parked rows may follow it.
     pub(super) unblocks: bool,
     pub(super) outcomes: Outcomes,
+    /// When the sink accepted its first record.
+    pub(super) started_at: Option<Moment>,
 }
 
 impl Batch {
@@ -56,6 +59,7 @@ impl Batch {
             blocked_keys: BTreeSet::new(),
             is_abandoned: false,
             unblocks: false,
+            started_at: None,
             outcomes: Outcomes { bucket, token, ..Outcomes::default() },
         }
     }

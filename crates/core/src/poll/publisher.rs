@@ -9,6 +9,9 @@
 //!   to report a missing topic. The driver asks the brokers whether the topic has opened, or else one row at a time
 //!   tests it.
 //! - Any other failure is an outage. It delays the next attempt, and counts against no row.
+//!
+//! A sink that isolates keys needs neither a reset nor a bisection, and delays a retry itself. A row that keeps failing
+//! there waits in the table, because its bucket is not read again until every row of the batch has an outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +36,9 @@ const CLOSED_FOR: Duration = Duration::from_secs(2);
 
 /// How long an untested topic is remembered as closed.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
+
+/// If the sink isolates keys, a row that fails this long after the start of its batch waits in the table.
+const QUICK_RETRIES_FOR: Duration = Duration::from_secs(1);
 
 /// A failure that stops the relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -184,6 +190,7 @@ impl Publisher {
                     entry.state = State::InFlight;
                     self.in_flight += 1;
                     self.group.0 += 1;
+                    self.batches[current].started_at.get_or_insert(now);
                 }
                 Err(Refusal::Full) => return true,
                 Err(Refusal::Failed(failure)) => self.refused(position, failure, now),
@@ -275,6 +282,10 @@ impl Publisher {
                 self.outage = None;
                 self.batches[batch].sent(index)
             }
+            Err(failure) if self.settings.isolates_keys => {
+                self.key_failed(position, failure, now);
+                None
+            }
             Err(failure) => {
                 self.batches[batch].send_again(index);
                 self.require_reset(now);
@@ -290,6 +301,32 @@ impl Publisher {
         };
         self.resume_if_collected(now);
         acknowledged
+    }
+
+    fn key_failed(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {
+        let batch = &mut self.batches[batch];
+        batch.send_again(index);
+        let entry = &batch.entries[index];
+        match failure.class {
+            Class::Row => self.reject(position, failure.reason),
+            Class::Route => self.close_topic(position, failure.reason, now),
+            Class::Withdrawn => {
+                if let Some(record) = entry.record() {
+                    self.throttle.refund(record);
+                }
+            }
+            Class::Sink => {
+                let is_late = batch.started_at.is_some_and(|started_at| now.since(started_at) >= QUICK_RETRIES_FOR);
+                if is_late || entry.row.attempts > 0 {
+                    self.fail(position, failure.reason.clone(), false);
+                }
+                self.sink_failed(failure);
+            }
+            Class::Configuration => {
+                self.sink_failed(failure);
+                self.require_reset(now);
+            }
+        }
     }
 
     pub(super) fn row(&self, ticket: Ticket) -> Option<&Row> {

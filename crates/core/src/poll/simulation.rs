@@ -20,7 +20,9 @@ use crate::port::Window;
 use crate::time::Moment;
 use crate::util::random::Random;
 
-const SEEDS: u64 = 400;
+const SEEDS: u64 = 550;
+/// From this seed on, the sink isolates keys.
+const ISOLATING_SEEDS: u64 = 400;
 const FAULTY_STEPS: u32 = 1500;
 
 /// How often each situation of interest occurred, over all runs.
@@ -51,6 +53,7 @@ impl World {
             on_bad_row: random.pick(&[OnBadRow::Park, OnBadRow::Park, OnBadRow::DeadLetter]),
             on_closed_route: random.pick(&[OnClosedRoute::Hold, OnClosedRoute::Hold, OnClosedRoute::DeadLetter]),
             retry_ceiling: Duration::from_secs(2),
+            isolates_keys: seed >= ISOLATING_SEEDS,
             ..Settings::default()
         };
         let (now, table) = (Moment::since_origin(Duration::ZERO), Table::new(settings.clone()));

@@ -31,7 +31,9 @@ pub struct OptionError {
 }
 
 impl OptionError {
-    pub(crate) fn new(option: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {
+    /// Unstable. Creates an error.
+    #[doc(hidden)]
+    pub fn new(option: impl Into<Cow<'static, str>>, reason: impl Into<String>) -> Self {
         Self { option: option.into(), reason: reason.into() }
     }
 }

@@ -192,6 +192,12 @@ impl Session {
         self.dispatcher.retry_limits = limits;
     }
 
+    /// Unstable. Declares whether the sink isolates keys, so that a failure need not stop the other keys.
+    #[doc(hidden)]
+    pub fn set_isolates_keys(&mut self, isolates_keys: bool) {
+        self.dispatcher.set_isolates_keys(isolates_keys);
+    }
+
     /// Unstable. Reports that the broker is unreachable, so that this time counts toward no retry limit.
     #[doc(hidden)]
     pub fn note_outage(&mut self) {

@@ -38,7 +38,7 @@ pub(super) enum Flow {
 }
 
 /// What to do with a record that failed alone.
-enum Disposition {
+pub(super) enum Disposition {
     DeadLetter(Cause),
     /// The record is a replay, so its dead letter stays open.
     FailReplay(DeadLetterId),
@@ -204,7 +204,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Returns what to do with a record that failed alone, or `None` if it must be retried or ends the session.
     ///
     /// A replay never blocks the stream. If its route is still closed, its dead letter simply stays open.
-    fn disposition(&self, ticket: Ticket, failure: &Failure) -> Option<Disposition> {
+    pub(super) fn disposition(&self, ticket: Ticket, failure: &Failure) -> Option<Disposition> {
         let policy = &self.dlq.policy;
         match (failure.class, &self.ledger.item(ticket)?.origin) {
             (Class::Row | Class::Route, Origin::Letter(id)) => Some(Disposition::FailReplay(*id)),
@@ -220,7 +220,13 @@ impl<P: Copy + Ord> Dispatcher<P> {
         }
     }
 
-    fn apply_disposition(&mut self, ticket: Ticket, disposition: Disposition, failure: &Failure, now: Moment) {
+    pub(super) fn apply_disposition(
+        &mut self,
+        ticket: Ticket,
+        disposition: Disposition,
+        failure: &Failure,
+        now: Moment,
+    ) {
         match disposition {
             Disposition::FailReplay(id) => {
                 self.ledger.cancel_replay(ticket);

@@ -66,12 +66,35 @@ impl Client {
             let is_same =
                 |(_, record): &mut (_, Record)| (&record.topic, record.partition) == (&chosen.topic, chosen.partition);
             let batch: Vec<_> = self.queue.extract_if(.., is_same).take(world.random.pick(&[1, 4, 60])).collect();
+            if world.settings.isolates_keys {
+                self.send_singly(batch, is_same, world);
+                return std::mem::take(&mut self.reports);
+            }
             let outcome = Self::send(&batch, world).map_err(|class| Failure::new(class, "failed"));
             self.is_shut = outcome.is_err();
             self.reports.extend(batch.iter().map(|(ticket, _)| Delivery { ticket: *ticket, outcome: outcome.clone() }));
         }
         let count = self.reports.len().min(world.random.pick(&[1, usize::MAX, usize::MAX]));
         (0..count).map(|_| self.reports.swap_remove(world.random.index(self.reports.len()))).collect()
+    }
+
+    /// Sends records of one key. A failure withdraws the later ones, including the queued ones that `is_same` selects.
+    fn send_singly(
+        &mut self,
+        batch: Vec<(Ticket, Record)>,
+        is_same: impl FnMut(&mut (Ticket, Record)) -> bool,
+        world: &mut World,
+    ) {
+        let mut rest = batch.into_iter();
+        while let Some((ticket, record)) = rest.next() {
+            let outcome = Self::send(&[(ticket, record)], world).map_err(|class| Failure::new(class, "failed"));
+            if outcome.is_err() {
+                self.reports.extend(rest.chain(self.queue.extract_if(.., is_same)).map(|(later, _)| withdrawn(later)));
+                self.reports.push(Delivery { ticket, outcome });
+                return;
+            }
+            self.reports.push(Delivery { ticket, outcome });
+        }
     }
 
     fn send(batch: &[(Ticket, Record)], world: &mut World) -> Result<(), Class> {
@@ -96,9 +119,12 @@ impl Client {
             self.is_shut = true;
             return Err(Failure::new(Class::Sink, "cannot reset"));
         }
-        let withdrawn = |(ticket, _)| Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, "reset")) };
-        self.reports.extend(self.queue.drain(..).map(withdrawn));
+        self.reports.extend(self.queue.drain(..).map(|(ticket, _)| withdrawn(ticket)));
         self.is_shut = false;
         Ok(())
     }
+}
+
+fn withdrawn(ticket: Ticket) -> Delivery {
+    Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, "withdrawn")) }
 }

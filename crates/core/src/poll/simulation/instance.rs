@@ -112,7 +112,9 @@ fn write(outcomes: &Outcomes, world: &mut World) -> bool {
         assert!(world.broker.delivered.contains(id), "row {id} is marked as sent, but was not delivered");
     }
     for failed in &outcomes.failed {
-        assert!(world.table.row(failed.id).may_fail, "row {} failed without a cause: {}", failed.id, failed.reason);
+        let only_waits = world.settings.isolates_keys && failed.retry_after.is_some();
+        let has_cause = only_waits || world.table.row(failed.id).may_fail;
+        assert!(has_cause, "row {} failed without a cause: {}", failed.id, failed.reason);
         world.note(if failed.retry_after.is_some() { "retried row" } else { "dead row" });
     }
     outcomes.parked.iter().for_each(|_| world.note("parked row"));

@@ -44,6 +44,8 @@ use crate::protocol::lsn::Lsn;
 
 const STEPS: u64 = 250;
 const SEEDS: u64 = 3000;
+/// From this seed on, the sink isolates keys.
+const ISOLATING_SEEDS: u64 = 1_000_000_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
@@ -347,6 +349,8 @@ impl Violation {
 
 fn run(seed: u64, trace: Option<Vec<String>>) -> Result<Coverage, Violation> {
     let mut world = World::new(seed, trace);
+    world.broker.isolates_keys = seed >= ISOLATING_SEEDS;
+    world.session.set_isolates_keys(world.broker.isolates_keys);
     match catch_unwind(AssertUnwindSafe(|| world.run())) {
         Ok(()) => Ok(world.coverage),
         Err(panic) => Err(Violation::of(&*panic, world.trace)),
@@ -367,12 +371,13 @@ fn invariants_hold_when_rows_fail_out_of_order() {
 
 #[test]
 fn invariants_hold_for_every_seed() {
-    let seeds = match number_from_environment("WALPOST_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS),
+    let count = number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS);
+    let seeds: Vec<u64> = match number_from_environment("WALPOST_SEED") {
+        Some(seed) => vec![seed],
+        None => (0..count).chain(ISOLATING_SEEDS..ISOLATING_SEEDS + count / 2).collect(),
     };
     let mut total = Coverage::default();
-    let runs = seeds.end - seeds.start;
+    let runs = seeds.len();
     for seed in seeds {
         // Runs are deterministic, so only a failed seed is run again with tracing.
         match run(seed, None).or_else(|_| run(seed, Some(Vec::new()))) {

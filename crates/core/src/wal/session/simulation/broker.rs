@@ -1,7 +1,8 @@
 //! The simulated sink, which behaves as badly as the contract of [`crate::port::Sink`] allows.
 //!
 //! Each partition delivers its records in order, but there is no order across partitions. A failure breaks one
-//! partition or all of them. A broken partition fails all later records until the sink is reset.
+//! partition or all of them. A broken partition fails all later records until the sink is reset. In a sink that
+//! isolates keys, a partition stands for a key, and a failure withdraws its later records instead.
 
 use std::collections::VecDeque;
 
@@ -26,6 +27,7 @@ pub(super) struct Broker {
     pub(super) hanging: Option<usize>,
     pub(super) capacity: usize,
     pub(super) faults: Faults,
+    pub(super) isolates_keys: bool,
     phase: Phase,
 }
 
@@ -90,6 +92,10 @@ impl Broker {
             return Err(Refusal::Full);
         }
         let event = &oracle.events[oracle.event_of(record)];
+        if self.isolates_keys {
+            self.partitions[partition_of(event.topic, event.key)].queue.push_back((ticket, record.clone()));
+            return Ok(());
+        }
         let refuse = |class| Err(Refusal::Failed(Failure::new(class, "refused at once")));
         if event.is_bad && random.one_in(2) {
             return refuse(Class::Row);
@@ -115,9 +121,12 @@ impl Broker {
         }
         let partition = random.pick(&busy);
         let event = oracle.event_of(&self.partitions[partition].queue[0].1);
-        let length = self.partitions[partition].queue.len();
+        let length = if self.isolates_keys { 1 } else { self.partitions[partition].queue.len() };
         let batch = random.index(length) + 1;
         if self.partitions[partition].is_broken {
+            if self.isolates_keys {
+                return;
+            }
             let class = random.pick(&[Class::Withdrawn, Class::Withdrawn, Class::Sink]);
             self.partitions[partition].fail_front(1, class);
         } else if self.is_down {
@@ -143,6 +152,9 @@ impl Broker {
 
     /// Takes a few delivery reports. They are in order within a partition, but not across partitions.
     pub(super) fn take_reports(&mut self, random: &mut Random) -> Vec<Delivery> {
+        if self.isolates_keys {
+            return self.partitions[random.index(PARTITIONS)].take_reports_of_key();
+        }
         let mut reports = Vec::new();
         for _ in 0..random.between(1, 6) {
             reports.extend(self.partitions[random.index(PARTITIONS)].reports.pop_front());
@@ -245,7 +257,7 @@ impl Broker {
 
     fn break_partitions(&mut self, partition: usize, random: &mut Random) {
         self.partitions[partition].is_broken = true;
-        if random.one_in(2) {
+        if !self.isolates_keys && random.one_in(2) {
             for partition in &mut self.partitions {
                 partition.is_broken = true;
             }
@@ -254,6 +266,16 @@ impl Broker {
 }
 
 impl Partition {
+    /// Takes all reports. A failure comes last, after the withdrawals of the records behind it.
+    fn take_reports_of_key(&mut self) -> Vec<Delivery> {
+        if std::mem::take(&mut self.is_broken) {
+            self.fail_front(self.queue.len(), Class::Withdrawn);
+        }
+        let mut reports: Vec<Delivery> = self.reports.drain(..).collect();
+        reports.sort_by_key(|report| report.outcome.as_ref().is_err_and(|failure| failure.class != Class::Withdrawn));
+        reports
+    }
+
     fn deliver(&mut self, partition: usize, oracle: &mut Oracle) {
         if let Some((ticket, record)) = self.queue.pop_front() {
             oracle.deliver(partition, &record);

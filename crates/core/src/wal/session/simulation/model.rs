@@ -147,7 +147,7 @@ impl SessionModel {
     }
 
     /// Notes a delivery report that the session is about to receive. Returns whether its record is in flight.
-    pub(super) fn reporting(&mut self, delivery: &Delivery) -> bool {
+    pub(super) fn reporting(&mut self, delivery: &Delivery, session: &Session) -> bool {
         let ticket = delivery.ticket;
         let in_flight = self.in_flight.len();
         if !self.in_flight.remove(&ticket) {
@@ -158,7 +158,9 @@ impl SessionModel {
             Ok(()) => self.settled += u64::from(!self.replays.contains(&ticket)),
             Err(failure) => {
                 self.to_retry.insert(ticket);
-                self.bisection.failed(ticket, self.replays.contains(&ticket), failure.class, in_flight);
+                if !session.dispatcher.concerns_one_key(ticket, failure) {
+                    self.bisection.failed(ticket, self.replays.contains(&ticket), failure.class, in_flight);
+                }
             }
         }
         true

@@ -294,7 +294,7 @@ impl World {
     /// Passes a delivery report to the session.
     pub(super) fn report(&mut self, delivery: Delivery) {
         note!(self, "report {delivery:?}");
-        let is_awaited = self.model.reporting(&delivery);
+        let is_awaited = self.model.reporting(&delivery, &self.session);
         self.settle(delivery, is_awaited);
     }
 
@@ -549,6 +549,7 @@ impl World {
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
         self.session = next_session(&self.settings, configured(self.is_config_fixed), start.clone(), self.now);
+        self.session.set_isolates_keys(self.broker.isolates_keys);
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
         let requested_start = self.random.pick(&[start.position, start.checkpointed]);
