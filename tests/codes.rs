@@ -47,6 +47,8 @@ const PRODUCT: &[&str] = &[
     "crates/shell/src",
     "crates/postgres/src",
     "crates/kafka/src",
+    "crates/sink/src",
+    "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",
 ];

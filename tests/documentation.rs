@@ -58,7 +58,8 @@ fn code_spans(text: &str) -> Vec<&str> {
 #[track_caller]
 pub(crate) fn assert_valid(config: &str, source: &str) {
     let directory = TempDir::new();
-    let path = directory.write("walpost.toml", config);
+    let secret = directory.write("secret", &"A".repeat(32));
+    let path = directory.write("walpost.toml", &config.replace("webhook.secret}", &format!("{secret}}}")));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let output =
         Command::new(&*WALPOST).args(["config", "check", "-c", &path]).env_remove("PGPASSWORD").output().unwrap();
@@ -255,7 +256,9 @@ fn documented_configurations_are_valid() {
             if (reconciles || block.contains("[sink.topic_creation]")) && !block.contains("[sink.kafka]") {
                 config += "[sink.kafka]\n\"bootstrap.servers\" = \"127.0.0.1:9092\"\n";
             }
-            if (reconciles || block.contains("[sink.")) && !block.contains("[sink]") {
+            if block.starts_with("[sink.webhook.") {
+                config += "[sink]\ntype = 'webhook'\n[sink.webhook]\nurl = 'https://example.com'\n";
+            } else if (reconciles || block.contains("[sink.")) && !block.contains("[sink]") {
                 config += "[sink]\ntype = \"kafka\"\n";
             } else if !block.contains("[sink") && !is_whole {
                 config += "[sink]\ntype = \"stdout\"\n";

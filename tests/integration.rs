@@ -22,6 +22,7 @@ mod decryption;
 mod delivery;
 mod deploy;
 mod describing;
+mod destinations;
 mod diagnosis;
 mod documentation;
 mod engine;

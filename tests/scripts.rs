@@ -15,6 +15,8 @@ fn scripts_pass_their_linters_and_type_checks() {
         ("script.js", SCRIPT),
         ("deno.json", DENO_OPTIONS),
         ("receiver.py", include_str!("traces/receiver.py")),
+        ("webhook_receiver.py", include_str!("../examples/webhook/receiver.py")),
+        ("tls_receiver.py", include_str!("destinations/tls_receiver.py")),
         ("registry_reader.py", include_str!("registry/reader.py")),
         ("cloudevents_reader.py", include_str!("cloudevents/reader.py")),
     ];
@@ -22,6 +24,7 @@ fn scripts_pass_their_linters_and_type_checks() {
     for (tool, arguments) in [
         (Tool::DENO, &["check", "--no-remote", "script.js"][..]),
         (Tool::DENO, &["lint", "script.js"]),
+        (Tool::WEBHOOK_PYTHON, &["-m", "mypy", "--strict", "webhook_receiver.py"]),
         (Tool::RUFF, &["check", "--select", "E4,E7,E9,F,B,ANN", "."]),
     ] {
         let mut command = tool.command().unwrap();

@@ -56,7 +56,7 @@ const HELP: &str = "\
 Commands:
 {subcommands}{after-help}";
 
-/// Publishes a PostgreSQL transactional outbox to Kafka, from the write-ahead log or by polling.
+/// Publishes a PostgreSQL transactional outbox to Kafka or webhooks, from the write-ahead log or by polling.
 #[derive(Debug, Parser)]
 #[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES, help_template = HELP)]
 pub struct Cli {

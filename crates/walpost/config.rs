@@ -45,6 +45,7 @@ use reader::TomlReader;
 pub use settings::Settings;
 use toml::de::DeTable;
 use walpost_core::table::TableName;
+use walpost_sink::ValueType;
 
 #[doc(hidden)]
 pub use crate::compat::in_config::*;
@@ -86,7 +87,18 @@ pub(crate) fn is_replaced_by_variables(path: &Path, env: &dyn Environment) -> bo
 /// # Errors
 /// Fails if the file cannot be read or is invalid. [`Error::Faulty`] lists all errors in the file.
 pub fn load(path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
-    load_for(Purpose::Routing, path, env)
+    let loaded = load_for(Purpose::Routing, path, env)?;
+    with_released_sink(loaded).map_err(|errors| Error::Faulty { path: path.to_owned(), faults: errors })
+}
+
+/// Another program would take any newer destination for [`settings::Sink::Null`], and discard its events.
+fn with_released_sink(loaded: Loaded) -> Result<Loaded, Vec<Finding>> {
+    if loaded.settings.destination().is_none() {
+        return Ok(loaded);
+    }
+    let sink = loaded.settings.sink_type();
+    let reason = format!("[config_conflict] the Rust API does not support the {sink} sink; use the walpost program");
+    Err(vec![Finding { key: "sink.type".to_owned(), place: None, reason }])
 }
 
 /// What a command does with the configuration.
@@ -118,6 +130,11 @@ pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> 
 /// # Errors
 /// Returns all errors in the text, in file order.
 pub fn parse(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
+    parse_any(text, is_public, env).and_then(with_released_sink)
+}
+
+/// Like [`parse`], for every type of sink.
+pub(crate) fn parse_any(text: &str, is_public: bool, env: &dyn Environment) -> Result<Loaded, Vec<Finding>> {
     parse_for(Purpose::Routing, text, is_public, env)
 }
 
@@ -219,6 +236,20 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
         if field.value.as_ref().is_some_and(|text| is_literal(&text.unexpanded)) && !overrides::is_variable(field.place)
         {
             findings.warn(&field.key, field.place, WARNING.replace("password", noun));
+        }
+    }
+    for options in &file.destinations {
+        for (value_type, property) in &options.values {
+            let text = blank_references(&property.unexpanded);
+            let secret = match value_type {
+                ValueType::Secret | ValueType::Secrets => Some(text.as_str()),
+                ValueType::Url => settings::password_of(&text),
+                _ => None,
+            };
+            if secret.is_some_and(is_literal) && !overrides::is_variable(property.place) {
+                let key = reader::join(&options.key, &property.name);
+                findings.warn(key, property.place, WARNING.replace("password", "secret"));
+            }
         }
     }
     let kafka = &file.sink.kafka;

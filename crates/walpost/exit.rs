@@ -55,7 +55,7 @@ exits! {
     SourceRefused = 4,
     /// `walpost check` or `contract check` found a problem, or `reconcile` or `shadow` a difference
     Findings = 5,
-    /// Kafka rejected a request, and an operator must fix the cause
+    /// The sink rejected a request, and an operator must fix the cause
     SinkRefused = 6,
     /// A row cannot be published, and the policy is to stop
     BadRow = 7,

@@ -13,6 +13,7 @@ mod compare;
 mod compat;
 pub mod config;
 pub mod debezium;
+mod destinations;
 pub mod exit;
 mod input;
 mod operations;

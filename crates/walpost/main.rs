@@ -1,4 +1,4 @@
-//! Publishes a PostgreSQL transactional outbox to Kafka.
+//! Publishes a PostgreSQL transactional outbox to Kafka or webhooks.
 
 fn main() -> ! {
     walpost::allocator::share_one_arena();

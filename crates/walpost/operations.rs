@@ -17,6 +17,7 @@ pub(crate) mod registry_check;
 pub(crate) mod schema_check;
 pub(crate) mod selection;
 pub(crate) mod setup;
+pub(crate) mod sink_check;
 pub(crate) mod slot_copy;
 pub(crate) mod status_words;
 pub(crate) mod support;

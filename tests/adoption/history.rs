@@ -59,6 +59,22 @@ fn works_without_the_table_and_sums_up_retention() {
 }
 
 #[test]
+fn relay_reports_the_oldest_dead_letter_in_a_topic() {
+    let (mut rig, _) = events_rig("history_topic_age");
+    let topic = format!("letters-{}", rig.database.name());
+    rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
+    rig.configure(|config| config.set("dead_letter", "store", r#""kafka""#));
+    rig.configure(|config| config.set("dead_letter", "topic", &format!("{topic:?}")));
+    rig.init();
+    let relay = rig.start_streaming();
+    rig.sql("INSERT INTO events VALUES (-1, 'bad', '', '1')");
+    let age = || metric(&relay, "walpost_oldest_dead_letter_age_seconds", &[]);
+    eventually("the dead letter's age", || age().is_some_and(|age| (1.0..600.0).contains(&age)));
+    call(&rig, "dlq drop --all --yes").assert_success();
+    eventually("no dead letter", || age() == Some(0.0));
+}
+
+#[test]
 fn relay_reports_its_reconciliation_and_its_oldest_dead_letter() {
     let (mut rig, _) = events_rig("history_metrics");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));

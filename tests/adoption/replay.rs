@@ -166,6 +166,8 @@ fn stops_at_a_record_that_kafka_rejects() {
     rig.kafka.configure_topic(&topic, &[("max.message.bytes", "500000")]).unwrap();
     call(&rig, "replay --resume 1 --yes").assert_said(0, &["resent 6 events"]);
     assert_first_deliveries_count_to(&replayed(&rig), 11);
+    rig.kafka.configure_topic(&topic, &[("max.message.bytes", "5000")]).unwrap();
+    call(&rig, "replay --since 1h --skip-bad --yes").assert_said(0, &["skipping the event \"6\"", "resent 10 events"]);
 }
 
 #[test]
@@ -182,7 +184,7 @@ fn keeps_the_order_through_a_broker_crash() {
     let replay = rig.walpost.begin(&["replay", "--since", "1h", "--yes"]).unwrap();
     eventually("progress", || rig.value("SELECT count(*) FROM walpost.history WHERE events > 0") == "1");
     kafka.kill9().unwrap();
-    replay.wait_for_log("waiting for the broker", LIMIT).unwrap();
+    replay.wait_for_log("waiting for the sink", LIMIT).unwrap();
     kafka.start_again().unwrap();
     replay.wait(LIMIT).unwrap().assert_success();
     assert_first_deliveries_count_to(&replayed(&rig), 10_000);

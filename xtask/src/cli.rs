@@ -9,13 +9,13 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, instructions, contracts, poll-drain, poll-10-keys,
+                     network-latency, instructions, contracts, destinations, poll-drain, poll-10-keys,
                      poll-sent-rows, poll-latency, poll-idle; poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
-                     encrypt
+                     encrypt, wrk, webhook, debezium-server
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
@@ -37,6 +37,7 @@ Chaos options:
   --exactly-once         Publish in Kafka transactions and allow no duplicates; excludes --store
   --cluster              Use three brokers, and inject the cluster faults
   --poll                 Test three relays in poll mode; excludes --store, --exactly-once and --cluster
+  --sink TYPE            Test another destination than Kafka, in both modes at once
   --pause-ms N           Pause between a writer's transactions [default: 4, or 10 with --poll]
   --release              Use optimized builds, which skip debug assertions
   --walpost PATH         Test this binary instead of building walpost
@@ -74,6 +75,9 @@ pub(crate) enum Command {
         /// Publish to a real Kafka broker instead of standard output
         #[arg(long)]
         kafka: bool,
+        /// Publish to this type of sink
+        #[arg(long, value_name = "TYPE", default_value = "stdout", conflicts_with = "kafka")]
+        sink: crate::demo::Sink,
         /// Run two relays in poll mode, and kill one of them
         #[arg(long)]
         poll: bool,

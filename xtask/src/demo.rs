@@ -10,6 +10,7 @@ mod capture;
 mod leases;
 mod relay;
 mod shop;
+mod webhook;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -30,10 +31,12 @@ const TOPIC: &str = "outbox.event.order";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The destination of the records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Broker {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Sink {
     /// The relay's standard output.
-    None,
+    Stdout,
+    /// The receiver in examples/webhook.
+    Webhook,
     /// A real Kafka broker.
     Kafka,
 }
@@ -45,9 +48,9 @@ pub(crate) enum Mode {
     Poll,
 }
 
-pub(crate) fn run(broker: Broker, mode: Mode) -> Result<()> {
+pub(crate) fn run(sink: Sink, mode: Mode) -> Result<()> {
     let since = Instant::now();
-    let demo = Demo::prepare(broker, mode)?;
+    let demo = Demo::prepare(sink, mode)?;
     let outcome = demo.run();
     if outcome.is_err() && interrupt::check().is_ok() {
         demo.show_logs();
@@ -60,6 +63,7 @@ pub(crate) fn run(broker: Broker, mode: Mode) -> Result<()> {
 
 /// The servers and files of one run. Dropping it stops the servers and removes the files.
 struct Demo {
+    sink: Sink,
     mode: Mode,
     postgres: Postgres,
     kafka: Option<Kafka>,
@@ -67,28 +71,28 @@ struct Demo {
 }
 
 impl Demo {
-    fn prepare(broker: Broker, mode: Mode) -> Result<Self> {
+    fn prepare(sink: Sink, mode: Mode) -> Result<Self> {
         step("Building walpost");
-        build(broker)?;
+        build(sink)?;
         let wal_level = if mode == Mode::Wal { "logical" } else { "replica" };
         step(&format!("Starting a temporary PostgreSQL with wal_level={wal_level}"));
         let postgres = Postgres::builder().setting("wal_level", wal_level).start()?;
         interrupt::check()?;
-        let kafka = match broker {
-            Broker::None => None,
-            Broker::Kafka => {
+        let kafka = match sink {
+            Sink::Stdout | Sink::Webhook => None,
+            Sink::Kafka => {
                 step("Starting a temporary Kafka");
                 Some(Kafka::start()?)
             }
         };
         interrupt::check()?;
-        Ok(Self { mode, postgres, kafka, scratch: Scratch::new("demo")? })
+        Ok(Self { sink, mode, postgres, kafka, scratch: Scratch::new("demo")? })
     }
 
     fn run(&self) -> Result<()> {
         let mut shop = Shop::open(&self.postgres, self.mode)?;
-        self.configure(&shop)?;
-        let consumer = self.consumer()?;
+        let (sink, consumer) = self.start_consumer()?;
+        self.configure(&shop, &sink)?;
 
         step("Starting the relay: walpost run");
         let mut relay = Relay::start(&self.scratch, None)?;
@@ -134,14 +138,18 @@ impl Demo {
         leases::wait_for_owners(&self.postgres, 1)
     }
 
-    fn configure(&self, shop: &Shop<'_>) -> Result<()> {
-        let sink = match &self.kafka {
-            None => "type = \"stdout\"\n".to_owned(),
-            Some(kafka) => {
-                format!("type = \"kafka\"\n\n[sink.kafka]\n\"bootstrap.servers\" = \"{}\"\n", kafka.bootstrap())
-            }
-        };
-        relay::write_configuration(&self.scratch, self.mode, shop.url(), &sink)?;
+    /// Returns the lines under `[sink]`, and the consumer unless that is the relay's own output.
+    fn start_consumer(&self) -> Result<(String, Option<Capture>)> {
+        if self.sink == Sink::Webhook {
+            return webhook::start(&self.scratch, &self.consumer_log()).map(|(sink, receiver)| (sink, Some(receiver)));
+        }
+        let Some(kafka) = &self.kafka else { return Ok(("type = \"stdout\"\n".to_owned(), None)) };
+        let sink = format!("type = \"kafka\"\n\n[sink.kafka]\n\"bootstrap.servers\" = \"{}\"\n", kafka.bootstrap());
+        Ok((sink, Some(self.kafka_consumer(kafka)?)))
+    }
+
+    fn configure(&self, shop: &Shop<'_>, sink: &str) -> Result<()> {
+        relay::write_configuration(&self.scratch, self.mode, shop.url(), sink)?;
         step("Preparing the database: walpost init --with-outbox");
         let mut init = walpost(&self.scratch, "init")?;
         let output = init.arg("--with-outbox").output().context("cannot run walpost init")?;
@@ -151,9 +159,8 @@ impl Demo {
         Ok(())
     }
 
-    /// Creates the topic and starts a console consumer, if the demo uses Kafka.
-    fn consumer(&self) -> Result<Option<Capture>> {
-        let Some(kafka) = &self.kafka else { return Ok(None) };
+    /// Creates the topic and starts a console consumer.
+    fn kafka_consumer(&self, kafka: &Kafka) -> Result<Capture> {
         step(&format!("Creating topic {TOPIC} with three partitions and starting a consumer"));
         let mut create = kafka_tool("org.apache.kafka.tools.TopicCommand")?;
         create.args(["--bootstrap-server", kafka.bootstrap(), "--create", "--topic", TOPIC, "--partitions", "3"]);
@@ -165,7 +172,7 @@ impl Demo {
             consume.args(["--formatter-property", &format!("print.{print}=true")]);
         }
         consume.stderr(File::create(self.consumer_log()).context("cannot write the consumer's log")?);
-        Capture::spawn(consume, None).map(Some)
+        Capture::spawn(consume, None)
     }
 
     fn wait_for_all(shop: &Shop<'_>, relay: &mut Relay, consumer: Option<&Capture>) -> Result<()> {
@@ -195,13 +202,14 @@ impl Demo {
     }
 }
 
-fn build(broker: Broker) -> Result<()> {
+fn build(sink: Sink) -> Result<()> {
     let build = ["build", "--quiet", "--locked", "--package", "walpost"];
     install(&[Need::Build])?;
-    match broker {
+    match sink {
         // Omitting the Kafka sink avoids building librdkafka.
-        Broker::None => run_cargo(&[&build[..], &["--no-default-features"]].concat(), &[]),
-        Broker::Kafka => run_cargo(&build, &[]),
+        Sink::Stdout => run_cargo(&[&build[..], &["--no-default-features"]].concat(), &[]),
+        Sink::Webhook => run_cargo(&[&build[..], &["--no-default-features", "--features=webhook"]].concat(), &[]),
+        Sink::Kafka => run_cargo(&build, &[]),
     }
 }
 

@@ -56,11 +56,14 @@ mod tests {
             names.dedup();
             names
         };
-        let libraries = ["core", "events", "http", "kafka", "postgres", "shell"].map(|name| format!("walpost-{name}"));
+        let libraries = ["core", "events", "http", "kafka", "postgres", "shell", "sink", "webhook"]
+            .map(|name| format!("walpost-{name}"));
         assert_eq!(workspace("walpost"), libraries);
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
         assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
+        assert_eq!(workspace("walpost-sink"), ["walpost-core"]);
+        assert_eq!(workspace("walpost-webhook"), ["walpost-core", "walpost-http", "walpost-sink"]);
         assert!(workspace("walpost-http").is_empty());
         assert!(workspace("walpost-shell").is_empty());
         assert!(workspace("walpost-core").is_empty());

@@ -63,8 +63,8 @@ fn main() -> ExitCode {
 
 fn dispatch(command: Command) -> Result<()> {
     match command {
-        Command::Demo { kafka, poll } => demo::run(
-            if kafka { demo::Broker::Kafka } else { demo::Broker::None },
+        Command::Demo { kafka, sink, poll } => demo::run(
+            if kafka { demo::Sink::Kafka } else { sink },
             if poll { demo::Mode::Poll } else { demo::Mode::Wal },
         ),
         Command::Test { filters, full, all_versions, postgres } => {

@@ -59,12 +59,18 @@ pub(crate) enum Contestant {
     Hash,
     /// walpost encrypting one field.
     Encrypt,
+    /// The load tool for HTTP.
+    Wrk,
+    /// walpost posting signed webhooks.
+    Webhook,
+    /// Debezium Server with its HTTP sink.
+    DebeziumServer,
 }
 
 impl Contestant {
     /// Returns whether the contestant is another product, which runs only on request.
     pub(crate) fn is_peer(self) -> bool {
-        matches!(self, Self::Debezium | Self::DebeziumTuned | Self::Namastack)
+        matches!(self, Self::Debezium | Self::DebeziumTuned | Self::DebeziumServer | Self::Namastack)
     }
 
     /// Returns whether the contestant polls the table instead of reading the WAL.
@@ -111,6 +117,9 @@ impl fmt::Display for Contestant {
             Self::Mask => "redaction, mask",
             Self::Hash => "redaction, hash",
             Self::Encrypt => "redaction, encrypt",
+            Self::DebeziumServer => "Debezium Server",
+            Self::Wrk => "wrk",
+            Self::Webhook => "walpost, webhook",
         })
     }
 }

@@ -10,6 +10,7 @@
 mod bulk;
 mod contestant;
 mod contracts;
+mod destinations;
 mod drain;
 mod instructions;
 mod machine;
@@ -78,7 +79,9 @@ fn measure(options: &Options) -> Result<Report> {
     let mut report = Report::new(options, &testbed)?;
     let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
-    warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
+    if options.plans().any(|plan| plan.workload != Workload::Destinations) {
+        warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
+    }
     let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
     let mut was_steady = false;
     for plan in options.plans() {
@@ -194,6 +197,10 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
         Task::Poll(rows) => {
             let outbox = poll::table::create_with_sent_rows(testbed, rows.sent)?;
             rounds(&|contestant, _| poll::drain(testbed, &outbox, rows, contestant))?
+        }
+        Task::Destination(case) => {
+            let prepared = destinations::Prepared::new(testbed, case)?;
+            rounds(&|contestant, _| prepared.turn(contestant))?
         }
         Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };

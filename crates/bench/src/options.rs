@@ -11,6 +11,7 @@ use clap::{Parser, ValueEnum};
 use walpost_testkit::servers::Need;
 
 use crate::contestant::Contestant;
+use crate::destinations;
 use crate::network::{self, Network};
 use crate::workload::{Plan, Workload};
 use crate::workspace;
@@ -88,6 +89,9 @@ impl Options {
         let partitions = match workload {
             Workload::Network => or(&self.partitions, &network::PARTITIONS),
             Workload::NetworkLatency => or(&self.partitions, &network::LATENCY_PARTITIONS),
+            Workload::Destinations => {
+                return destinations::plans(&or(&self.round_trips, &destinations::ROUND_TRIPS), self.scale);
+            }
             _ => return vec![workload.plan(self.scale)],
         };
         let round_trips = or(&self.round_trips, &network::ROUND_TRIPS);
@@ -110,8 +114,11 @@ impl Options {
     pub(crate) fn needs(&self) -> Vec<Need> {
         let mut needs = vec![Need::Postgres, Need::Kafka];
         let peers = self.plans().flat_map(|plan| plan.contestants).filter(|contestant| contestant.is_peer());
+        // Debezium Server is installed when it first runs.
+        let peers = peers.filter(|peer| *peer != Contestant::DebeziumServer);
         needs.extend(peers.map(|peer| if peer == Contestant::Namastack { Need::Namastack } else { Need::Debezium }));
         needs.extend(self.plans().any(|plan| plan.workload == Workload::Instructions).then_some(Need::Valgrind));
+        needs.extend(self.plans().any(|plan| plan.contestants.contains(&Contestant::Wrk)).then_some(Need::Wrk));
         needs
     }
 

@@ -1,12 +1,12 @@
 //! Runs Debezium with its Outbox Event Router in a standalone Kafka Connect worker.
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::servers::{Connectors, Debezium};
+use walpost_testkit::servers::{Connectors, Database, Debezium, debezium_server, spawn_dependent};
 
 use crate::machine;
 use crate::network::Network;
 use crate::outbox::{PUBLICATION, TABLE};
-use crate::running::Running;
+use crate::running::{Program, Running};
 use crate::setup::Setup;
 
 /// The JVM options of `connect-standalone.sh`.
@@ -106,6 +106,29 @@ pub(crate) fn start(setup: &Setup<'_>, tuning: Tuning) -> Result<Running> {
     let connectors = worker.connectors();
     connectors.put(&slot, &options)?;
     Ok(Running::Connector(Connector { connectors, name: slot }))
+}
+
+/// Starts Debezium Server on a slot, with these properties for its sink.
+pub(crate) fn start_server(database: &Database, slot: &str, sink: Vec<(String, String)>) -> Result<Program> {
+    let port = database.endpoint().port().to_string();
+    let source = [
+        ("topic.prefix", slot),
+        ("slot.name", slot),
+        ("database.hostname", database.endpoint().host()),
+        ("database.port", &port),
+        ("database.dbname", database.name()),
+        ("offset.storage", "org.apache.kafka.connect.storage.MemoryOffsetBackingStore"),
+        ("poll.interval.ms", "5"),
+    ];
+    let mut properties = sink;
+    for (name, value) in [CONNECTOR, &source].concat() {
+        let prefix = if name.starts_with("transforms") { "debezium" } else { "debezium.source" };
+        properties.push((format!("{prefix}.{name}"), value.to_owned()));
+    }
+    for (name, value) in [("value", "json"), ("schemas.enable", "false")] {
+        properties.push((format!("debezium.format.{name}"), value.to_owned()));
+    }
+    Ok(spawn_dependent(debezium_server(&properties)?)?.into())
 }
 
 fn start_worker(setup: &Setup<'_>, connector: Option<&[(&str, &str)]>) -> Result<Debezium> {

@@ -4,6 +4,7 @@
 
 mod chart;
 mod contracts;
+mod destinations;
 mod metric;
 mod network;
 mod page;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use contracts::Contracts;
+use destinations::Destinations;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use polling::Polling;
 use serde::{Deserialize, Serialize};
@@ -53,6 +55,8 @@ pub(crate) struct Report {
     polling: Option<Polling>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contracts: Option<Contracts>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    destinations: Option<Destinations>,
 }
 
 /// The turns of one workload, in the order in which they ran.
@@ -95,11 +99,16 @@ impl Report {
             _ if contest.workload == Workload::Contracts => {
                 self.contracts = Some(Contracts { command: self.command.clone(), facts: self.facts.clone(), contest });
             }
+            _ if contest.workload == Workload::Destinations => {
+                let empty =
+                    Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
+                self.destinations.get_or_insert(empty).contests.push(contest);
+            }
             _ => self.contests.push(contest),
         }
     }
 
-    /// Writes the report to `docs`. If it lacks the WAL, polling or contracts results, the published ones stay.
+    /// Writes the report to `docs`. For each group of results that it lacks, the published ones stay.
     pub(crate) fn publish(self, docs: &Path) -> Result<()> {
         let figures = docs.join(DIRECTORY).join(FIGURES);
         if figures.exists() { self.over(Self::read(&figures)?) } else { self }.write(docs)
@@ -108,7 +117,8 @@ impl Report {
     fn over(mut self, mut published: Self) -> Self {
         let polling = self.polling.take().or(published.polling.take());
         let contracts = self.contracts.take().or(published.contracts.take());
-        Self { polling, contracts, ..if self.contests.is_empty() { published } else { self } }
+        let destinations = self.destinations.take().or(published.destinations.take());
+        Self { polling, contracts, destinations, ..if self.contests.is_empty() { published } else { self } }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {

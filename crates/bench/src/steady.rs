@@ -8,9 +8,9 @@
 //! to 200 ms late and hide every other delay. Writers can fall behind their schedule, so the achieved rate is reported
 //! too.
 
-mod latency;
+pub(crate) mod latency;
 mod slot;
-mod traffic;
+pub(crate) mod traffic;
 
 use std::thread;
 use std::time::Instant;

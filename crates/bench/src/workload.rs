@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
+use crate::destinations::Case;
 use crate::network::Network;
 use crate::options::value_name;
 use crate::report::number;
@@ -41,6 +42,7 @@ pub(crate) enum Workload {
     NetworkLatency,
     Instructions,
     Contracts,
+    Destinations,
     PollDrain,
     #[value(name = "poll-10-keys")]
     PollTenKeys,
@@ -85,6 +87,8 @@ pub(crate) enum Task {
     Poll(Rows),
     /// Poll an empty table for this many seconds.
     Idle(u32),
+    /// Publish to a destination other than Kafka.
+    Destination(Case),
 }
 
 /// One transaction that inserts into another table.
@@ -176,6 +180,7 @@ impl Workload {
             }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
+            Self::Destinations => Task::Destination(Case::Drain { rows, round_trip_ms: 0 }),
             Self::PollDrain => Task::Poll(rows),
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
             Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),
@@ -218,6 +223,7 @@ impl Workload {
                 Contestant::Encrypt,
             ],
             Self::PollDrain => vec![Poll, Textbook, TextbookParallel, Namastack],
+            Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
             Self::PollTenKeys => vec![Poll, Textbook],
             Self::PollSentRows => vec![Poll],
             Self::PollLatency | Self::PollIdle => vec![Poll, Textbook, Namastack],
@@ -281,6 +287,7 @@ impl fmt::Display for Task {
             }
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
+            Self::Destination(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),
         }
     }
@@ -364,7 +371,7 @@ fn write_others(f: &mut fmt::Formatter<'_>, count: u32, unit: &str) -> fmt::Resu
 
 /// Scales an event count. The minimum of 20 ensures distinct first and last events, and events for every shard.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is rounded and positive")]
-fn scaled(events: u32, scale: f64) -> u32 {
+pub(crate) fn scaled(events: u32, scale: f64) -> u32 {
     ((f64::from(events) * scale).round() as u32).max(20)
 }
 

@@ -19,7 +19,7 @@ use openssl::ssl::SslConnector;
 pub use tls::{Roots, TlsFiles};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 const AGENT: &str = concat!("walpost/", env!("CARGO_PKG_VERSION"));
 
@@ -117,7 +117,20 @@ impl Client {
     ///
     /// # Errors
     /// The server is unreachable or untrusted, or does not respond in time.
-    pub async fn send(&self, mut request: Request<Bytes>, limits: Limits) -> Result<Response, Error> {
+    pub async fn send(&self, request: Request<Bytes>, limits: Limits) -> Result<Response, Error> {
+        self.send_for_status(request, limits, Duration::MAX).await
+    }
+
+    /// Like [`send`](Self::send), but gives up on a body that takes longer than `body_wait`, and keeps the status.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or does not respond in time.
+    pub async fn send_for_status(
+        &self,
+        mut request: Request<Bytes>,
+        limits: Limits,
+        body_wait: Duration,
+    ) -> Result<Response, Error> {
         let authority = self.server.authority().map_or("", |authority| authority.as_str());
         let host = HeaderValue::from_str(authority).map_err(http::Error::from)?;
         request.headers_mut().entry(HOST).or_insert(host);
@@ -125,8 +138,16 @@ impl Client {
         let deadline = Instant::now() + limits.timeout;
         let connected = timeout_at(deadline, self.connection()).await;
         let connection = connected.map_err(|_| Error::ConnectTimeout(limits.timeout))??;
-        let exchanged = timeout_at(deadline, self.exchange(connection, request, limits.max_bytes)).await;
+        let exchanged = timeout_at(deadline, self.exchange(connection, request, limits.max_bytes, body_wait)).await;
         exchanged.map_err(|_| Error::ResponseTimeout(limits.timeout))?
+    }
+
+    /// Opens and closes a connection, without a request.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted.
+    pub async fn probe(&self, limit: Duration) -> Result<(), Error> {
+        timeout(limit, self.connect()).await.map_err(|_| Error::ConnectTimeout(limit))?.map(drop)
     }
 
     async fn exchange(
@@ -134,12 +155,13 @@ impl Client {
         mut connection: Connection,
         request: Request<Bytes>,
         max_bytes: usize,
+        body_wait: Duration,
     ) -> Result<Response, Error> {
         connection.ready().await?;
         let response = connection.send_request(request.map(Full::new)).await?;
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
-        let Ok(body) = Limited::new(response.into_body(), max_bytes).collect().await else {
+        let Ok(Ok(body)) = timeout(body_wait, Limited::new(response.into_body(), max_bytes).collect()).await else {
             return Ok(Response { status, retry_after, body: None });
         };
         self.idle().push(connection);
@@ -155,8 +177,7 @@ impl Client {
 
     fn take_idle(&self) -> Option<Connection> {
         let mut idle = self.idle();
-        idle.retain(|connection| !connection.is_closed());
-        idle.pop()
+        std::iter::from_fn(|| idle.pop()).find(|connection| !connection.is_closed())
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
@@ -234,6 +255,22 @@ mod tests {
             let response = client.send(Request::default(), Limits { max_bytes, ..LIMITS }).await.unwrap();
             assert_eq!(response.body, expected.map(Bytes::from));
         }
+    }
+
+    #[tokio::test]
+    async fn keeps_the_status_of_a_stalled_body() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let client = Client::new(&url.parse().unwrap(), &TlsFiles::default()).unwrap();
+        let server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream.write_all(b"HTTP/1.1 422 No\r\ncontent-length: 1\r\n\r\n").await.unwrap();
+            stream
+        };
+        let (response, _open) =
+            tokio::join!(client.send_for_status(Request::default(), LIMITS, Duration::ZERO), server);
+        assert_eq!(response.unwrap().status, 422);
     }
 
     #[tokio::test]

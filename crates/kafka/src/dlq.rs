@@ -240,6 +240,15 @@ impl DlqTopic {
         Ok(())
     }
 
+    /// Unstable. Returns when the oldest open dead letter was stored, as of the last read of the topic.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn oldest_open(&self) -> Option<Timestamp> {
+        let index = self.reader.index();
+        let (_, _, entry) = index.after(-1).find(|(_, _, entry)| entry.is_open())?;
+        entry.document.as_ref().map(|document| document.first_at)
+    }
+
     fn write_error(&self) -> impl Fn(Failure) -> DlqError + use<> {
         let topic = self.records.topic().to_owned();
         move |failure| DlqError::Write(write_failure(failure, &topic))

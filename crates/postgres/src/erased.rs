@@ -33,6 +33,11 @@ const IN_STREAM: &str = "
 SELECT timeline, commit_lsn, ordinal FROM walpost.erased
 WHERE (relay, system_identifier) = ($1, $2) AND commit_lsn >= $3::text::pg_lsn AND timeline > 0";
 
+const DROPPED_IN_STREAM: &str = "
+SELECT timeline, commit_lsn, ordinal FROM walpost.dead_letter
+WHERE (relay, system_identifier) = ($1, $2::text::numeric) AND commit_lsn >= $3::text::pg_lsn AND timeline > 0
+  AND state = 'dropped'";
+
 /// The erased events of one table.
 #[derive(Debug, Clone, Default)]
 pub struct ErasedIds(BTreeSet<Vec<u8>>);
@@ -134,8 +139,31 @@ pub async fn in_stream(
     if access(session).await? != Some(true) {
         return Ok(Vec::new());
     }
+    identities(session, IN_STREAM, relay, server, position).await
+}
+
+/// Like [`in_stream`], for the dead letters that were dropped but are still in their table.
+///
+/// # Errors
+/// That table cannot be read.
+pub async fn dropped_in_stream(
+    session: &Session,
+    relay: &str,
+    server: &ServerState,
+    position: Lsn,
+) -> Result<Vec<Identity>, Error> {
+    identities(session, DROPPED_IN_STREAM, relay, server, position).await
+}
+
+async fn identities(
+    session: &Session,
+    query: &str,
+    relay: &str,
+    server: &ServerState,
+    position: Lsn,
+) -> Result<Vec<Identity>, Error> {
     let mut identities = Vec::new();
-    for row in session.query(IN_STREAM, &[&relay, &server.system.0.to_string(), &position.to_string()]).await? {
+    for row in session.query(query, &[&relay, &server.system.0.to_string(), &position.to_string()]).await? {
         let timeline: i64 = field(&row, "timeline")?;
         let commit_lsn = lsn(&row, "commit_lsn")?.unwrap_or(Lsn::INVALID);
         // After the end of an earlier timeline, the same position belongs to another transaction.

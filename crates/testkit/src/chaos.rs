@@ -24,6 +24,7 @@
 //! A run reports what went wrong, but not why. It prints its seed, which reproduces the schedule and the writers'
 //! requests. The exact moment at which a fault hits a process depends on the machine.
 
+pub mod destination;
 mod disk;
 mod dlq;
 mod fault;

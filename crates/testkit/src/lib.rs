@@ -18,6 +18,8 @@ pub mod consumer;
 #[cfg(feature = "clients")]
 pub mod delay;
 #[cfg(feature = "clients")]
+pub mod destinations;
+#[cfg(feature = "clients")]
 pub mod exposition;
 #[cfg(feature = "clients")]
 pub mod failure;

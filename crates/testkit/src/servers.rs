@@ -19,6 +19,7 @@ mod buildah;
 mod certificates;
 mod daemon;
 mod debezium;
+mod debezium_server;
 #[cfg(feature = "clients")]
 mod discard;
 mod disk;
@@ -30,7 +31,7 @@ mod kafka;
 mod kdc;
 mod kubernetes;
 mod pgbouncer;
-mod ports;
+pub(crate) mod ports;
 mod postgres;
 mod process;
 mod prometheus;
@@ -50,6 +51,7 @@ pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};
 pub use debezium::{Debezium, DebeziumBuilder};
+pub use debezium_server::debezium_server;
 #[cfg(feature = "clients")]
 pub use discard::OwnedTopics;
 pub use disk::SmallDisk;

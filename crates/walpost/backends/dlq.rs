@@ -15,7 +15,7 @@ use walpost_postgres::dlq;
 use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
 use walpost_postgres::internal::dlq::with_current_columns;
 
-use crate::backends::sink::AnySink;
+use crate::backends::sink::{AnySink, SelectedSink};
 use crate::config::settings::{self, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
@@ -161,6 +161,23 @@ impl AnyDlq {
             store: Store::of_sink(settings, sink, cache),
             rows: reader(settings),
             outboxes: settings.all_outboxes().clone(),
+        }
+    }
+
+    /// Like [`of_sink`](Self::of_sink), for any sink.
+    pub(crate) fn of_relay(settings: &Settings, sink: &SelectedSink, cache: &AnyDlqCache) -> Self {
+        match sink.released() {
+            Some(sink) => Self::of_sink(settings, sink, cache),
+            None => Self { store: Store::with_cache(settings, cache), ..Self::new(settings) },
+        }
+    }
+
+    /// Returns the topic, if the store is one.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn into_topic(self) -> Option<DlqTopic> {
+        match self.store {
+            Store::Table(_) => None,
+            Store::Topic(topic) => Some(topic),
         }
     }
 

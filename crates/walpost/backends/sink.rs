@@ -5,11 +5,13 @@
 
 pub(crate) mod line;
 pub mod null;
+mod selected;
 pub mod stdout;
 
 use std::time::Duration;
 
 pub use null::Null;
+pub(crate) use selected::SelectedSink;
 pub use stdout::Stdout;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
@@ -67,6 +69,9 @@ impl AnySink {
     /// Fails if the sink cannot be created. A retry will not help.
     pub fn open_without_transactions(settings: &Settings) -> Result<Self, Failure> {
         match settings.sink() {
+            _ if settings.destination().is_some() => {
+                Err(Failure::new(Class::Configuration, "[unexpected] AnySink has no variant for this destination"))
+            }
             settings::Sink::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
             settings::Sink::Null => Ok(Self::Null(Null::default())),
             #[cfg(feature = "kafka")]

@@ -107,7 +107,7 @@ pub(super) struct Replay {
     /// Also send rows that were written while the relay did not follow the table
     #[arg(long)]
     include_unproven: bool,
-    /// Leave out the rows that the current configuration rejects
+    /// Leave out the rows that the current configuration or the sink rejects
     #[arg(long)]
     skip_bad: bool,
     /// Continue the interrupted replay with this ID, with the options that it had

@@ -134,7 +134,7 @@ pub(super) fn check_config(path: &Path) -> Exit {
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(path)));
     }
-    let (tables, sink) = (settings.outbox_names(), settings.sink().place());
+    let (tables, sink) = (settings.outbox_names(), settings.sink_place());
     print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))
 }
 

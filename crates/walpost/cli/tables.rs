@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::PossibleValuesParser;
 
 use super::ConfigFile;
 use super::events::Note;
-use crate::commands;
 use crate::config::settings::Retention;
+use crate::{commands, destinations};
 
 #[derive(Debug, Args)]
 pub(super) struct NewConfig {
@@ -23,6 +24,10 @@ pub(super) struct NewConfig {
     /// Kafka's bootstrap servers
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     brokers: String,
+    /// Publish to this type of destination instead of Kafka
+    #[arg(long, value_name = "TYPE", conflicts_with = "brokers")]
+    #[arg(value_parser = PossibleValuesParser::new(destinations::kinds().map(|kind| kind.name)))]
+    sink: Option<String>,
     /// Also publish the rows that the table already holds
     #[arg(long)]
     backfill: bool,
@@ -33,8 +38,9 @@ pub(super) struct NewConfig {
 
 impl NewConfig {
     pub(super) fn into_options(self) -> commands::NewConfig {
-        let Self { url, table, brokers, backfill, poll } = self;
-        commands::NewConfig { url, table, brokers, with_backfill: backfill, is_polling: poll }
+        let Self { url, table, brokers, sink, backfill, poll } = self;
+        let destination = destinations::kinds().find(|kind| sink.as_deref() == Some(kind.name));
+        commands::NewConfig { url, table, brokers, destination, with_backfill: backfill, is_polling: poll }
     }
 }
 

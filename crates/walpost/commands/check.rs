@@ -30,7 +30,8 @@ use crate::operations::polled::Polled;
 use crate::operations::tables::time_column;
 use crate::operations::trial::Trial;
 use crate::operations::{
-    backfill, destination, filtered_updates, orphaned_dlq, patterns, prune, registry_check, schema_check, support,
+    backfill, destination, filtered_updates, orphaned_dlq, patterns, prune, registry_check, schema_check, sink_check,
+    support,
 };
 use crate::telemetry::{events, lock_wait};
 
@@ -284,17 +285,19 @@ fn connection_finding(error: &PostgresError) -> Finding {
     Finding::error("source.url", chain(error), remedy)
 }
 
-/// Checks the Kafka sink, these topics, and the topics whose names do not depend on a row.
-#[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has topics to check"))]
+/// Checks the sink, these topics, and the topics whose names do not depend on a row.
 async fn sink_findings(settings: &Settings, topics: BTreeSet<String>) -> Vec<Finding> {
+    let only_topics = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
+    let mut topics: Vec<String> = only_topics.map(str::to_owned).chain(topics).collect();
+    topics.sort();
+    topics.dedup();
+    if let Some(destination) = settings.destination() {
+        return sink_check::findings(destination, topics).await;
+    }
     match settings.sink() {
         Sink::Stdout | Sink::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         Sink::Kafka(kafka) => {
-            let only_topics = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
-            let mut topics: Vec<String> = only_topics.map(str::to_owned).chain(topics).collect();
-            topics.sort();
-            topics.dedup();
             let mut findings = walpost_kafka::check(kafka, &topics).await;
             if let AnyStore::Kafka(topic) = factory::store(settings) {
                 findings.extend(topic.check().await);

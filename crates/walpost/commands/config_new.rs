@@ -44,6 +44,7 @@ pub(crate) struct NewConfig {
     pub(crate) url: String,
     pub(crate) table: Option<String>,
     pub(crate) brokers: String,
+    pub(crate) destination: Option<&'static walpost_sink::Kind>,
     pub(crate) with_backfill: bool,
     pub(crate) is_polling: bool,
 }
@@ -77,11 +78,22 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let request = Request {
         has_password: url != options.url,
         url: &url,
-        brokers: &options.brokers,
         with_backfill: options.with_backfill,
         is_polling: options.is_polling || needs_polling(&sql).await?,
     };
-    let draft = file::write(&request, &facts, library);
+    let mut draft = file::write(&request, &facts, library);
+    let mut tried = draft.decided_text();
+    match options.destination {
+        Some(kind) => {
+            file::destination(&mut draft, kind);
+            // The destination's variables need not be set yet.
+            tried += "\n[sink]\ntype = \"null\"\n";
+        }
+        None => {
+            file::kafka(&mut draft, &options.brokers);
+            tried = draft.decided_text();
+        }
+    }
     output::bytes(draft.text().as_bytes());
     if let Some(library) = library {
         complain!("note: {} is the outbox of {}; see docs/libraries.md", facts.name, library.name);
@@ -92,7 +104,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         complain!("note: {} has rows; to publish them too, add --backfill", facts.name);
     }
     if !draft.is_incomplete {
-        try_rows(&sql, &draft).await;
+        try_rows(&sql, &tried).await;
     }
     print_next_step(&draft);
     Ok(())
@@ -112,8 +124,8 @@ async fn needs_polling(sql: &sql::Session) -> Result<bool, SetupError> {
 }
 
 /// Routes a sample of the rows with the generated file, as if every DECIDE line were deleted.
-async fn try_rows(sql: &sql::Session, draft: &Draft) {
-    let settings = match config::parse(&draft.decided_text(), false, &Process) {
+async fn try_rows(sql: &sql::Session, text: &str) {
+    let settings = match config::parse_any(text, false, &Process) {
         Ok(loaded) => loaded.settings,
         Err(errors) => {
             for error in errors {

@@ -129,7 +129,7 @@ async fn import_position(imported: &Imported, into: Option<Settings>, position: 
 
 /// Parses the configuration that was generated for a connector.
 fn generated_settings(imported: &Imported) -> Result<Settings, CommandError> {
-    let loaded = config::parse(&imported.without_undecided(), false, &Process).map_err(|errors| {
+    let loaded = config::parse_any(&imported.without_undecided(), false, &Process).map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
         let message = format!(
             "[import_position_refused] cannot import the position of {} yet: {}",

@@ -98,13 +98,13 @@ async fn send_all(
     let own = audit.begin("replay", &(resumed + &request.describe())).await;
     // The progress stays in the first entry, so that the same command resumes any number of times.
     let first = Entry::of(settings, options.resume.or(own.id));
-    let remaining = total - progress.position.events;
-    send::run(settings, &first, &progress, records, total, erasures).await?;
+    let skipped = send::run(settings, &first, &progress, records, total, erasures).await?;
+    let sent = total - progress.position.events - skipped;
     if options.resume.is_some() {
         first.finish(progress.position.events).await;
     }
-    own.finish(remaining).await;
-    Ok(remaining)
+    own.finish(sent).await;
+    Ok(sent)
 }
 
 fn remaining_records<'a>(spool: &'a mut Spool, progress: &Progress) -> Result<Sorted<'a>, CommandError> {

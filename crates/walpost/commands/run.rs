@@ -8,7 +8,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
 use super::{Outcome, check};
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, require_wal};
@@ -56,7 +56,7 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         outboxes = settings.outbox_names(),
         source = describe_database(source.connection()),
         slot = (!settings.is_polling()).then(|| source.slot().as_str()),
-        sink = settings.sink().place(),
+        sink = settings.sink_place(),
         "starting"
     );
     let status = SharedStatus::new(clock);
@@ -65,7 +65,8 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     status.measurements().redactions = settings.redaction_matches();
     start_http(&settings, &status)?;
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    let mut sink = AnySink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
+    let mut sink =
+        SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
     #[cfg(feature = "kafka")]
@@ -90,8 +91,12 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
             tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
         });
     }
-    let supervisor = Supervisor::new(settings, until, sink, stop, clock, seed(), recorder);
-    let (sink, outcome) = supervisor.run(on_first_stream).await;
+    let supervisor = Supervisor::of_sink(settings, until, sink, stop, clock, seed(), recorder);
+    #[cfg(feature = "kafka")]
+    if let Some(topic) = supervisor.open_dlq().into_topic() {
+        tokio::task::spawn_local(dlq_age::follow_topic(topic, status.clone()));
+    }
+    let (sink, outcome) = supervisor.supervise(on_first_stream).await;
     tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
     if outcome.is_ok() {
         tracing::info!(code = "stopped", "stopped; all received rows are published or dead-lettered, and checkpointed");

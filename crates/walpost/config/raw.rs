@@ -13,6 +13,7 @@ use super::field::Field;
 use super::finding::Place;
 use super::reader::TomlReader;
 use super::value::{Millis, Names, Properties, Size, Text, Value, choice};
+use crate::destinations::{self, SinkType};
 
 /// The documentation of one key.
 #[derive(Debug, Clone)]
@@ -96,6 +97,7 @@ macro_rules! section {
     };
 }
 
+pub(super) mod destination;
 pub(super) mod events;
 mod failures;
 pub(super) mod poll;
@@ -365,15 +367,6 @@ section! {
     }
 }
 
-choice! {
-    /// The sink type.
-    pub(super) enum SinkKind ("`\"kafka\"`, `\"stdout\"` or `\"null\"`") {
-        Kafka = "kafka",
-        Stdout = "stdout",
-        Null = "null",
-    }
-}
-
 section! {
     /// Where the relay publishes records.
     "[sink]" Sink {
@@ -384,7 +377,8 @@ section! {
         ///   as delivered once it is flushed, so use `walpost tail` to look at events.
         ///   A `position` with timeline 0 is not an LSN: that row was read from its table.
         /// - `null`: discards all records, for benchmarks.
-        r#type: Option<SinkKind> = None, "\"null\"" | "\"stdout\"";
+        /// - Any other: the [destination](destinations.md) configured under `[sink.TYPE]`.
+        r#type: Option<SinkType> = None, "\"null\"" | "\"stdout\"";
         /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.
         /// Configure TLS and SASL here too. If `linger.ms` is unset, batching adapts to the load: a single record is
         /// sent immediately, and a busy stream is batched for longer as its rate and its number of partitions grow.
@@ -419,6 +413,8 @@ pub(super) struct File {
     pub(super) poll: Poll,
     pub(super) checkpoint: Checkpoint,
     pub(super) sink: Sink,
+    /// The sections under `[sink]`, one for each destination.
+    pub(super) destinations: Vec<destination::Options>,
     pub(super) dead_letter: DeadLetter,
     pub(super) retention: Retention,
     pub(super) reconcile: Reconcile,
@@ -464,6 +460,7 @@ impl File {
         }
         let (relay, source) = (Relay::read(Some(root), "", None, reader), read_section!(Source, "source"));
         let (outboxes, steps) = outboxes(root, reader).into_iter().unzip();
+        let (sink, destinations) = sink(root, reader);
         Self {
             relay,
             source,
@@ -472,7 +469,8 @@ impl File {
             redaction: read_section!(Redaction, "redaction"),
             poll: read_section!(Poll, "poll"),
             checkpoint: read_section!(Checkpoint, "checkpoint"),
-            sink: read_section!(Sink, "sink"),
+            sink,
+            destinations,
             dead_letter: read_section!(DeadLetter, "dead_letter"),
             retention: read_section!(Retention, "retention"),
             reconcile: read_section!(Reconcile, "reconcile"),
@@ -497,6 +495,17 @@ fn outboxes(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> Vec<(Outbox, Ste
     outboxes
 }
 
+fn sink(root: &DeTable<'_>, reader: &mut TomlReader<'_>) -> (Sink, Vec<destination::Options>) {
+    let table = reader.section(root, "sink");
+    if let Some(table) = table {
+        let mut names = Sink::names();
+        names.extend(destinations::kinds().map(|kind| kind.name));
+        reader.reject_unknown(table, "sink", &names);
+    }
+    let sink = Sink::read(table, "sink", header_place(root, "sink", reader), reader);
+    (sink, destinations::kinds().map(|kind| destination::Options::read(kind, table, reader)).collect())
+}
+
 fn header_place(root: &DeTable<'_>, name: &str, reader: &TomlReader<'_>) -> Option<Place> {
     let (_, value): (_, &Spanned<DeValue<'_>>) = root.iter().find(|(key, _)| key.get_ref() == name)?;
     reader.place(value)
@@ -505,7 +514,7 @@ fn header_place(root: &DeTable<'_>, name: &str, reader: &TomlReader<'_>) -> Opti
 /// Returns the documentation of all sections and keys, in the order of the reference page.
 #[must_use]
 pub fn manual() -> Vec<Section> {
-    vec![
+    let mut sections = vec![
         Relay::describe(),
         Source::describe(),
         Outbox::describe(),
@@ -517,6 +526,9 @@ pub fn manual() -> Vec<Section> {
         Poll::describe(),
         Checkpoint::describe(),
         Sink::describe(),
+    ];
+    sections.extend(destinations::kinds().map(destination::describe));
+    sections.extend([
         DeadLetter::describe(),
         Retention::describe(),
         Reconcile::describe(),
@@ -526,5 +538,6 @@ pub fn manual() -> Vec<Section> {
         Stop::describe(),
         Http::describe(),
         Log::describe(),
-    ]
+    ]);
+    sections
 }

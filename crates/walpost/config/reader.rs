@@ -8,6 +8,7 @@ use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, ExpandError, expand};
 use super::overrides;
+use crate::debezium::options::DECIDE_PREFIX;
 
 /// The state of reading one file: its text, its environment and the findings so far.
 pub(super) struct TomlReader<'a> {
@@ -157,6 +158,8 @@ fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
             "kafka" => Some("use [sink.kafka]"),
             _ => None,
         },
+        ("sink", "url" | "token") => Some("move it under the section of the sink's type, such as [sink.webhook]"),
+        _ if name.starts_with(DECIDE_PREFIX) => Some("resolve the DECIDE comment above it, and delete this line"),
         (_, "name") => Some("move `name` to the top of the file, before the first section"),
         ("source", "host" | "hostname" | "port" | "user" | "username" | "database" | "dbname") => {
             Some("set it in `url`, as in url = \"postgres://user@host:port/database\"")

@@ -9,6 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use walpost_core::util::options::KnownOption;
 use walpost_core::{connect, router};
 
+use super::raw::destination::List;
 use super::raw::{self, Key, Section};
 use super::reference::markdown;
 use super::value::{Millis, Names, Properties, Size, Text, Value};
@@ -40,8 +41,9 @@ fn schema() -> Json {
         if section.header.starts_with("[[") {
             schema = json!({ "type": "array", "description": markdown(section.doc), "items": schema });
         }
-        match name.strip_prefix("outbox.").zip(properties.get_mut("outbox")) {
-            Some((nested, outbox)) => outbox["items"]["properties"][nested] = schema,
+        match name.split_once('.') {
+            Some(("outbox", nested)) => properties["outbox"]["items"]["properties"][nested] = schema,
+            Some((parent, nested)) => properties[parent]["properties"][nested] = schema,
             None => drop(properties.insert(name.to_owned(), schema)),
         }
     }
@@ -91,6 +93,7 @@ fn value_of(kind: &str) -> Json {
     match kind {
         Text::KIND => json!({ "type": "string" }),
         Names::KIND => json!({ "type": ["string", "array"], "items": { "type": "string" } }),
+        List::KIND => json!({ "type": ["string", "integer", "array"] }),
         Properties::<true>::KIND => json!({ "type": "object" }),
         bool::KIND => or_string(&json!({ "type": "boolean" }), &any_case("true|false")),
         u64::KIND => or_string(&count, INTEGER),

@@ -5,6 +5,7 @@
 
 mod adapters;
 mod conversion;
+mod destination;
 mod files;
 mod guard;
 mod http_token;
@@ -21,6 +22,7 @@ use std::time::Duration;
 pub use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
 pub(crate) use conversion::password_of;
+pub(crate) use destination::Destination;
 pub(crate) use guard::Guard;
 pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
@@ -46,7 +48,9 @@ pub struct Settings {
     is_polling: bool,
     poll: poll::Options,
     checkpoint: Checkpoint,
+    /// If there is a `destination`, this is a placeholder, which the public loaders never return.
     sink: Sink,
+    destination: Option<Destination>,
     dead_letter: DeadLetter,
     retention: Retention,
     reconcile: Reconcile,

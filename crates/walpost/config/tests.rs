@@ -1,6 +1,8 @@
 //! Tests of whole configuration files: defaults, precedence, references and secrets.
 
 mod characters;
+#[cfg(feature = "webhook")]
+mod destinations;
 mod errors;
 mod keys;
 mod outboxes;
@@ -22,7 +24,7 @@ const MINIMAL: &str =
 const STDOUT: &str = "[sink]\ntype = \"stdout\"\n";
 
 fn parse_fake(text: &str) -> Result<Loaded, Vec<Finding>> {
-    parse(text, false, &Fake::default())
+    parse_any(text, false, &Fake::default())
 }
 
 /// Returns the minimal configuration with extra `[source]` lines and extra sections. Adds a sink if `sections` has

@@ -314,7 +314,11 @@ impl<const INTERPOLATED: bool> Properties<INTERPOLATED> {
 }
 
 /// Converts a TOML value to the string that a properties file would contain. Joins a list with commas.
-fn to_property_string(value: &Spanned<DeValue<'_>>, key: &str, reader: &mut TomlReader<'_>) -> Option<String> {
+pub(super) fn to_property_string(
+    value: &Spanned<DeValue<'_>>,
+    key: &str,
+    reader: &mut TomlReader<'_>,
+) -> Option<String> {
     match value.get_ref() {
         DeValue::String(text) => Some(text.clone().into_owned()),
         DeValue::Integer(integer) => match i64::from_str_radix(integer.as_str(), integer.radix()) {

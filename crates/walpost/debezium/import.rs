@@ -5,6 +5,7 @@ pub(crate) mod containers;
 pub(crate) mod converters;
 pub(crate) mod database;
 pub(crate) mod deployment;
+pub(crate) mod destination;
 pub(crate) mod draft;
 pub(crate) mod encoding;
 pub(crate) mod given;

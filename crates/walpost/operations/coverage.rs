@@ -64,7 +64,7 @@ fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) 
     // Dead letters name their rows by the ID column.
     let id = outbox.router.source(&outbox.router.options().table_field_event_id);
     let filter = tables::configured_filter(outbox).map(|filter| format!(" {filter}")).unwrap_or_default();
-    format!("{} {} {id} {entries}{filter}", settings.source().slot(), settings.sink().word())
+    format!("{} {} {id} {entries}{filter}", settings.source().slot(), settings.sink_type())
 }
 
 /// Returns whether nothing that could make the relay skip rows has changed since the outbox's period began.
@@ -97,7 +97,7 @@ pub(crate) async fn subject(
     let id_column = tables::id_path(outbox);
     let id_source = outbox.router.source(&outbox.router.options().table_field_event_id);
     let filter = tables::row_filter(outbox, publications).unwrap_or_default();
-    let scope = format!("{} {id_source} {filter}", settings.sink().word());
+    let scope = format!("{} {id_source} {filter}", settings.sink_type());
     Ok(Some(Subject { outbox: id, leaves: leaves(sql, &outbox.table).await?, period, scope, id_column }))
 }
 

@@ -85,7 +85,7 @@ pub(crate) async fn confirm(settings: &Settings) -> Result<(), CommandError> {
 }
 
 fn current(settings: &Settings) -> Destination {
-    Destination { sink: settings.sink().word().to_owned(), place: settings.sink().place() }
+    Destination { sink: settings.sink_type().to_owned(), place: settings.sink_place() }
 }
 
 async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Destination>, PostgresError> {
@@ -97,7 +97,7 @@ async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Dest
     let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(None) };
     let periods = periods.load().await?;
     let sink = periods.iter().find_map(|period| coverage::sink_of(period, settings));
-    let other = sink.filter(|sink| *sink != settings.sink().word());
+    let other = sink.filter(|sink| *sink != settings.sink_type());
     Ok(other.map(|sink| Destination { sink: sink.to_owned(), place: sink.to_owned() }))
 }
 

@@ -125,7 +125,7 @@ impl<'a> Polled<'a> {
     }
 
     pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {
-        SharedSettings::new(table, self.settings.sink().word())
+        SharedSettings::new(table, self.settings.sink_type())
     }
 
     /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.

@@ -162,7 +162,7 @@ impl TableTrial<'_> {
         let mut filtered = 0;
         let matches_before = self.rule_matches();
         for result in sample.route(&self.outbox.router, deadline).await {
-            match result.and_then(|record| self.within_size_limit(record)) {
+            match result.and_then(|record| self.fit_for_sink(record)) {
                 Ok(record) => {
                     passed += 1;
                     tombstones += usize::from(record.value.is_none());
@@ -217,7 +217,8 @@ impl TableTrial<'_> {
         (count > 0).then(|| Finding::note(&self.subject, message, ""))
     }
 
-    fn within_size_limit(&self, record: Record) -> Result<Record, RouteError> {
+    fn fit_for_sink(&self, record: Record) -> Result<Record, RouteError> {
+        super::sink_check::validate(self.settings, &record)?;
         let parts = [&record.key, &record.value];
         let bytes: usize = parts.into_iter().flatten().map(bytes::Bytes::len).sum();
         match rows::size_limit(self.settings.sink()).filter(|limit| bytes > *limit) {

@@ -16,20 +16,29 @@ use crate::telemetry::status::SharedStatus;
 use crate::wall_clock::wall_clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const PAUSE_AFTER_QUERY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Starts the thread, if the relay serves metrics.
+/// Takes the time from the relay's index of the DLQ topic. Listing the topic would read every dead letter again.
+#[cfg(feature = "kafka")]
+pub(crate) async fn follow_topic(topic: walpost_kafka::DlqTopic, status: SharedStatus) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let has_open = status.read().letters.is_some_and(|letters| letters.open > 0);
+        status.measurements().oldest_dead_letter = if has_open { topic.oldest_open() } else { None };
+    }
+}
+
+/// Starts the thread that queries the database, if the dead letters are there and the relay serves metrics.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
-    if settings.http().listen().is_none() {
+    let is_in_database = settings.is_polling() || matches!(settings.dead_letter().store(), DlqStoreKind::Postgres);
+    if !is_in_database || settings.http().listen().is_none() {
         return Ok(());
     }
     background::start("dlq-age", settings, status, run)
 }
 
 async fn run(settings: &Settings, status: &SharedStatus) {
-    // Listing a topic means reading all of it, so it happens less often.
-    let is_topic = matches!(settings.dead_letter().store(), DlqStoreKind::Kafka(_));
-    let pause = Duration::from_secs(if is_topic { 60 } else { 10 });
     let mut ended_at_last_read = None;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -49,7 +58,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
             status.measurements().oldest_dead_letter = age.map(|age| wall_clock().before(age));
             ended_at_last_read = age.map(|_| ended);
         }
-        sleep(pause).await;
+        sleep(PAUSE_AFTER_QUERY).await;
     }
 }
 

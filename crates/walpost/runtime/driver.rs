@@ -123,6 +123,7 @@ where
         batch: Vec::new(),
         frames: VecDeque::new(),
         failures: 0,
+        failures_since: None,
         failed_attempts: BTreeMap::new(),
         dead_letter_count: 0,
         conclusion_log: ConclusionLog::default(),
@@ -149,8 +150,9 @@ struct Driver<'a, S: Source> {
     batch: Vec<Frame>,
     /// Frames that were read but that the session is not ready for.
     frames: VecDeque<Frame>,
-    /// The number of failed deliveries since the last sink reset, excluding withdrawn records.
+    /// The number of failed deliveries since the last sink reset or `failures_since`, excluding withdrawn records.
     failures: u64,
+    failures_since: Option<std::time::Instant>,
     /// The number of failed deliveries of each pending record that has any, for its log lines.
     failed_attempts: BTreeMap<Ticket, u32>,
     /// The number of rows dead-lettered in this session, for limiting log output.

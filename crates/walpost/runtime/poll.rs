@@ -25,7 +25,7 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::poll::PolledTable;
 
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::destination;
 use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
@@ -44,7 +44,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Polls until a stop is requested or an error needs an operator. Calls `on_start` once the table is open.
 pub(crate) async fn run(
     polled: Polled<'_>,
-    (sink, mut stop): (&mut AnySink, Stop),
+    (sink, mut stop): (&mut SelectedSink, Stop),
     mut recorder: Recorder,
     on_start: impl FnOnce(),
 ) -> Outcome {
@@ -119,7 +119,7 @@ struct Driver {
 }
 
 impl Driver {
-    async fn run(&mut self, sink: &mut AnySink) -> Outcome {
+    async fn run(&mut self, sink: &mut SelectedSink) -> Outcome {
         let mut deliveries: Vec<Delivery> = Vec::new();
         loop {
             if let Some(failure) = sink.verdict() {
@@ -158,7 +158,7 @@ impl Driver {
         }
     }
 
-    fn publish(&mut self, sink: &mut AnySink) {
+    fn publish(&mut self, sink: &mut SelectedSink) {
         let mut has_published = false;
         self.poller.publish(self.clock.now(), |ticket, record| {
             has_published = true;
@@ -172,7 +172,7 @@ impl Driver {
     }
 
     /// Resets the sink, and keeps the leases meanwhile. Returns `false` if the relay must exit first.
-    async fn reset(&mut self, sink: &mut AnySink) -> bool {
+    async fn reset(&mut self, sink: &mut SelectedSink) -> bool {
         let mut reset = pin!(sink.reset());
         while self.advance() {
             tokio::select! {

@@ -38,7 +38,7 @@ use walpost_postgres::admin::synchronous::Conflict;
 
 use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
-use crate::backends::sink::AnySink;
+use crate::backends::sink::{AnySink, SelectedSink};
 use crate::config::Settings;
 use crate::exit::Outcome;
 use crate::operations::long_reads;
@@ -58,7 +58,7 @@ const STANDBY_RETRY_CEILING: Duration = Duration::from_secs(3);
 pub struct Supervisor {
     settings: Settings,
     session_settings: session::Settings,
-    sink: AnySink,
+    sink: SelectedSink,
     stop: Stop,
     clock: Clock,
     /// The delays between failed attempts.
@@ -111,6 +111,19 @@ impl Supervisor {
         seed: u64,
         recorder: Recorder,
     ) -> Self {
+        Self::of_sink(settings, until, SelectedSink::Released(sink), stop, clock, seed, recorder)
+    }
+
+    /// Like [`new`](Self::new), for any sink. Run the result with [`supervise`](Self::supervise).
+    pub(crate) fn of_sink(
+        settings: Settings,
+        until: Option<Lsn>,
+        sink: SelectedSink,
+        stop: Stop,
+        clock: Clock,
+        seed: u64,
+        recorder: Recorder,
+    ) -> Self {
         let session_settings = session::Settings { stop_at: until, ..settings.session() };
         let (initial, ceiling) = (session_settings.retry_initial, session_settings.retry_ceiling);
         Self {
@@ -148,7 +161,14 @@ impl Supervisor {
     /// the first stream has started.
     ///
     /// Returns the sink with the outcome, and the caller must close it.
-    pub async fn run(mut self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
+    pub async fn run(self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
+        match self.supervise(on_first_stream).await {
+            (SelectedSink::Released(sink), outcome) => (sink, outcome),
+            (SelectedSink::Destination(_), _) => unreachable!("the public constructor takes an AnySink"),
+        }
+    }
+
+    pub(crate) async fn supervise(mut self, on_first_stream: impl Fn()) -> (SelectedSink, Outcome) {
         loop {
             let ending = self.attempt(&on_first_stream).await;
             let cause = ending.metric_label();
@@ -232,12 +252,17 @@ impl Supervisor {
         self.wait(wait).await;
     }
 
+    /// Opens the DLQ store. All stores that this returns share one index of the DLQ topic.
+    pub(crate) fn open_dlq(&self) -> AnyDlq {
+        AnyDlq::of_relay(&self.settings, &self.sink, &self.dlq_cache)
+    }
+
     /// Keeps up with the dead letters while standing by, so that a takeover does not take longer the more there are.
     async fn catch_up_dlq(&mut self) {
         if !self.session_settings.poison.needs_store() {
             return;
         }
-        let open = || AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
+        let open = || AnyDlq::of_relay(&self.settings, &self.sink, &self.dlq_cache);
         let dlq_store = self.standby_dlq.get_or_insert_with(open);
         tokio::select! {
             read = dlq_store.catch_up() => if let Err(error) = read {

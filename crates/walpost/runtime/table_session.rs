@@ -71,7 +71,7 @@ pub(crate) async fn publish(
 ) -> (Driven<PostgresError>, bool) {
     let Context { settings, status, mut stop, server_gone } = context;
     session.set_rate_limit(settings.limits().rate());
-    session.set_retry_limits(settings.retry_limits());
+    settings.configure_retries(session);
     let is_complete = Cell::new(false);
     let stop = async {
         tokio::select! {

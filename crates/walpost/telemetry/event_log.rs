@@ -1,5 +1,7 @@
 //! The log lines about one event. All carry the same fields, and none carries the payload.
 
+use std::time::{Duration, Instant};
+
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
@@ -46,6 +48,16 @@ pub(crate) fn published(attempt: impl FnOnce() -> Attempt) {
 
 pub(crate) fn retried(Failure { class, reason }: &Failure, attempt: &Attempt) {
     about!(warn, attempt, code = "record_retried", ?class, reason, "cannot deliver a record; retrying in order");
+}
+
+/// Returns whether a limit on those lines starts again. A reset also does that, but a sink that isolates keys has none.
+pub(crate) fn begins_retry_period(began_at: &mut Option<Instant>) -> bool {
+    const PERIOD: Duration = Duration::from_secs(10);
+    let has_ended = began_at.is_none_or(|began_at| began_at.elapsed() >= PERIOD);
+    if has_ended {
+        *began_at = Some(Instant::now());
+    }
+    has_ended
 }
 
 /// Logs a record that the sink rejected, unless it was withdrawn, because the cause of that has its own line.

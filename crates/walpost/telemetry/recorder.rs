@@ -8,6 +8,7 @@ use std::time::Duration;
 pub(crate) use poll::PollReport;
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::codes;
 use walpost_core::port::Refusal;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
@@ -100,6 +101,9 @@ impl Recorder {
 
     /// Counts a failed delivery report. Unless the broker has rejected the record, it may have stored it.
     pub(crate) fn report_failed(&mut self, failure: &Failure) {
+        if codes::RECORD_NOT_SENT.is_code_of(&failure.reason) {
+            return;
+        }
         self.undelivered(failure);
         self.resend(matches!(failure.class, Class::Sink | Class::Withdrawn).into());
     }

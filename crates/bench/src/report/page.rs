@@ -19,6 +19,8 @@ const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. 
 const END_POLLING: &str = "<!-- End generated polling results. -->";
 const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not edit. -->";
 const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
+const BEGIN_DESTINATIONS: &str = "<!-- Begin generated destinations results. Do not edit. -->";
+const END_DESTINATIONS: &str = "<!-- End generated destinations results. -->";
 const NO_RESULTS: &str = "There are no results yet.\n\n";
 
 /// The heading and description of the only column that is not a [`Metric`].
@@ -33,6 +35,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
     let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
+    let destinations = report.destinations.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_DESTINATIONS, END_DESTINATIONS, &destinations)?;
     replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
 }
 
@@ -80,7 +84,12 @@ impl fmt::Display for Contest {
         let baseline = match self.task {
             Task::Drain(_) | Task::Bulk(_) => Some(Contestant::PgRecvlogical),
             Task::Shards(_) | Task::Contracts(_) => Some(Contestant::Kafka),
-            Task::Kill(_) | Task::Steady(_) | Task::Instructions(_) | Task::Poll(_) | Task::Idle(_) => None,
+            Task::Kill(_)
+            | Task::Steady(_)
+            | Task::Instructions(_)
+            | Task::Poll(_)
+            | Task::Idle(_)
+            | Task::Destination(_) => None,
         };
         let name = format!("`{}`", self.workload);
         let mut headings = vec![name.as_str(), "rounds"];
@@ -126,6 +135,7 @@ mod tests {
             (BEGIN, END),
             (BEGIN_POLLING, END_POLLING),
             (BEGIN_CONTRACTS, END_CONTRACTS),
+            (BEGIN_DESTINATIONS, END_DESTINATIONS),
         ];
         let page =
             format!("before\n{}after\n", markers.map(|(begin, end)| format!("{begin}\nolder\n{end}\n")).concat());

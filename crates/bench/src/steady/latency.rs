@@ -10,7 +10,7 @@ use crate::topics::Arrival;
 struct Percentiles(Vec<Duration>);
 
 /// Computes the latency metrics and the write rate of the measured events.
-pub(super) fn measure(written: &[InsertTimes], arrivals: &[Arrival]) -> Measurements {
+pub(crate) fn measure(written: &[InsertTimes], arrivals: &[Arrival]) -> Measurements {
     let end_to_end = |written: &InsertTimes| Some(arrivals.get(written.number as usize)?.received - written.began);
     let end_to_end = Percentiles::of(written.iter().filter_map(end_to_end));
     let insert = Percentiles::of(written.iter().map(|written| written.committed - written.began));

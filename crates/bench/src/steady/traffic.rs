@@ -22,8 +22,11 @@ const LEAD: Duration = Duration::from_millis(300);
 /// The `FROM` item that supplies an event's number.
 const NUMBER: &str = "(SELECT $1::int AS n) AS event";
 
+/// Publishes an event, given its number, key and payload. It does not wait for the acknowledgement.
+pub(crate) type Publisher = Box<dyn Fn(u32, &str, &str) -> Result<()> + Sync>;
+
 /// A schedule of events to write.
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     url: String,
     /// The INSERT of one event into the contestant's outbox.
     insert: String,
@@ -31,58 +34,39 @@ pub(super) struct Traffic {
     first: u32,
     pace: Pace,
     start: Instant,
-    /// Event `n` goes to topic `n`, modulo their number.
-    topics: Vec<String>,
-    /// The direct producer, if the writers publish the events themselves. They share one producer with no linger, as
-    /// the threads of one application would. It is not idempotent, because an idempotent producer spins while five
-    /// records are in flight and would not be a lower bound.
-    producer: Option<ThreadedProducer<DefaultProducerContext>>,
+    /// Set if the writers publish the events themselves.
+    publisher: Option<Publisher>,
 }
 
 /// The timestamps of one event's INSERT.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct InsertTimes {
-    pub(super) number: u32,
+pub(crate) struct InsertTimes {
+    pub(crate) number: u32,
     /// Just before the INSERT.
-    pub(super) began: Instant,
+    pub(crate) began: Instant,
     /// After the transaction committed.
-    pub(super) committed: Instant,
+    pub(crate) committed: Instant,
 }
 
 impl Traffic {
     /// Creates a schedule that starts after [`LEAD`].
-    pub(super) fn new(setup: &Setup<'_>, first: u32, pace: Pace) -> Result<Self> {
-        let topics = setup.topics()?;
-        let mut client = topics.client();
-        // Allow five requests in flight, as Kafka's Java client does. Without a limit, each record becomes its own
-        // request, and thousands per second overload the broker.
-        client.set("linger.ms", "0").set("max.in.flight", "5").set("socket.nagle.disable", "true");
-        if setup.network.is_some() {
-            // Over a network, five requests in flight would not keep up with the writers.
-            client.set("bootstrap.servers", setup.bootstrap()).set("max.in.flight", "100");
-        }
-        let producer = (setup.contestant == Contestant::Producer)
-            .then(|| client.create())
-            .transpose()
-            .context("cannot create a producer")?;
+    pub(crate) fn new(setup: &Setup<'_>, first: u32, pace: Pace) -> Result<Self> {
         let topic_count = setup.network.map_or(1, Network::topics);
+        let publisher = (setup.contestant == Contestant::Producer).then(|| producer(setup, topic_count)).transpose()?;
         let insert = if setup.contestant.polls() {
             table::insert(setup.contestant, Rows::MANY_KEYS, NUMBER) + " RETURNING 1"
         } else {
             insert_into(TABLE, topic_count)
         };
-        Ok(Self {
-            url: setup.outbox.database.url(),
-            insert,
-            first,
-            pace,
-            start: Instant::now() + LEAD,
-            topics: (0..topic_count).map(|topic| topics.name(&format!("order{topic}"))).collect(),
-            producer,
-        })
+        Ok(Self { insert, first, ..Self::of_one_topic(setup.outbox.database.url(), pace, publisher) })
     }
 
-    pub(super) fn due(&self, number: u32) -> Instant {
+    /// Like [`new`](Self::new), for the reference outbox and any publisher.
+    pub(crate) fn of_one_topic(url: String, pace: Pace, publisher: Option<Publisher>) -> Self {
+        Self { url, insert: insert_into(TABLE, 1), first: 0, pace, start: Instant::now() + LEAD, publisher }
+    }
+
+    pub(crate) fn due(&self, number: u32) -> Instant {
         self.due_of_transaction((number - self.first) * self.stride())
     }
 
@@ -96,7 +80,7 @@ impl Traffic {
     }
 
     /// Writes all events and returns their timestamps.
-    pub(super) fn write(&self) -> Result<Vec<InsertTimes>> {
+    pub(crate) fn write(&self) -> Result<Vec<InsertTimes>> {
         let count = (self.pace.per_second * self.stride()).div_ceil(MAX_RATE_PER_WRITER);
         thread::scope(|scope| {
             let shares = (0..count).map(|writer| (writer..self.pace.events * self.stride()).step_by(count as usize));
@@ -122,15 +106,32 @@ impl Traffic {
             let began = Instant::now();
             let row = client.query_one(&insert, &[&number.cast_signed()]).await.context("an INSERT failed")?;
             written.push(InsertTimes { number, began, committed: Instant::now() });
-            if let Some(producer) = &self.producer {
-                let record = BaseRecord::<str, str>::to(&self.topics[number as usize % self.topics.len()])
-                    .key(row.try_get(0)?)
-                    .payload(row.try_get(1)?);
-                producer.send(record).map_err(|(error, _)| error).context("cannot publish")?;
+            if let Some(publish) = &self.publisher {
+                publish(number, row.try_get(0)?, row.try_get(1)?)?;
             }
         }
         Ok(written)
     }
+}
+
+/// The writers share one producer with no linger, as the threads of one application would. It is not idempotent,
+/// because an idempotent producer spins while five records are in flight and would not be a lower bound.
+fn producer(setup: &Setup<'_>, topic_count: u32) -> Result<Publisher> {
+    let topics = setup.topics()?;
+    let mut client = topics.client();
+    // Allow five requests in flight, as Kafka's Java client does. Without a limit, each record becomes its own
+    // request, and thousands per second overload the broker.
+    client.set("linger.ms", "0").set("max.in.flight", "5").set("socket.nagle.disable", "true");
+    if setup.network.is_some() {
+        // Over a network, five requests in flight would not keep up with the writers.
+        client.set("bootstrap.servers", setup.bootstrap()).set("max.in.flight", "100");
+    }
+    let producer: ThreadedProducer<DefaultProducerContext> = client.create().context("cannot create a producer")?;
+    let names: Vec<String> = (0..topic_count).map(|topic| topics.name(&format!("order{topic}"))).collect();
+    Ok(Box::new(move |number, key, payload| {
+        let record = BaseRecord::to(&names[number as usize % names.len()]).key(key).payload(payload);
+        producer.send(record).map_err(|(error, _)| error).context("cannot publish")
+    }))
 }
 
 fn insert_into(table: &str, topics: u32) -> String {

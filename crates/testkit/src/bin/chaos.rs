@@ -7,11 +7,12 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
-use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, faults_of, poll, run};
+use walpost_testkit::chaos::{Error, Fault, Options, PAUSE, Schedule, Store, destination, faults_of, poll, run};
 use walpost_testkit::checker::Repeats;
 
 const USAGE: &str = "usage: chaos WALPOST [--minutes N] [--seed S] [--faults A,B] \
-                     [--store postgres|file | --exactly-once] [--cluster] [--poll] [--pause-ms N] [--list]";
+                     [--store postgres|file | --exactly-once] [--cluster] [--poll] [--sink TYPE] \
+                     [--pause-ms N] [--list]";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -39,6 +40,7 @@ struct Args {
     store: Option<Store>,
     repeats: Repeats,
     pause: Option<Duration>,
+    sink: Option<String>,
     is_poll: bool,
     is_cluster: bool,
     is_list: bool,
@@ -58,7 +60,21 @@ impl Args {
 fn run_command(arguments: &[String]) -> Result<bool, Error> {
     let args = parse(arguments).map_err(Error::Options)?;
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
-    if args.is_poll { run_poll(&args, seed) } else { run_wal(&args, seed) }
+    match &args.sink {
+        Some(sink) => run_destination(&args, sink, seed).map(|()| true),
+        None if args.is_poll => run_poll(&args, seed),
+        None => run_wal(&args, seed),
+    }
+}
+
+fn run_destination(args: &Args, sink: &str, seed: u64) -> Result<(), Error> {
+    if args.is_list {
+        destination::Fault::ALL.iter().for_each(|fault| print_line(&format!("{fault:<26} {}", fault.what())));
+        return Ok(());
+    }
+    let faults = if args.faults.is_empty() { destination::Fault::ALL.to_vec() } else { args.faults()? };
+    print_line(&format!("seed {seed}: relays in both modes publish to the {sink} sink"));
+    destination::run(&args.program, sink, Schedule::of_seed(seed, &faults), args.limit(), print_line)
 }
 
 fn run_poll(args: &Args, seed: u64) -> Result<bool, Error> {
@@ -135,6 +151,7 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
         store: None,
         repeats,
         pause: None,
+        sink: None,
         is_poll: false,
         is_cluster: false,
         is_list: false,
@@ -149,13 +166,18 @@ fn parse(arguments: &[String]) -> Result<Args, String> {
             "--store" => args.store = Some(store(value()?)?),
             "--exactly-once" => args.repeats = Repeats::Forbidden,
             "--pause-ms" => args.pause = Some(Duration::from_millis(number(value()?)?)),
+            "--sink" => args.sink = Some(value()?.to_owned()).filter(|sink| sink != "kafka"),
             "--poll" => args.is_poll = true,
             "--cluster" => args.is_cluster = true,
             "--list" => args.is_list = true,
             unknown => return Err(format!("unknown option {unknown}; {USAGE}")),
         }
     }
-    if args.is_poll && (args.store.is_some() || args.is_cluster || args.repeats == Repeats::Forbidden) {
+    let has_wal_options = args.store.is_some() || args.is_cluster || args.repeats == Repeats::Forbidden;
+    if args.sink.is_some() && (has_wal_options || args.is_poll || args.pause.is_some()) {
+        return Err("--sink tests both modes, and takes only --minutes, --seed and --faults".to_owned());
+    }
+    if args.is_poll && has_wal_options {
         return Err("--store, --exactly-once and --cluster apply only to WAL mode; remove them or --poll".to_owned());
     }
     if args.repeats == Repeats::Forbidden && args.store.replace(Store::Kafka).is_some() {

@@ -14,7 +14,7 @@ mod operator;
 mod outcome;
 mod relays;
 mod stage;
-mod writers;
+pub(super) mod writers;
 
 use std::path::PathBuf;
 use std::sync::Arc;

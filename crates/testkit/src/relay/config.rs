@@ -66,9 +66,15 @@ impl Config {
 
     /// Selects the stdout sink.
     #[must_use]
-    pub fn stdout(mut self) -> Self {
-        self.sections.remove("sink.kafka");
-        self.set("sink", "type", r#""stdout""#)
+    pub fn stdout(self) -> Self {
+        self.sink("stdout")
+    }
+
+    /// Selects a type of sink, and removes the section of the previous one.
+    #[must_use]
+    pub fn sink(mut self, name: &str) -> Self {
+        self.sections.retain(|section, _| !section.starts_with("sink."));
+        self.set("sink", "type", &toml_string(name))
     }
 
     /// Sets any key. `value` must be valid TOML.

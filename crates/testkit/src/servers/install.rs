@@ -46,6 +46,8 @@ pub enum Need {
     Chromium,
     /// Valgrind, for instruction counts.
     Valgrind,
+    /// The load tool for HTTP.
+    Wrk,
     /// The PgBouncer connection pooler.
     PgBouncer,
     /// namastack outbox, and a JDK to compile an application for it.
@@ -215,6 +217,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(python.is_ok_and(|status| status.success()), "python3-venv");
             }
             Need::Chromium => require(is_program("chromium"), "chromium"),
+            Need::Wrk => require(is_program("wrk"), "wrk"),
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::PgBouncer => {
                 require(pgbouncer_program().is_file() || is_program("pgbouncer"), "pgbouncer");

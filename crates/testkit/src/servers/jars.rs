@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::process::tail;
+use super::process::{run, tail};
 use super::scratch::{create_dir, write_file};
 use super::{Error, Result};
 
@@ -62,6 +62,14 @@ pub(super) const APICURIO: Jars = Jars {
     version: "2.3.1.Final",
     size: "101 MB",
     artifacts: &["io.apicurio:apicurio-registry-app:2.3.1.Final:tar.gz:all"],
+};
+
+/// Debezium Server's distribution.
+pub(super) const DEBEZIUM_SERVER: Jars = Jars {
+    name: "debezium-server",
+    version: "3.6.1.Final",
+    size: "782 MB",
+    artifacts: &["io.debezium:debezium-server-dist:3.6.1.Final:tar.gz"],
 };
 
 /// Checkstyle, in a version that runs on Java 17.
@@ -150,6 +158,20 @@ impl Jars {
             return Err(Error::Command { command, status: output.status, output: errors });
         }
         fs::rename(&partial, self.jars()).map_err(Error::io(format_args!("rename {}", partial.display())))
+    }
+
+    /// Unpacks a downloaded archive once, and returns the directory. The caller holds the installation lock.
+    pub(super) fn unpack(&self) -> Result<PathBuf> {
+        let dir = self.dir();
+        // Written last, so that an interrupted installation is repeated.
+        let marker = dir.join("installed");
+        if !marker.exists() {
+            let mut tar = Command::new("tar");
+            tar.arg("-xzf").arg(self.class_path()?).arg("-C").arg(&dir);
+            run(tar, &format!("tar of {}", self.name))?;
+            write_file(&marker, "")?;
+        }
+        Ok(dir)
     }
 
     fn pom(&self) -> String {

@@ -62,7 +62,11 @@ impl Tool {
     /// Python with OpenTelemetry's protobuf definitions.
     pub const OTLP_PYTHON: Self =
         Self { program: "python", ..Self::new(Source::PyPi("1.38.0"), "opentelemetry-proto") };
+    /// Python with the reference library of Standard Webhooks, and a type checker.
+    pub const WEBHOOK_PYTHON: Self =
+        Self { program: "python", also: &["mypy==2.5.0"], ..Self::new(Source::PyPi("1.4.2"), "standardwebhooks") };
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
+    pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };
 
     const fn new(source: Source, package: &'static str) -> Self {

@@ -17,7 +17,6 @@ pub(super) struct Request<'a> {
     /// The URL without its passwords.
     pub(super) url: &'a str,
     pub(super) has_password: bool,
-    pub(super) brokers: &'a str,
     pub(super) with_backfill: bool,
     pub(super) is_polling: bool,
 }
@@ -30,6 +29,7 @@ pub(super) struct Outbox<'a> {
     pub(super) state: State,
 }
 
+/// Writes all sections before the sink.
 pub(super) fn write(request: &Request<'_>, facts: &Facts, library: Option<&Library>) -> Draft {
     let mut remarks = Remarks::default();
     let known = library.and_then(|library| library.mapping(facts, request.is_polling, &mut remarks));
@@ -50,11 +50,31 @@ pub(super) fn write(request: &Request<'_>, facts: &Facts, library: Option<&Libra
     if request.is_polling {
         poll::write_columns(&mut draft, &outbox);
     }
+    draft
+}
+
+pub(super) fn kafka(draft: &mut Draft, brokers: &str) {
     draft.section("[sink]", "");
     draft.key("type", "kafka");
     draft.section("[sink.kafka]", "");
-    draft.key("\"bootstrap.servers\"", request.brokers);
-    draft
+    draft.key("\"bootstrap.servers\"", brokers);
+}
+
+/// The required keys come from variables, because an example address could receive real events.
+pub(super) fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
+    draft.section("[sink]", "");
+    draft.key("type", kind.name);
+    draft.section(kind.header, "");
+    for key in kind.keys() {
+        let example = format!("{} = {}", key.name, key.samples[0]);
+        if key.is_required {
+            let variable = format!("{}_{}", kind.name, key.name).to_uppercase();
+            draft.check(&format!("set {variable}, or write the value here, as in {example}"));
+            draft.raw(&format!("{} = \"${{{variable}}}\"", key.name));
+        } else {
+            draft.comment(&example);
+        }
+    }
 }
 
 fn source(draft: &mut Draft, request: &Request<'_>) {

@@ -30,13 +30,14 @@ pub(super) fn with_errors_marked(mut imported: Imported) -> Imported {
 
 /// Returns the errors that do not depend on the machine that will run the relay.
 fn errors(toml: &str) -> Vec<Finding> {
-    let mut errors = config::parse(toml, false, &Placeholders { toml }).err().unwrap_or_default();
+    let mut errors = config::parse_any(toml, false, &Placeholders { toml }).err().unwrap_or_default();
     // A rejected placeholder can also cause errors about the other options of its section.
     let placeholder_errors = errors.iter().filter(|error| is_about_placeholder(error, toml));
     let uncertain: Vec<String> = placeholder_errors.map(|error| section_of(error).to_owned()).collect();
     errors.retain(|error| is_about_reference(error) || !uncertain.iter().any(|section| section == section_of(error)));
     // Another build of walpost may run the relay.
     errors.retain(|error| !error.reason.starts_with("[kafka_not_built_in] "));
+    errors.retain(|error| !error.reason.starts_with("[destination_not_built_in] "));
     errors
 }
 
@@ -116,7 +117,7 @@ mod tests {
         ] {
             let toml = import(extra);
             assert!(!toml.contains("DECIDE"), "{toml}");
-            config::parse(&toml, false, &environment).unwrap();
+            config::parse_any(&toml, false, &environment).unwrap();
         }
     }
 

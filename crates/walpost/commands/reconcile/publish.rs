@@ -16,7 +16,7 @@ use walpost_postgres::internal::reads::wall_time;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
 
 use crate::backends::factory;
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::commands::counted;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -58,7 +58,7 @@ pub(super) async fn missing(
     }
     log::start(settings.log());
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    let sink = AnySink::open_without_transactions(settings);
+    let sink = SelectedSink::open_without_transactions(settings);
     let mut sink = sink.map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     let published = async {
         let mut published = 0;
@@ -77,7 +77,7 @@ pub(super) async fn missing(
 /// Publishes these rows of one table, in the order of its time column.
 async fn publish(
     sql: &sql::Session,
-    (settings, sink, stop): (&Settings, &mut AnySink, Stop),
+    (settings, sink, stop): (&Settings, &mut SelectedSink, Stop),
     readable: &Readable,
     rows: Vec<RowKey>,
     since: Timestamp,

@@ -39,7 +39,7 @@ use super::{
     show,
 };
 use crate::backends::dlq::AnyDlq;
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::backends::{dlq, factory};
 use crate::config::Settings;
 use crate::config::settings::Sink;
@@ -136,7 +136,7 @@ struct Filling {
     since: Timestamp,
     request: Fill,
     stop: Stop,
-    sink: AnySink,
+    sink: SelectedSink,
     /// The number of rows published so far.
     count: u64,
     /// The bad rows that `--skip-bad` has skipped.
@@ -156,7 +156,7 @@ impl Filling {
     ) -> Result<Self, CommandError> {
         log::start(settings.log());
         let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-        let sink = AnySink::open_without_transactions(&settings)
+        let sink = SelectedSink::open_without_transactions(&settings)
             .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
         let is_proven = diagnosis.horizon.is_some() && diagnosis.checkpoint_in_this_history().is_some();
         diagnosis.lock(&settings, !is_proven || request.skips_bad || !analysis.deferred.is_empty()).await?;

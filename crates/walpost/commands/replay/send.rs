@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::diagnostics::failure::{Class, Failure, chain};
+use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::internal::{Diagnostic, Resender, codes};
 use walpost_core::port::{Sink as _, Window};
 use walpost_core::record::{Header, Record};
@@ -15,7 +16,7 @@ use walpost_postgres::internal::{erased, history};
 
 use super::request::{Position, Progress};
 use super::spool::Sorted;
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::{Entry, connect};
@@ -46,7 +47,8 @@ struct Interruption {
     cause: String,
 }
 
-/// Sends the remaining records. `erasures` is the number of erased events before the rows were read.
+/// Sends the remaining records, and returns how many of them `--skip-bad` has skipped. `erasures` is the number of
+/// erased events before the rows were read.
 pub(super) async fn run(
     settings: &Settings,
     entry: &Entry,
@@ -54,10 +56,10 @@ pub(super) async fn run(
     records: Sorted<'_>,
     total: u64,
     erasures: i64,
-) -> Result<(), CommandError> {
+) -> Result<u64, CommandError> {
     log::start(settings.log());
     let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    let sink = AnySink::open_without_transactions(settings);
+    let sink = SelectedSink::open_without_transactions(settings);
     let tracker = Tracker { settings, entry, progress, position: Cell::new(progress.position) };
     let mut sender = Sender {
         sink: sink.map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?,
@@ -66,6 +68,8 @@ pub(super) async fn run(
         to: progress.request.to.as_deref().map(Arc::from),
         backoff: Backoff::new(settings.retry().initial(), settings.retry().max(), seed()),
         rejections: 0,
+        skips_bad: progress.request.skips_bad,
+        skipped: 0,
         position: &tracker.position,
         stop,
     };
@@ -78,22 +82,26 @@ pub(super) async fn run(
     for delivery in sender.sink.close(DRAIN_TIMEOUT).await {
         sender.resender.reported(delivery);
     }
-    let Err(Interruption { exit, cause }) = outcome else { return Ok(()) };
+    let Err(Interruption { exit, cause }) = outcome else { return Ok(sender.skipped) };
     tracker.position.set(sender.resender.acknowledged());
     tracker.save_or_warn().await;
     let what = format!("the replay stopped after {} of {total} events", tracker.position.get().events);
-    let failure = Diagnostic::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(progress.resume_hint(entry.id));
+    let skip = if exit == Exit::BadRow { "to skip rejected events, start a new replay with --skip-bad; " } else { "" };
+    let hint = format!("{skip}{}", progress.resume_hint(entry.id));
+    let failure = Diagnostic::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(hint);
     Err(CommandError::because(exit, failure))
 }
 
 struct Sender<'a> {
-    sink: AnySink,
+    sink: SelectedSink,
     resender: Resender<Position>,
     header: Header,
     to: Option<Arc<str>>,
     backoff: Backoff,
     /// The number of rejections since the position last advanced.
     rejections: u32,
+    skips_bad: bool,
+    skipped: u64,
     position: &'a Cell<Position>,
     stop: Stop,
 }
@@ -121,7 +129,7 @@ impl Sender<'_> {
                 self.recover().await?;
             }
             if let Some(reason) = self.sink.away().filter(|_| was_reachable) {
-                complain!("warning: waiting for the broker: {reason}");
+                complain!("warning: waiting for the sink: {reason}");
             }
             was_reachable = self.sink.away().is_none();
         }
@@ -161,6 +169,15 @@ impl Sender<'_> {
         self.sink.reset().await.map_err(|failure| self.interruption(failure))?;
         while self.resender.in_flight() > 0 {
             self.await_reports().await?;
+        }
+        if self.skips_bad
+            && let Some((record, failure)) = self.resender.skip_rejected()
+        {
+            let id = EventLabel::default().or(Some(&record)).message_id.unwrap_or_default();
+            let what = format!("skipping the event {id:?}");
+            output::warning(&Diagnostic::new(codes::REPLAY_BAD_ROWS, what).cause(failure.reason));
+            self.skipped += 1;
+            return Ok(());
         }
         let Some(failure) = self.resender.rewind() else { return Ok(()) };
         self.rejections += u32::from(matches!(failure.class, Class::Row | Class::Route));

@@ -5,6 +5,7 @@
 
 mod checkpoint;
 mod dead_letter;
+mod destination;
 mod events;
 mod filters;
 mod json_fields;
@@ -25,10 +26,11 @@ use crate::config::characters;
 use crate::config::environment::Environment;
 use crate::config::field::Field;
 use crate::config::finding::Findings;
-use crate::config::raw::{self, SinkKind};
+use crate::config::raw;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Millis, Property, Text};
 use crate::config::{Purpose, log_filter, spelling};
+use crate::destinations::SinkType;
 use walpost_core::internal::topic_name;
 
 /// The upper bound for durations: one year.
@@ -50,6 +52,7 @@ pub(in crate::config) fn from_file(
     let limits = conversion.limits(&file.limits);
     let guard = conversion.guard(file);
     let sink = conversion.sink(file);
+    let destination = conversion.destination(file);
     let retention = conversion.retention(file, keys.archive);
     let dead_letter = conversion.dead_letter(file, sink.as_ref());
     let checkpoint = conversion.checkpoint(file, sink.as_ref(), name.as_deref());
@@ -70,6 +73,7 @@ pub(in crate::config) fn from_file(
         poll: poll?,
         checkpoint: checkpoint?,
         sink: sink?,
+        destination: destination?,
         dead_letter: dead_letter?,
         retention: retention?,
         limits: limits?,
@@ -119,11 +123,11 @@ impl Conversion<'_> {
             None if self.findings.has_error_for(&sink.r#type.key) || self.findings.has_error_for("sink") => None,
             None => {
                 let reason = "[config_missing_key] the sink type is missing; set type = \"kafka\" under [sink], or \
-                              \"stdout\" or \"null\" for tests and benchmarks";
+                              another type from docs/destinations.md";
                 self.findings.error(&sink.r#type.key, sink.place, reason);
                 None
             }
-            Some(SinkKind::Kafka) => {
+            Some(SinkType::Kafka) => {
                 self.kafka(sink, &file.limits).and_then(|kafka| self.topic_creation(kafka, file)).map(Sink::Kafka)
             }
             Some(kind) if sink.kafka.is_set() || sink.topic_creation.is_set() => {
@@ -135,8 +139,9 @@ impl Conversion<'_> {
                 self.error(if sink.kafka.is_set() { &sink.kafka } else { &sink.topic_creation }, reason);
                 None
             }
-            Some(SinkKind::Stdout) => Some(Sink::Stdout),
-            Some(SinkKind::Null) => Some(Sink::Null),
+            Some(SinkType::Stdout) => Some(Sink::Stdout),
+            // The released enum cannot grow. `Settings::destination` takes precedence over this placeholder.
+            Some(SinkType::Null | SinkType::Other(_)) => Some(Sink::Null),
         }
     }
 

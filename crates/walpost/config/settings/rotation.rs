@@ -18,10 +18,8 @@ pub(super) fn apply(source: &raw::Source, connection: ConnectionSettings) -> Con
         return if can_reread(&path) { connection.with_password_reload(move || from_file(&path)) } else { connection };
     }
     let Some(url) = &source.url.value else { return connection };
-    let paths: Vec<_> =
-        url.unexpanded.split("${file:").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect();
     let has_password = ConnectionSettings::parameter_in(&url.value, "password").is_some();
-    if has_password && !paths.is_empty() && paths.into_iter().all(can_reread) {
+    if has_password && has_rereadable_files(&url.unexpanded) {
         let template = url.unexpanded.clone();
         return connection.with_password_reload(move || from_url(&template));
     }
@@ -46,8 +44,14 @@ pub(super) fn apply_to_kafka(_: &[Property], settings: KafkaSettings) -> KafkaSe
     settings
 }
 
+/// Returns whether a value refers to files, all of which can be read again.
+pub(super) fn has_rereadable_files(unexpanded: &str) -> bool {
+    let paths: Vec<_> = unexpanded.split("${file:").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0)).collect();
+    !paths.is_empty() && paths.into_iter().all(can_reread)
+}
+
 /// Returns whether the path is a regular file. A pipe, such as the shell's `<(command)`, can be read only once.
-fn can_reread(path: &str) -> bool {
+pub(super) fn can_reread(path: &str) -> bool {
     Path::new(path).is_file()
 }
 

@@ -20,6 +20,12 @@ impl Settings {
         self.retry_limits
     }
 
+    /// Applies what the released settings of a session cannot hold.
+    pub(crate) fn configure_retries(&self, session: &mut session::Session) {
+        session.set_retry_limits(self.retry_limits);
+        session.set_isolates_keys(self.destination.is_some());
+    }
+
     /// Returns the settings that the core session needs.
     #[must_use]
     pub fn session(&self) -> session::Settings {

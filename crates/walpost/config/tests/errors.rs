@@ -55,7 +55,7 @@ format = "xml"
         "15:1: checkpoint.path: [config_conflict] … \"postgres\"",
         "16:1: checkpoint.events: [config_out_of_range] … 1",
         "17:15: checkpoint.interval_ms: [config_wrong_type]",
-        "19:8: sink.type: [config_invalid_value] … \"kafak\" … kafka, stdout, null … \"kafka\"",
+        "19:8: sink.type: [config_invalid_value] … \"kafak\" … kafka, … stdout, null … \"kafka\"",
         "21:19: limits.in_flight_bytes: [config_wrong_type]",
         "22:21: limits.in_flight_records: [config_wrong_type]",
         "25:1: retry.max_ms: [config_conflict] … 5000 … 100",

@@ -53,7 +53,15 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
     }
     let names_sink = section.header == "[sink]"
         || prerequisites(section.header, key.name).iter().any(|(section, _)| *section == "[sink]");
-    if !names_sink {
+    if let Some(kind) = crate::destinations::kinds().find(|kind| kind.header == section.header) {
+        add("[sink]", format!("type = {:?}", kind.name));
+        let is_needed = |other: &&walpost_sink::Key| {
+            other.is_required || [key.name, other.name].iter().all(|name| name.ends_with("_file"))
+        };
+        for other in kind.keys().filter(is_needed).filter(|other| other.name != key.name) {
+            add(section.header, format!("{} = {}", other.name, other.samples[0]));
+        }
+    } else if !names_sink {
         add("[sink]", "type = \"stdout\"".to_owned());
     }
     if !["table", "table_pattern", "message_prefix"].contains(&key.name) {
@@ -74,12 +82,13 @@ fn every_key_changes_the_settings() {
     let env = env.with_file("/run/secrets/registry", "secret").with_file("/run/secrets/hash.key", &"00".repeat(32));
     let env = env.with_file("/run/secrets/keys/2026-12.key", &"01".repeat(32));
     let env = env.with_file("/run/secrets/keys/2027-01.key", &"02".repeat(32));
+    let env = env.with_file("/run/secrets/webhook", &"A".repeat(32));
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
     for section in raw::manual() {
         for key in &section.keys {
             let [one, other] = key.samples.map(|value| {
                 let text = sample(&section, key, value);
-                parse(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
+                parse_any(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
             });
             assert_ne!(one, other, "{} {} changes nothing", section.header, key.name);
         }
@@ -136,7 +145,7 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context = key.name == "drop_slot" || section.header.contains("[outbox.");
+            let has_context = key.name == "drop_slot" || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;

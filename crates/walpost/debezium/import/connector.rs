@@ -14,7 +14,7 @@ use super::snapshot::{self, Purpose};
 use super::tables::{self, TableList};
 use super::text::{has_reference, is_quoted, is_secret, literal};
 use super::version::Version;
-use super::{database, messages, variables};
+use super::{database, destination, messages, variables};
 use crate::debezium::options::{self, CONNECTOR, Entry, PRODUCER, SERVER, Support, WORKER};
 
 const CONNECTOR_CLASSES: [&str; 3] =
@@ -334,6 +334,9 @@ fn write_table(table: &str, option: &str, draft: &mut Draft) {
 }
 
 fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft: &mut Draft) {
+    if let Some(kind) = destination::find(options).filter(|_| runtime == Runtime::Server) {
+        return destination::sink(kind, options, draft);
+    }
     let prefix = match runtime {
         Runtime::Connect => "producer.override.",
         Runtime::Server => "debezium.sink.kafka.producer.",
@@ -348,7 +351,7 @@ fn sink(options: &mut OptionMap, worker: &mut OptionMap, runtime: Runtime, draft
     producer::sink(properties, (worker.take("bootstrap.servers").as_deref(), creates_topics), draft);
     if let Some(kind) = options.take("debezium.sink.type").filter(|kind| runtime == Runtime::Server && kind != "kafka")
     {
-        let why = "walpost publishes only to Kafka or standard output; configure [sink] for one of them.";
+        let why = "walpost has no such sink; configure [sink] for one in docs/destinations.md.";
         draft.block("debezium.sink.type", &kind, why);
     }
     if let Some(kind) = worker.take(STRIMZI_SECURITY) {

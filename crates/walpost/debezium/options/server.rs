@@ -15,10 +15,12 @@ pub(super) const SERVER: Group = Group {
         "debezium.predicates", "", "2.1" .. "", Same: "treated like the connector option of the same name.";
         "debezium.predicates.*", "", "2.1" .. "", Same: "treated like the connector option of the same name.";
         "debezium.sink.type", "", "1.2" .. "", Same:
-            "becomes `sink.type` if it is `kafka`. With any other sink, walpost rejects the imported file.";
+            "becomes `sink.type` if walpost has that [destination](destinations.md). Otherwise, walpost rejects the \
+             imported file.";
         "debezium.sink.kafka.producer.*", "", "1.2" .. "", Same: "set in `[sink.kafka]`.";
         "debezium.sink.kafka.*", "", "1.2" .. "", Needless: "walpost waits for every delivery.";
-        "debezium.sink.*", "", "1.2" .. "", Cannot: "walpost only publishes to Kafka or standard output.";
+        "debezium.sink.*", "", "1.2" .. "", Cannot:
+            "only the address, the credentials and the timeout of a sink are carried over. Retries follow `[retry]`.";
         "debezium.format.key", "json", "1.2" .. "", Same:
             "becomes `key.converter` in `[outbox.connect]`. Supports json, simplestring and binary.";
         "debezium.format.value", "json", "1.2" .. "", Same:

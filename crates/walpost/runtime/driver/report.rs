@@ -15,7 +15,7 @@ use crate::telemetry::{event_log, events};
 
 /// How many failed deliveries are logged individually between sink resets. When a topic disappears, all its in-flight
 /// records fail at once.
-pub(super) const FAILURE_LOG_LIMIT: u64 = 10;
+const FAILURE_LOG_LIMIT: u64 = 10;
 
 /// An event from any adapter, timer or signal except the sink. The sink's delivery reports go to `settle` instead.
 pub(super) enum Report<E> {
@@ -92,10 +92,21 @@ impl<S: Source> Driver<'_, S> {
         let attempts = self.count_failure(ticket, failure);
         // Withdrawn records are not logged. They failed only because of a reset or an earlier failure.
         if failure.class != Class::Withdrawn {
+            if event_log::begins_retry_period(&mut self.failures_since) {
+                self.log_further_failures();
+            }
             self.failures += 1;
             if self.failures <= FAILURE_LOG_LIMIT {
                 event_log::retried(failure, &(self.session.label(ticket), attempts));
             }
+        }
+    }
+
+    /// Logs how many failures had no line of their own, and starts to count again.
+    pub(super) fn log_further_failures(&mut self) {
+        let failures = std::mem::take(&mut self.failures);
+        if failures > FAILURE_LOG_LIMIT {
+            events::more_undelivered(failures - FAILURE_LOG_LIMIT);
         }
     }
 

@@ -11,7 +11,6 @@ use walpost_core::diagnostics::failure::Failure;
 use walpost_core::port::{Source, TransactionalSink};
 use walpost_core::position::Progress;
 
-use super::report::FAILURE_LOG_LIMIT;
 use super::{Driver, Inputs};
 use crate::telemetry::events;
 
@@ -77,10 +76,7 @@ impl<S: Source> Driver<'_, S> {
         if let Err(failure) = &outcome {
             events::reset_failed(failure);
         }
-        let failures = std::mem::take(&mut self.failures);
-        if failures > FAILURE_LOG_LIMIT {
-            events::more_undelivered(failures - FAILURE_LOG_LIMIT);
-        }
+        self.log_further_failures();
         self.session.sink_reset(outcome, self.clock.now());
     }
 }

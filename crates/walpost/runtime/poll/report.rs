@@ -58,7 +58,7 @@ pub(super) struct Reporter {
     leases: usize,
     failed_rows: u64,
     locks_logged_at: Option<Moment>,
-    has_logged_delivery: bool,
+    delivery_logged_at: Option<std::time::Instant>,
     loss_log: LossLog,
     next_copy_at: Option<Moment>,
     is_copied: bool,
@@ -77,7 +77,7 @@ impl Reporter {
             leases: 0,
             failed_rows: 0,
             locks_logged_at: None,
-            has_logged_delivery: false,
+            delivery_logged_at: None,
             loss_log: LossLog::default(),
             next_copy_at: None,
             is_copied: false,
@@ -101,7 +101,7 @@ impl Reporter {
         };
         self.recorder.report_failed(failure);
         if !matches!(failure.class, Class::Withdrawn | Class::Row)
-            && !std::mem::replace(&mut self.has_logged_delivery, true)
+            && event_log::begins_retry_period(&mut self.delivery_logged_at)
         {
             event_log::retried(failure, &event());
         }
@@ -114,7 +114,7 @@ impl Reporter {
     pub(super) fn reset(&mut self, outcome: &Result<(), Failure>) {
         self.recorder.reset(outcome.is_ok());
         outcome.as_ref().err().into_iter().for_each(events::reset_failed);
-        self.has_logged_delivery = false;
+        self.delivery_logged_at = None;
     }
 
     pub(super) fn requested(&mut self, request: &Request, now: Moment) {

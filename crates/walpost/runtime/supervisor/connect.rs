@@ -337,7 +337,8 @@ impl Supervisor {
             last_session.begin_claim(stored.as_ref(), *position);
         }
         let epoch = if self.sink.is_transactional() {
-            self.sink.claim(stored.as_ref(), &checkpoint).await.map_err(AttemptEnd::Transaction)?.epoch
+            let sink = self.sink.transactional().map_err(AttemptEnd::Transaction)?;
+            sink.claim(stored.as_ref(), &checkpoint).await.map_err(AttemptEnd::Transaction)?.epoch
         } else {
             match store.claim(&checkpoint).await {
                 Ok(epoch) => epoch,
@@ -381,7 +382,7 @@ impl Supervisor {
         if !self.session_settings.poison.needs_store() {
             return Ok((None, Inventory::default()));
         }
-        let mut dlq_store = AnyDlq::of_sink(&self.settings, &self.sink, &self.dlq_cache);
+        let mut dlq_store = self.open_dlq();
         let inventory = dlq_store.inventory().await.map_err(|error| self.classify_dlq_error(error))?;
         Ok((Some(dlq_store), inventory))
     }
@@ -390,6 +391,12 @@ impl Supervisor {
     async fn skip_erased(&self, observed: &Observed, start: &mut session::Start) -> Result<(), AttemptEnd> {
         let erased = erased::in_stream(&observed.sql, self.settings.name(), &observed.server, start.position);
         let mut settled = erased.await.map_err(AttemptEnd::Postgres)?;
+        // A failing key can keep the checkpoint before another key's dead letter until long after that is dropped.
+        if self.settings.destination().is_some() && self.session_settings.poison.needs_store() {
+            let dropped =
+                erased::dropped_in_stream(&observed.sql, self.settings.name(), &observed.server, start.position);
+            settled.extend(dropped.await.map_err(AttemptEnd::Postgres)?);
+        }
         settled.extend(start.settled_ahead.iter());
         settled.sort_unstable();
         settled.dedup();

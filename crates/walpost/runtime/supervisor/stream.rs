@@ -56,7 +56,7 @@ impl Supervisor {
             self.clock.now(),
         );
         session.set_rate_limit(self.settings.limits().rate());
-        session.set_retry_limits(self.settings.retry_limits());
+        self.settings.configure_retries(&mut session);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);

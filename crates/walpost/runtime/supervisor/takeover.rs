@@ -17,8 +17,9 @@ use walpost_postgres::client::{replication, sql};
 
 use super::{Supervisor, publications};
 use crate::backends::factory;
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::config::settings::{Settings, Sink};
+use crate::operations::sink_check;
 use crate::operations::{backfill, patterns, registry_check, schema_check};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
@@ -147,8 +148,10 @@ async fn postgres_refusal(settings: &Settings) -> Result<Option<Finding>, Error>
     schema_check::of_references(&sql, settings, &published).await
 }
 
-#[cfg_attr(not(feature = "kafka"), allow(clippy::unused_async, reason = "only Kafka needs a login"))]
 async fn check_broker(settings: &Settings) -> Result<(), String> {
+    if let Some(destination) = settings.destination() {
+        return sink_check::connect(destination).await.map(drop).map_err(|error| error.message.to_string());
+    }
     match settings.sink() {
         Sink::Stdout | Sink::Null => Ok(()),
         #[cfg(feature = "kafka")]
@@ -175,7 +178,7 @@ impl Supervisor {
         if is_unused
             && !self.sink.is_transactional()
             && matches!(self.settings.sink(), Sink::Kafka(_))
-            && let Ok(sink) = AnySink::open(&self.settings)
+            && let Ok(sink) = SelectedSink::open(&self.settings)
         {
             let unused = std::mem::replace(&mut self.sink, sink);
             tokio::task::spawn_local(unused.close(Duration::ZERO));

@@ -66,6 +66,7 @@ fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, o
         ("walpost.relay", settings.name()),
     ];
     let encoder = Encoder {
+        system: settings.destination().map_or("kafka", |destination| destination.kind.messaging_system),
         resource: own
             .map(|(name, value)| (name.into(), value.into()))
             .into_iter()

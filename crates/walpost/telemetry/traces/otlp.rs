@@ -114,6 +114,8 @@ struct AnyValue {
 /// What all spans of this process share.
 pub(super) struct Encoder {
     pub(super) resource: std::collections::BTreeMap<String, String>,
+    /// The value of `messaging.system`.
+    pub(super) system: &'static str,
     /// The name of the span for publishing.
     pub(super) operation: String,
     pub(super) database: String,
@@ -156,7 +158,7 @@ impl Encoder {
                 name: self.operation.clone(),
                 kind: KIND_PRODUCER,
                 attributes: attributes([
-                    ("messaging.system", Some("kafka")),
+                    ("messaging.system", Some(self.system)),
                     ("messaging.operation.type", Some("send")),
                     ("messaging.destination.name", Some(&*open.topic)),
                     ("messaging.message.id", label.message_id.as_deref()),

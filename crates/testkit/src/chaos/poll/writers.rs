@@ -33,13 +33,13 @@ const BAD_ROW_INTERVAL: u32 = 8_000;
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The running writers. On drop, they finish their transactions and stop.
-pub(super) struct Writers {
+pub(in crate::chaos) struct Writers {
     is_stopping: Arc<AtomicBool>,
     threads: Vec<JoinHandle<usize>>,
 }
 
 impl Writers {
-    pub(super) fn start(url: &str, seed: u64, pause: Duration) -> Self {
+    pub(in crate::chaos) fn start(url: &str, seed: u64, pause: Duration) -> Self {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let spawn = |writer| {
             let (url, is_stopping) = (url.to_owned(), Arc::clone(&is_stopping));

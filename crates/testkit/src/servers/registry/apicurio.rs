@@ -3,7 +3,6 @@
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -13,8 +12,7 @@ use super::Schema;
 use crate::servers::daemon::{self, Daemon};
 use crate::servers::install::{SMALL_JVM, install_dependencies, lock};
 use crate::servers::jars::APICURIO;
-use crate::servers::process::{Process, dependent, run};
-use crate::servers::scratch::write_file;
+use crate::servers::process::{Process, dependent};
 use crate::servers::{Error, Need, Result, Scratch, ports};
 
 const SERVER: &str = "Apicurio Registry";
@@ -87,15 +85,8 @@ impl Drop for Apicurio {
 /// Downloads and unpacks the distribution if necessary, and returns the path of its main jar.
 fn install() -> Result<PathBuf> {
     install_dependencies(&[Need::Apicurio])?;
-    let (_lock, dir) = (lock()?, APICURIO.dir());
-    // Written last, so that an interrupted installation is repeated.
-    let marker = dir.join("installed");
-    if !marker.exists() {
-        let mut tar = Command::new("tar");
-        tar.arg("-xzf").arg(APICURIO.class_path()?).arg("-C").arg(&dir);
-        run(tar, "tar of Apicurio Registry")?;
-        write_file(&marker, "")?;
-    }
+    let _lock = lock()?;
+    let dir = APICURIO.unpack()?;
     Ok(dir.join(format!("apicurio-registry-app-{}-runner.jar", APICURIO.version)))
 }
 

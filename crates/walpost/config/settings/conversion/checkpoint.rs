@@ -95,8 +95,8 @@ impl Conversion<'_> {
                 let section = Field { value: (), key: raw_sink.kafka.key.clone(), place };
                 self.record(validation, &section, &raw_sink.kafka.value.0).map(|()| Store::Kafka(kafka.clone()))
             }
-            Some(sink @ (Sink::Stdout | Sink::Null)) => {
-                let word = sink.word();
+            Some(Sink::Stdout | Sink::Null) => {
+                let word = raw_sink.r#type.value?.word();
                 let reason = format!(
                     "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
                      set type = \"kafka\" under [sink], or choose another store"

@@ -84,8 +84,8 @@ impl Conversion<'_> {
         match (store_choice(file), sink) {
             (DlqStoreChoice::Postgres, _) => Some(DlqStoreKind::Postgres),
             (DlqStoreChoice::Kafka, Some(Sink::Kafka(kafka))) => Some(kafka).cloned().map(DlqStoreKind::Kafka),
-            (DlqStoreChoice::Kafka, Some(sink @ (Sink::Stdout | Sink::Null))) if is_set => {
-                let word = sink.word();
+            (DlqStoreChoice::Kafka, Some(Sink::Stdout | Sink::Null)) if is_set => {
+                let word = file.sink.r#type.value?.word();
                 let reason = format!(
                     "[config_conflict] the \"kafka\" store requires the \"kafka\" sink, but the sink is {word:?}; \
                      set type = \"kafka\" under [sink], or store = \"postgres\""

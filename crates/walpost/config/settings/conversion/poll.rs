@@ -59,6 +59,7 @@ impl Conversion<'_> {
             Some(attempts) => attempts?.into(),
             None => u32::MAX,
         };
+        settings.isolates_keys = file.sink.r#type.value.is_some_and(|sink| sink.kind().is_some());
         settings.flood_limit = dead_letter.policy.flood_limit;
         settings.limits = Window { records: limits.in_flight_records, bytes: limits.in_flight_bytes };
         settings.rate_limit = limits.rate;

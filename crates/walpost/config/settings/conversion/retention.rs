@@ -7,7 +7,8 @@ use walpost_events::Key;
 
 use super::super::{Reconcile, Retention};
 use super::{Conversion, MAX_MILLIS};
-use crate::config::raw::{self, SinkKind, StoreKind};
+use crate::config::raw::{self, StoreKind};
+use crate::destinations::SinkType;
 
 const MAX_BATCH_ROWS: u64 = 100_000;
 const DEFAULT_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_hours(1));
@@ -67,7 +68,7 @@ impl Conversion<'_> {
 
 fn reconcile_obstacle(file: &raw::File) -> Option<&'static str> {
     let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
-    if file.sink.r#type.value != Some(SinkKind::Kafka) {
+    if file.sink.r#type.value != Some(SinkType::Kafka) {
         Some("the sink is not Kafka")
     } else if is_polling && file.poll.after_publish.value == raw::poll::AfterPublish::Delete {
         Some("the relay deletes each published row")

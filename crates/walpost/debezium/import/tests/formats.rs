@@ -173,6 +173,21 @@ fn config_check_rejects_import_that_cannot_replace_connector() {
 }
 
 #[test]
+#[cfg(feature = "webhook")]
+fn http_sink_becomes_a_webhook_once_its_differences_are_confirmed() {
+    let http = "debezium.sink.type=http\ndebezium.sink.http.url=https://example.com/in\n\
+                debezium.sink.http.timeout.ms=5000\ndebezium.sink.http.authentication.webhook.secret=hunter2\n";
+    for (authentication, decisions) in [("standard-webhooks", 1), ("jwt", 2)] {
+        let imported = import(&format!("{}{http}debezium.sink.http.authentication.type={authentication}", server()));
+        assert!(imported.undecided.len() == decisions && !imported.toml.contains("hunter2"), "{}", imported.toml);
+        let environment = environment().with_variable("WEBHOOK_SECRET", &"A".repeat(32));
+        assert!(config::parse_any(&imported.toml, false, &environment).is_err());
+        let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
+        assert_eq!(settings.sink_place(), "webhook https://example.com");
+    }
+}
+
+#[test]
 fn rejects_unbounded_yaml_expansion() {
     let aliases: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
     for text in [format!("a0: &a0 x\n{aliases}"), format!("a:\n{}x", "- ".repeat(1000)), "a: &a [*a]".to_owned()] {

@@ -12,7 +12,7 @@ use walpost_postgres::backfill::Claim;
 use walpost_postgres::client::sql;
 use walpost_postgres::snapshot::Cursors;
 
-use crate::backends::sink::AnySink;
+use crate::backends::sink::SelectedSink;
 use crate::operations::backfill;
 
 /// A checkpoint store that turns each synthetic position into a cursor, and writes that to `walpost.backfill`.
@@ -57,14 +57,15 @@ impl Checkpoints for Progress {
 
 /// A sink that commits the cursor in place of the checkpoint.
 pub(super) struct ProgressSink<'a> {
-    pub(super) sink: &'a mut AnySink,
+    pub(super) sink: &'a mut SelectedSink,
     pub(super) progress: &'a Progress,
 }
 
 impl TransactionalSink for ProgressSink<'_> {
     async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         let Progress { cursors, started_at, .. } = self.progress;
-        self.sink.commit_backfill(backfill::encode(*started_at, cursors.advance_to(checkpoint.position))).await
+        let sink = self.sink.transactional()?;
+        sink.commit_backfill(backfill::encode(*started_at, cursors.advance_to(checkpoint.position))).await
     }
 
     fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {

@@ -1,0 +1,94 @@
+//! What a destination implements.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Diagnostic, codes};
+
+use crate::Message;
+
+/// A running operation. It must time out by itself, and may be dropped at any point.
+pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, SendError>> + Send>>;
+
+/// A destination with valid options.
+pub trait Destination: Send + Sync {
+    /// Returns its address for messages, without any secret.
+    fn address(&self) -> String;
+
+    /// Returns the most messages that may await an answer at one time.
+    fn concurrency(&self) -> usize;
+
+    /// Fails if a message could never be sent. `walpost check` tries existing rows with it.
+    ///
+    /// # Errors
+    /// The error that [`Connection::send`] would return without asking the server.
+    fn validate(&self, message: &Message) -> Result<(), SendError>;
+
+    /// Connects and logs in.
+    fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>>;
+}
+
+/// An open connection, or a pool of them.
+pub trait Connection: Send + Sync {
+    /// Sends a message once, and succeeds only when it is durable. Concurrent calls need no order among them.
+    fn send(self: Arc<Self>, message: Message) -> Pending<()>;
+
+    /// Fails if an idle connection no longer reaches the server.
+    fn probe(self: Arc<Self>) -> Pending<()>;
+
+    /// Returns what would lose or block the events of these topics. It must not publish or change anything.
+    fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>>;
+}
+
+/// What a failure means for the next attempt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorKind {
+    /// The protocol cannot carry this message.
+    Unfit,
+    /// The server will never accept this message.
+    Rejected,
+    /// The server accepts no message of this topic until an operator acts.
+    RouteClosed,
+    /// Either the message or the server is at fault. Only the outcomes of other messages show which.
+    Ambiguous,
+    /// The attempt failed or its outcome is unknown, and another may succeed.
+    Temporary,
+    /// The server asks for a pause of all messages.
+    Throttled(Duration),
+    /// The connection is lost, or cannot be opened.
+    Unreachable,
+    /// Credentials or certificates are not accepted. That stops the relay, unless they have worked before.
+    Denied,
+}
+
+/// A failed operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SendError {
+    /// What it means.
+    pub kind: ErrorKind,
+    /// What happened. It must quote no secret and no payload.
+    pub message: Diagnostic,
+}
+
+impl SendError {
+    /// Creates an error with the code of its kind.
+    pub fn new(kind: ErrorKind, what: impl Into<String>) -> Self {
+        let code = match kind {
+            ErrorKind::Unfit => codes::DESTINATION_UNFIT,
+            ErrorKind::Rejected => codes::DESTINATION_REJECTED,
+            ErrorKind::RouteClosed => codes::DESTINATION_ROUTE_CLOSED,
+            ErrorKind::Ambiguous | ErrorKind::Temporary | ErrorKind::Throttled(_) => codes::DESTINATION_FAILED,
+            ErrorKind::Unreachable => codes::DESTINATION_UNREACHABLE,
+            ErrorKind::Denied => codes::DESTINATION_DENIED,
+        };
+        Self { kind, message: Diagnostic::new(code, what) }
+    }
+
+    /// Adds the next step.
+    #[must_use]
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        Self { message: self.message.hint(hint), ..self }
+    }
+}

@@ -1,0 +1,174 @@
+//! A type of destination: its name, and the keys of its section in the configuration.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use walpost_core::util::options::OptionError;
+
+use crate::Destination;
+
+/// Validates the values without any I/O. An error must not quote a secret.
+pub type Build = fn(&Values) -> Result<Arc<dyn Destination>, OptionError>;
+
+/// A value of `sink.type`. The configuration's reader, its reference page and its JSON schema all follow from it.
+#[derive(Debug)]
+pub struct Kind {
+    /// Its name, which is also that of its cargo feature.
+    pub name: &'static str,
+    /// The header of its section, which is `[sink.NAME]`.
+    pub header: &'static str,
+    /// The lines that describe the section.
+    pub doc: &'static [&'static str],
+    /// The section's keys, in groups.
+    pub key_groups: &'static [&'static [Key]],
+    /// OpenTelemetry's `messaging.system`.
+    pub messaging_system: &'static str,
+    /// How to import the matching sink of Debezium Server.
+    pub debezium: DebeziumSink,
+    /// `None` in a build without its feature.
+    pub build: Option<Build>,
+}
+
+impl Kind {
+    /// Returns all keys.
+    pub fn keys(&self) -> impl Iterator<Item = &'static Key> + use<> {
+        self.key_groups.iter().copied().flatten()
+    }
+}
+
+impl PartialEq for Kind {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Kind {}
+
+/// A sink of Debezium Server. The names of its options lack the prefix `debezium.sink.NAME.`.
+#[derive(Debug)]
+pub struct DebeziumSink {
+    /// The value of `debezium.sink.type`.
+    pub name: &'static str,
+    /// Each option that becomes a key, and that key.
+    pub keys: &'static [(&'static str, &'static str)],
+    /// Each option that walpost can match with only one value, and that value.
+    pub only: &'static [(&'static str, &'static str)],
+    /// What consumers receive differently. The user must confirm it.
+    pub differences: &'static str,
+}
+
+/// A key of a destination's section.
+#[derive(Debug)]
+pub struct Key {
+    /// Its name.
+    pub name: &'static str,
+    /// Its type.
+    pub value: ValueType,
+    /// Whether it must be set.
+    pub is_required: bool,
+    /// Two values in TOML syntax. The first is the manual's example.
+    pub samples: [&'static str; 2],
+    /// The lines of its description.
+    pub doc: &'static [&'static str],
+}
+
+/// The type of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the names of the fields say it all")]
+pub enum ValueType {
+    /// A string.
+    Text,
+    /// A URL, which may contain a password.
+    Url,
+    /// A string that others must not read.
+    Secret,
+    /// A list of such strings.
+    Secrets,
+    /// A list of strings or numbers.
+    List,
+    /// The path of a file, whose change makes the relay reconnect.
+    File,
+    /// A positive integer.
+    Number { default: u64, max: u64 },
+    /// A positive duration.
+    Millis { default: u64, max: u64 },
+    /// A nested section of strings under any names.
+    Section,
+}
+
+/// The keys for TLS, which every destination has.
+pub const TLS_KEYS: &[Key] = &[
+    Key {
+        name: "ca_file",
+        value: ValueType::File,
+        is_required: false,
+        samples: [r#""/etc/walpost/ca.pem""#, r#""/etc/walpost/other-ca.pem""#],
+        doc: &["A PEM file with the certificate authorities to trust, in place of the system's."],
+    },
+    Key {
+        name: "certificate_file",
+        value: ValueType::File,
+        is_required: false,
+        samples: [r#""/etc/walpost/client.pem""#, r#""/etc/walpost/other.pem""#],
+        doc: &["A PEM file with the relay's client certificate. It needs `key_file`."],
+    },
+    Key {
+        name: "key_file",
+        value: ValueType::File,
+        is_required: false,
+        samples: [r#""/etc/walpost/client.key""#, r#""/etc/walpost/other.key""#],
+        doc: &["A PEM file with the unencrypted key of the client certificate."],
+    },
+];
+
+/// The values of a section, by name. The reader has checked their types, and added the defaults of the numbers.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Values(pub BTreeMap<String, String>);
+
+impl Values {
+    /// Returns a string.
+    #[must_use]
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// Returns a number, or a number of milliseconds.
+    #[must_use]
+    pub fn number<T: std::str::FromStr + Default>(&self, name: &str) -> T {
+        self.text(name).and_then(|text| text.parse().ok()).unwrap_or_default()
+    }
+
+    /// Returns the items of a list. Commas and white space separate them, so that one file can hold several.
+    #[must_use]
+    pub fn list(&self, name: &str) -> Option<Vec<&str>> {
+        Some(self.text(name)?.split(',').flat_map(str::split_whitespace).collect())
+    }
+
+    /// Returns the names and values of a nested section.
+    pub fn section(&self, name: &str) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().filter_map(move |(key, value)| Some((key.strip_prefix(name)?.strip_prefix('.')?, value.as_str())))
+    }
+
+    /// Checks that the [`TLS_KEYS`] fit together, and fit a URL that does or does not ask for TLS.
+    ///
+    /// # Errors
+    /// A file would be ignored.
+    pub fn check_tls(&self, is_encrypted: bool) -> Result<(), OptionError> {
+        if let Some(key) = TLS_KEYS.iter().find(|key| !is_encrypted && self.text(key.name).is_some()) {
+            return Err(OptionError::new(key.name, "[config_conflict] the URL does not use TLS; change its scheme"));
+        }
+        match (self.text("certificate_file"), self.text("key_file")) {
+            (Some(_), None) => Err(OptionError::new("certificate_file", "[config_missing_key] set key_file too")),
+            (None, Some(_)) => Err(OptionError::new("key_file", "[config_missing_key] set certificate_file too")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Shows only the names, because the values include secrets.
+impl fmt::Debug for Values {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}

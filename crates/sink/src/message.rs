@@ -1,0 +1,123 @@
+//! A record on its way to a destination.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_core::record::Record;
+
+/// Holds the key, where the protocol has no field for it.
+pub const KEY_HEADER: &str = "walpost-key";
+/// Holds the topic, where the protocol has no field for it.
+pub const TOPIC_HEADER: &str = "walpost-topic";
+/// Distinguishes a record without a value from one with an empty value.
+pub const TOMBSTONE_HEADER: &str = "walpost-tombstone";
+
+/// These can differ between two attempts for the same row.
+const CHANGING_HEADERS: [&str; 2] = ["traceparent", "ce_time"];
+
+/// A record on its way to a destination.
+#[derive(Debug, Clone)]
+pub struct Message {
+    /// The record.
+    pub record: Arc<Record>,
+    /// The name of the relay.
+    pub relay: Arc<str>,
+}
+
+impl Message {
+    /// Returns the headers that are not null, in order. Of those with one name, a destination keeps the last.
+    pub fn headers(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        self.record.headers.iter().filter_map(|header| Some((&*header.name, header.value.as_ref()?)))
+    }
+
+    /// Returns 32 hex digits that identify the event across retries and restarts. They must not change in a later
+    /// release.
+    ///
+    /// The event ID alone would make a destination discard events, because two outboxes can use the same IDs, and a
+    /// failover can reuse serial ones.
+    #[must_use]
+    pub fn deduplication_id(&self) -> String {
+        let record = &*self.record;
+        let Identity { timeline, commit_lsn, ordinal } = record.identity;
+        let mut hash = Sha256::new();
+        let mut add = |part: &[u8]| {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        };
+        add(self.relay.as_bytes());
+        add(record.topic.as_bytes());
+        add(record.key.as_deref().unwrap_or_default());
+        add(&commit_lsn.get().to_be_bytes());
+        add(&ordinal.to_be_bytes());
+        if timeline == NO_TIMELINE {
+            // The row was read from its table, and its position is at best an ID that a failover can reuse.
+            add(record.value.as_deref().unwrap_or_default());
+            for (_, value) in self.headers().filter(|(name, _)| !CHANGING_HEADERS.contains(name)) {
+                add(value);
+            }
+        } else {
+            // Unlike an encrypted payload or the timeline, these stay the same when the WAL is read again.
+            add(&record.timestamp_ms.to_be_bytes());
+            for (_, id) in self.headers().filter(|(name, _)| *name == "id") {
+                add(id);
+            }
+        }
+        format!("{:032x}", u128::from_be_bytes(hash.finalize().first_chunk().copied().unwrap_or_default()))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use walpost_core::position::Timeline;
+    use walpost_core::protocol::lsn::Lsn;
+    use walpost_core::record::Header;
+
+    use super::*;
+
+    pub(crate) fn record(ordinal: u64, key: &str) -> Record {
+        Record {
+            identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(7), ordinal },
+            topic: "orders".into(),
+            key: Some(key.to_owned().into()),
+            value: Some("{}".into()),
+            headers: [header("id")].into_iter().collect(),
+            timestamp_ms: 5,
+            is_dated_by_row: false,
+            partition: None,
+        }
+    }
+
+    fn header(name: &str) -> Header {
+        Header { name: name.into(), value: Some("1".into()) }
+    }
+
+    fn id_after(record: &Record, change: impl FnOnce(&mut Record)) -> String {
+        let mut record = record.clone();
+        change(&mut record);
+        Message { record: record.into(), relay: "shop".into() }.deduplication_id()
+    }
+
+    #[test]
+    fn id_of_a_wal_row_survives_a_failover_and_new_ciphertext() {
+        const ID: &str = "907867d4d982ba0eb2c8cd909945288f";
+        let row = record(3, "a");
+        assert_eq!(id_after(&row, |row| row.identity.timeline = Timeline(2)), ID);
+        assert_eq!(id_after(&row, |row| row.value = Some("other".into())), ID);
+        assert_ne!(id_after(&row, |row| row.identity.ordinal += 1), ID);
+        assert_ne!(id_after(&row, |row| row.timestamp_ms += 1), ID);
+    }
+
+    #[test]
+    fn id_of_a_polled_row_changes_with_its_content_and_with_a_replay() {
+        const ID: &str = "06ef6fa61fe4e773b284fb3635159604";
+        let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 3 };
+        let row = Record { identity, ..record(3, "a") };
+        assert_eq!(id_after(&row, |row| row.timestamp_ms += 1), ID);
+        assert_eq!(id_after(&row, |row| row.headers.push(header("traceparent"))), ID);
+        assert_ne!(id_after(&row, |row| row.headers.push(header("walpost-replay"))), ID);
+        assert_ne!(id_after(&row, |row| row.value = Some("other".into())), ID);
+        assert_ne!(id_after(&row, |row| row.identity.ordinal += 1), ID);
+    }
+}

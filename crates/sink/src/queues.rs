@@ -1,0 +1,209 @@
+//! Decides which record to send next. It does no I/O and reads no clock.
+//!
+//! No destination refuses the successors of a failed message, so each topic and key has at most one unanswered record.
+//! A failure withdraws the later records of its key. The caller publishes them again, and the failed one then waits
+//! here for its backoff while other keys go on.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::port::{Delivery, Ticket, Window};
+use walpost_core::record::Record;
+use walpost_core::time::Moment;
+use walpost_core::util::backoff::Backoff;
+
+use crate::history::History;
+use crate::{ErrorKind, SendError};
+
+/// The time between two retries during an outage, for all keys together. First attempts do not wait, because what looks
+/// like an outage may be a run of bad records.
+const OUTAGE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The longest pause that a server can ask for. The slot retains WAL meanwhile.
+const MAX_PAUSE: Duration = Duration::from_mins(5);
+
+/// How a failed record is retried.
+#[derive(Debug, Clone)]
+pub struct Retries {
+    /// The delays between its attempts.
+    pub backoff: Backoff,
+    /// The number of [ambiguous](ErrorKind::Ambiguous) failures after which it counts as rejected, if others succeed.
+    pub ambiguous_attempts: u32,
+}
+
+/// A topic and a key.
+type OrderKey = (Arc<str>, Bytes);
+
+#[derive(Debug)]
+pub(crate) struct Queues {
+    concurrency: usize,
+    ambiguous_attempts: u32,
+    /// The later records of each key whose first one is new, delayed or open.
+    successors: HashMap<OrderKey, VecDeque<(Ticket, Arc<Record>)>>,
+    /// The oldest record goes first, because the checkpoint waits for it.
+    new: BTreeMap<Ticket, Arc<Record>>,
+    delayed: BTreeMap<(Moment, Ticket), Arc<Record>>,
+    open: BTreeMap<Ticket, Attempt>,
+    open_retries: usize,
+    paused_until: Option<Moment>,
+    retried_at: Option<Moment>,
+    pub(crate) history: History,
+    pub(crate) reports: Vec<Delivery>,
+}
+
+#[derive(Debug)]
+struct Attempt {
+    record: Arc<Record>,
+    started_at: Moment,
+    is_retry: bool,
+}
+
+impl Queues {
+    pub(crate) fn new(concurrency: usize, retries: Retries) -> Self {
+        Self {
+            concurrency,
+            ambiguous_attempts: retries.ambiguous_attempts,
+            successors: HashMap::new(),
+            new: BTreeMap::new(),
+            delayed: BTreeMap::new(),
+            open: BTreeMap::new(),
+            open_retries: 0,
+            paused_until: None,
+            retried_at: None,
+            history: History::new(retries.backoff),
+            reports: Vec::new(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, ticket: Ticket, record: Arc<Record>) {
+        if let Some(key) = order_key(&record) {
+            match self.successors.entry(key) {
+                Entry::Occupied(mut busy) => return busy.get_mut().push_back((ticket, record)),
+                Entry::Vacant(idle) => idle.insert(VecDeque::new()),
+            };
+        }
+        self.schedule(ticket, record);
+    }
+
+    /// Asks for more records only while too few keys have one, because busy keys may fill a small window.
+    pub(crate) fn window(&self) -> Window {
+        if self.new.len() >= self.concurrency { Window::for_records(2 * self.concurrency) } else { Window::UNLIMITED }
+    }
+
+    /// Returns a record to send now. The caller must pass its outcome to [`finish`](Self::finish).
+    pub(crate) fn start(&mut self, now: Moment) -> Option<(Ticket, Arc<Record>)> {
+        self.next_start(now).filter(|at| *at <= now)?;
+        let is_retry = self.next_retry().is_some_and(|at| at <= now);
+        let (ticket, record) = if is_retry {
+            self.retried_at = Some(now);
+            self.delayed.pop_first().map(|((_, ticket), record)| (ticket, record))?
+        } else {
+            self.new.pop_first()?
+        };
+        self.open_retries += usize::from(is_retry);
+        self.open.insert(ticket, Attempt { record: Arc::clone(&record), started_at: now, is_retry });
+        Some((ticket, record))
+    }
+
+    /// Returns when a record can start, or `None` if that needs another record or an outcome first.
+    pub(crate) fn next_start(&self, now: Moment) -> Option<Moment> {
+        if self.open.len() >= self.concurrency {
+            return None;
+        }
+        let due_at = if self.new.is_empty() { self.next_retry()? } else { now };
+        Some(due_at).max(self.paused_until)
+    }
+
+    /// Reports the outcome of an open record.
+    pub(crate) fn finish(&mut self, ticket: Ticket, outcome: Result<(), SendError>, now: Moment) {
+        let Some(Attempt { record, started_at, is_retry }) = self.open.remove(&ticket) else { return };
+        self.open_retries -= usize::from(is_retry);
+        let outcome = outcome.map_err(|error| self.classify(&record, error, now));
+        if outcome.is_ok() {
+            self.history.succeeded(&record, started_at);
+        }
+        if let Some(Entry::Occupied(mut queue)) = order_key(&record).map(|key| self.successors.entry(key)) {
+            match queue.get_mut().pop_front_if(|_| outcome.is_ok()) {
+                Some((next, record)) => self.schedule(next, record),
+                None => self.reports.extend(withdrawn(queue.remove().into_iter().map(|(later, _)| later), not_sent)),
+            }
+        }
+        self.reports.push(Delivery { ticket, outcome });
+    }
+
+    /// Withdraws every record that is not open. No record may be pushed until the open ones have ended too.
+    pub(crate) fn withdraw_waiting(&mut self) {
+        let new = std::mem::take(&mut self.new).into_keys();
+        let delayed = std::mem::take(&mut self.delayed).into_keys().map(|(_, ticket)| ticket);
+        let later = self.successors.drain().flat_map(|(_, queue)| queue).map(|(ticket, _)| ticket);
+        self.reports.extend(withdrawn(new.chain(delayed).chain(later), not_sent));
+    }
+
+    /// Gives up on the open records, whose outcomes stay unknown.
+    pub(crate) fn withdraw_open(&mut self) {
+        let reason = || Diagnostic::new(codes::RECORD_WITHDRAWN, "the sink was reset before the answer arrived");
+        self.reports.extend(withdrawn(std::mem::take(&mut self.open).into_keys(), reason));
+        self.open_retries = 0;
+    }
+
+    fn schedule(&mut self, ticket: Ticket, record: Arc<Record>) {
+        match self.history.retry_at(&record) {
+            Some(retry_at) => self.delayed.insert((retry_at, ticket), record),
+            None => self.new.insert(ticket, record),
+        };
+    }
+
+    /// Retries may all time out, so they get at most half of the concurrency.
+    fn next_retry(&self) -> Option<Moment> {
+        let (retry_at, _) = self.delayed.keys().next()?;
+        let paced_until = self.retried_at.filter(|_| self.history.is_outage()).map(|at| at.after(OUTAGE_INTERVAL));
+        paced_until.max(Some(*retry_at)).filter(|_| self.open_retries < self.concurrency.div_ceil(2))
+    }
+
+    fn classify(&mut self, record: &Record, error: SendError, now: Moment) -> Failure {
+        let SendError { kind, mut message } = error;
+        if let ErrorKind::Throttled(pause) = kind {
+            self.paused_until = self.paused_until.max(Some(now.after(pause.min(MAX_PAUSE))));
+        }
+        let class = match kind {
+            ErrorKind::Unfit | ErrorKind::Rejected | ErrorKind::RouteClosed => {
+                self.history.rejected(record, now);
+                if kind == ErrorKind::RouteClosed { Class::Route } else { Class::Row }
+            }
+            ErrorKind::Ambiguous => match self.history.failed_ambiguously(record, now) {
+                Some(attempts) if attempts >= self.ambiguous_attempts => {
+                    let cause = format!("this record has failed {attempts} times while others succeeded");
+                    message = Diagnostic::new(codes::DESTINATION_REJECTED, message.what).cause(cause);
+                    Class::Row
+                }
+                _ => Class::Sink,
+            },
+            ErrorKind::Temporary | ErrorKind::Throttled(_) | ErrorKind::Unreachable | ErrorKind::Denied => {
+                self.history.failed(record, now);
+                Class::Sink
+            }
+        };
+        Failure::new(class, message.to_string())
+    }
+}
+
+/// Records without a key have no order.
+fn order_key(record: &Record) -> Option<OrderKey> {
+    Some((Arc::clone(&record.topic), record.key.clone()?))
+}
+
+fn not_sent() -> Diagnostic {
+    Diagnostic::new(codes::RECORD_NOT_SENT, "an earlier record failed")
+}
+
+fn withdrawn(tickets: impl Iterator<Item = Ticket>, reason: fn() -> Diagnostic) -> impl Iterator<Item = Delivery> {
+    tickets.map(move |ticket| Delivery { ticket, outcome: Err(Failure::new(Class::Withdrawn, reason().to_string())) })
+}
+
+#[cfg(test)]
+mod simulation;

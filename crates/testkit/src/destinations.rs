@@ -1,0 +1,109 @@
+//! The servers of the destinations other than Kafka, behind one interface for the contract test and the chaos test.
+
+mod http;
+mod webhook;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use http::{HttpServer, Reply, Request};
+pub use webhook::Webhook;
+
+use crate::consumer::Received;
+use crate::failure::Error;
+use crate::relay::Config;
+
+/// The size of a payload that a server [with a limit](Server::limit_size) rejects.
+pub const OVERSIZED: usize = 20_000;
+
+/// A running destination. Each method fails if the server cannot be controlled.
+pub trait Server {
+    /// Returns its port on the loopback address.
+    fn port(&self) -> u16;
+
+    /// Makes a relay publish to it through this port, which may be that of a proxy.
+    fn configure(&self, config: Config, port: u16) -> Config;
+
+    /// Makes it accept a topic.
+    fn create_topic(&self, topic: &str) -> Result<(), Error>;
+
+    /// Makes it reject or accept [`OVERSIZED`] payloads.
+    fn limit_size(&self, is_limited: bool) -> Result<(), Error>;
+
+    /// Returns what it has stored in a topic since the last call, in order.
+    fn take(&self, topic: &str) -> Result<Vec<Received>, Error>;
+
+    /// Ends it abruptly. In a cluster, this ends the leader.
+    fn kill(&mut self) -> Result<(), Error>;
+
+    /// Starts it again with its data, unless it is running.
+    fn start_again(&mut self) -> Result<(), Error>;
+}
+
+/// Starts the server for a value of `sink.type`.
+///
+/// # Errors
+///
+/// Fails if the type is unknown, or the server does not start.
+pub fn start(sink: &str) -> Result<Box<dyn Server>, Error> {
+    match sink {
+        "webhook" => Ok(Box::new(Webhook::start()?)),
+        other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
+    }
+}
+
+/// Checks the records of one topic, whose `sequence` headers count each key's events from 1.
+#[derive(Debug, Default)]
+pub struct Sequences {
+    /// The last number of each key.
+    pub last: BTreeMap<String, u64>,
+    /// The ID, key and payload of each distinct record, separated by spaces.
+    pub events: BTreeSet<String>,
+    /// The number of records that had arrived before.
+    pub duplicates: usize,
+}
+
+impl Sequences {
+    /// Adds the next records.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a record is neither the next one of its key nor equal to an earlier one.
+    pub fn add(&mut self, records: &[Received]) -> Result<(), Error> {
+        for record in records {
+            let key = record.key_text();
+            if !self.events.insert(format!("{} {key} {}", record.id().unwrap_or_default(), record.value_text())) {
+                self.duplicates += 1;
+                continue;
+            }
+            let last = self.last.entry(key).or_default();
+            *last += 1;
+            if record.header("sequence") != Some(&last.to_string()) {
+                return Err(Error::Undone(format!("expected the sequence {last}, but got {record:?}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finds_a_gap_a_swap_and_an_altered_duplicate() {
+        let record = |&(sequence, payload): &(&str, &str)| Received {
+            topic: String::new(),
+            partition: -1,
+            offset: 0,
+            key: Some("k".into()),
+            value: Some(payload.into()),
+            headers: vec![("sequence".to_owned(), Some(sequence.into()))],
+            timestamp_ms: None,
+        };
+        let is_good = |events: &[_]| Sequences::default().add(&events.iter().map(record).collect::<Vec<_>>()).is_ok();
+        assert!(is_good(&[("1", "a"), ("2", "b"), ("1", "a"), ("3", "c")]));
+        assert!(!is_good(&[("1", "a"), ("3", "c")]));
+        assert!(!is_good(&[("2", "b"), ("1", "a")]));
+        assert!(!is_good(&[("1", "a"), ("1", "b")]));
+    }
+}

@@ -1,0 +1,125 @@
+//! An HTTP server on its own thread, which a test can kill and restart.
+
+use std::fmt;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+
+use http_body_util::BodyExt as _;
+use hyper::body::{Bytes, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::oneshot;
+
+use crate::failure::Error;
+use crate::servers::ports;
+
+/// A request with its whole body.
+pub type Request = hyper::Request<Bytes>;
+
+type Handler = Arc<dyn Fn(&Request) -> Reply + Send + Sync>;
+
+/// How to answer a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reply {
+    /// With this status.
+    Status(u16),
+    /// With 429, and this many seconds in `Retry-After`.
+    RetryAfter(u32),
+    /// Not at all.
+    Never,
+}
+
+/// A server on the loopback address. Dropping it closes all connections.
+pub struct HttpServer {
+    port: u16,
+    handler: Handler,
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+impl HttpServer {
+    /// Starts a server.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it cannot listen.
+    pub fn start(handler: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Result<Self, Error> {
+        let mut server = Self { port: ports::free()?, handler: Arc::new(handler), running: None };
+        server.start_again()?;
+        Ok(server)
+    }
+
+    /// Returns its port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    pub(super) fn start_again(&mut self) -> Result<(), Error> {
+        if self.running.is_some() {
+            return Ok(());
+        }
+        let failed = |source| Error::Io { doing: "start an HTTP server".to_owned(), source };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+        let listener = runtime.block_on(async { listen(self.port) }).map_err(failed)?;
+        runtime.spawn(accept(listener, Arc::clone(&self.handler)));
+        let (stop, stopped) = oneshot::channel();
+        self.running = Some((stop, thread::spawn(move || runtime.block_on(stopped).unwrap_or_default())));
+        Ok(())
+    }
+
+    pub(super) fn kill(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            // If the thread panicked, it has already printed its message.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Drop for HttpServer {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl fmt::Debug for HttpServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("HttpServer").field("port", &self.port).finish_non_exhaustive()
+    }
+}
+
+fn listen(port: u16) -> io::Result<TcpListener> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.set_nodelay(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    socket.listen(1024)
+}
+
+async fn accept(listener: TcpListener, handler: Handler) {
+    while let Ok((stream, _)) = listener.accept().await {
+        let handler = Arc::clone(&handler);
+        let service = service_fn(move |request| answer(request, Arc::clone(&handler)));
+        tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
+    }
+}
+
+async fn answer(request: hyper::Request<Incoming>, handler: Handler) -> hyper::Result<Response<String>> {
+    let (head, body) = request.into_parts();
+    let request = Request::from_parts(head, body.collect().await?.to_bytes());
+    let mut response = Response::default();
+    *response.status_mut() = match handler(&request) {
+        Reply::Status(status) => StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+        Reply::RetryAfter(seconds) => {
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
+            StatusCode::TOO_MANY_REQUESTS
+        }
+        Reply::Never => std::future::pending().await,
+    };
+    Ok(response)
+}

@@ -1,0 +1,29 @@
+//! Debezium Server, the peer of the destinations other than Kafka.
+
+use std::process::Command;
+
+use super::install::{install_dependencies, lock};
+use super::jars::DEBEZIUM_SERVER;
+use super::{Need, Result, Tool, dependent};
+
+/// Returns the command that runs Debezium Server with these properties, and installs it first if necessary.
+///
+/// # Errors
+///
+/// Fails if the installation does. It needs `micromamba` for Java 21.
+pub fn debezium_server(properties: &[(String, String)]) -> Result<Command> {
+    install_dependencies(&[Need::Java])?;
+    let mut java = dependent(Tool::JAVA_21.path()?);
+    let _lock = lock()?;
+    if !DEBEZIUM_SERVER.are_downloaded() {
+        DEBEZIUM_SERVER.fetch()?;
+    }
+    java.current_dir(DEBEZIUM_SERVER.unpack()?.join("debezium-server"));
+    // It includes the clients of several clouds, which must not look for credentials.
+    java.env("AWS_EC2_METADATA_DISABLED", "true").env("NO_GCE_CHECK", "true");
+    java.args(["-Dquarkus.http.host=127.0.0.1", "-Dquarkus.http.port=0", "-Dquarkus.log.level=ERROR"]);
+    java.args(properties.iter().map(|(name, value)| format!("-D{name}={value}")));
+    let class_path = format!("debezium-server-dist-{}-runner.jar:lib/*", DEBEZIUM_SERVER.version);
+    java.args(["-cp", &class_path, "io.debezium.server.Main"]);
+    Ok(java)
+}

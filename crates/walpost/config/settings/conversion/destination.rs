@@ -1,0 +1,85 @@
+//! Validates `[sink.TYPE]`.
+
+use std::path::Path;
+
+use walpost_sink::{ValueType, Values};
+
+use super::Conversion;
+use crate::config::raw::destination::Options;
+use crate::config::reader::join;
+use crate::config::settings::destination::{Destination, build, is_blank};
+use crate::config::settings::{files, rotation};
+use crate::config::{overrides, raw};
+
+impl Conversion<'_> {
+    /// Returns `Some(None)` if the sink is not such a destination.
+    pub(super) fn destination(&mut self, file: &raw::File) -> Option<Option<Destination>> {
+        let sink = file.sink.r#type.value?;
+        let mut destination = Some(None);
+        for options in &file.destinations {
+            if sink.kind() == Some(options.kind) {
+                destination = self.selected_destination(options).map(Some);
+            } else if options.place.is_some() {
+                let reason = format!(
+                    "[config_conflict] this section does not apply to the {:?} sink; remove it, or set type = {:?}",
+                    sink.word(),
+                    options.kind.name
+                );
+                self.findings.error(&options.key, options.place, reason);
+            }
+        }
+        destination
+    }
+
+    fn selected_destination(&mut self, options: &Options) -> Option<Destination> {
+        let Options { kind, key: section, .. } = options;
+        let mut values = Values::default();
+        let mut templates = Values::default();
+        for (value_type, property) in &options.values {
+            if let Some(reason) = self.value_error(*value_type, &property.value) {
+                self.findings.error(join(section, &property.name), property.place, reason);
+            }
+            if !overrides::is_variable(property.place) && rotation::has_rereadable_files(&property.unexpanded) {
+                templates.0.insert(property.name.clone(), property.unexpanded.clone());
+            }
+            values.0.insert(property.name.clone(), property.value.clone());
+        }
+        for missing in kind.keys().filter(|key| key.is_required && values.text(key.name).is_none()) {
+            let key = join(section, missing.name);
+            if kind.build.is_some() && !self.findings.has_error_for(&key) {
+                let example = format!("{} = {}", missing.name, missing.samples[0]);
+                let reason = format!("[config_missing_key] this key is required; add {example} under [{section}]");
+                self.findings.error(key, options.place, reason);
+            }
+        }
+        if self.findings.has_error_under(section) {
+            return None;
+        }
+        match build(kind, &values) {
+            Ok(built) => Some(Destination { kind, address: built.address(), values, templates }),
+            Err(error) => {
+                match options.values.iter().find(|(_, property)| property.name == error.option) {
+                    Some((_, found)) => self.findings.error(join(section, &found.name), found.place, error.reason),
+                    None => self.findings.error(section, options.place, error.reason),
+                }
+                None
+            }
+        }
+    }
+
+    fn value_error(&self, value_type: ValueType, value: &str) -> Option<String> {
+        match value_type {
+            ValueType::Number { max, .. } | ValueType::Millis { max, .. } => {
+                let is_valid = value.parse().is_ok_and(|number: u64| (1..=max).contains(&number));
+                (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use 1 to {max}"))
+            }
+            ValueType::File => {
+                let path = Path::new(value);
+                self.env.can_read(path).err().map(|cause| files::unreadable(path, &cause))
+            }
+            ValueType::Url | ValueType::Secret | ValueType::Secrets | ValueType::Section => is_blank(value)
+                .then(|| "the value, or the file or variable that it refers to, is empty; fill it in".to_owned()),
+            ValueType::Text | ValueType::List => None,
+        }
+    }
+}

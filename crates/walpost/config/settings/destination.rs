@@ -1,0 +1,106 @@
+//! The settings of a destination other than Kafka, and the reloading of its secrets.
+
+use std::fs;
+use std::sync::Arc;
+
+use walpost_core::util::options::OptionError;
+use walpost_sink::{Kind, Reload, ValueType, Values};
+
+use super::Settings;
+use super::rotation::{can_reread, has_rereadable_files};
+use crate::config::environment::Process;
+use crate::config::interpolate;
+
+/// The validated values of `[sink.TYPE]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Destination {
+    pub(crate) kind: &'static Kind,
+    pub(super) address: String,
+    pub(super) values: Values,
+    /// The unexpanded text of the values that come from files.
+    pub(super) templates: Values,
+}
+
+impl Settings {
+    /// Returns the destination, unless the sink is one of [`Sink`](super::Sink).
+    pub(crate) fn destination(&self) -> Option<&Destination> {
+        self.destination.as_ref()
+    }
+
+    /// Returns the value of `sink.type`.
+    pub(crate) fn sink_type(&self) -> &'static str {
+        self.destination().map_or(self.sink.word(), |destination| destination.kind.name)
+    }
+
+    /// Describes the sink for messages, such as `kafka 127.0.0.1:9092`.
+    pub(crate) fn sink_place(&self) -> String {
+        match self.destination() {
+            Some(Destination { kind, address, .. }) => format!("{} {address}", kind.name),
+            None => self.sink.place(),
+        }
+    }
+}
+
+impl Destination {
+    /// Builds the destination with the current content of its secret files, or else with that from startup.
+    pub(crate) fn build(&self) -> Result<Arc<dyn walpost_sink::Destination>, OptionError> {
+        self.rebuild(self.current_values()).or_else(|_| build(self.kind, &self.values))
+    }
+
+    /// Returns a function that builds it again whenever a secret or TLS file has changed.
+    pub(crate) fn reload(&self) -> Reload {
+        let settings = self.clone();
+        let mut known = (Ok(self.values.clone()), self.file_contents());
+        Box::new(move || {
+            let values = settings.current_values();
+            let current = (values.clone(), settings.file_contents());
+            if current == known {
+                return None;
+            }
+            known = current;
+            let rebuilt = settings.rebuild(values);
+            match &rebuilt {
+                Ok(_) => tracing::info!(code = "destination_reloaded", "using the sink's changed files"),
+                Err(reason) => tracing::warn!(code = "destination_reload_failed", %reason, "keeping the old secrets"),
+            }
+            rebuilt.ok()
+        })
+    }
+
+    /// Only a start records and reports a change of the address.
+    fn rebuild(&self, values: Result<Values, OptionError>) -> Result<Arc<dyn walpost_sink::Destination>, OptionError> {
+        let rebuilt = Some(build(self.kind, &values?)?).filter(|rebuilt| rebuilt.address() == self.address);
+        rebuilt.ok_or_else(|| OptionError::new("url", "the address has changed; restart the relay to use it"))
+    }
+
+    fn current_values(&self) -> Result<Values, OptionError> {
+        let mut values = self.values.clone();
+        for (name, template) in &self.templates.0 {
+            let expanded = has_rereadable_files(template).then(|| interpolate::expand(template, &Process));
+            let value = expanded.and_then(Result::ok).filter(|value| !is_blank(value));
+            let value = value.ok_or_else(|| OptionError::new(name.clone(), "its file is empty or unreadable"))?;
+            values.0.insert(name.clone(), value);
+        }
+        Ok(values)
+    }
+
+    fn file_contents(&self) -> Vec<Option<Vec<u8>>> {
+        let keys = self.kind.keys().filter(|key| key.value == ValueType::File);
+        let paths = keys.filter_map(|key| self.values.text(key.name)).filter(|path| can_reread(path));
+        paths.map(|path| fs::read(path).ok()).collect()
+    }
+}
+
+pub(super) fn build(kind: &Kind, values: &Values) -> Result<Arc<dyn walpost_sink::Destination>, OptionError> {
+    let name = kind.name;
+    let Some(build) = kind.build else {
+        let reason = format!("[destination_not_built_in] this build lacks the {name} sink; add --features {name}");
+        return Err(OptionError::new("", reason));
+    };
+    build(values)
+}
+
+/// Returns whether a value, or a list of values, has no text.
+pub(super) fn is_blank(value: &str) -> bool {
+    value.split(',').all(|item| item.trim().is_empty())
+}

@@ -1,0 +1,46 @@
+//! The sections of the destinations other than Kafka.
+
+use super::*;
+use crate::backends::sink::AnySink;
+
+fn webhook(lines: &str) -> String {
+    with("", &format!("[sink]\ntype = 'webhook'\n[sink.webhook]\nurl = 'https://example.com/hidden'\n{lines}"))
+}
+
+#[test]
+fn released_items_never_take_a_destination_for_the_null_sink() {
+    let text = webhook("");
+    let env = Fake::default().with_file("/walpost.toml", &text);
+    assert!(parse(&text, false, &env).unwrap_err()[0].reason.contains("Rust API"));
+    assert!(matches!(load(Path::new("/walpost.toml"), &env), Err(Error::Faulty { .. })));
+    let settings = parse_fake(&text).unwrap().settings;
+    assert!(AnySink::open(&settings).is_err());
+    assert_eq!(settings.sink_place(), "webhook https://example.com");
+    assert!(!format!("{settings:?}").contains("/hidden"));
+}
+
+#[test]
+fn each_mistake_gives_one_error_at_its_key() {
+    for (text, key, reason) in [
+        (with("", "[sink]\ntype = 'webhook'"), "sink.webhook.url", "is required"),
+        (webhook("").replace("'webhook'", "'null'"), "sink.webhook", "does not apply"),
+        (webhook("secrett = 'x'"), "sink.webhook.secrett", "did you mean `secret`"),
+        (webhook("secret = ['', '']"), "sink.webhook.secret", "is empty"),
+        (webhook("concurrency = 0"), "sink.webhook.concurrency", "1 to 1000"),
+        (webhook("timeout_ms = '1h'"), "sink.webhook.timeout_ms", "1 to 600000"),
+        (webhook("ca_file = '/missing'"), "sink.webhook.ca_file", "cannot read"),
+        (webhook("headers.te = 'x'"), "sink.webhook.headers.te", "choose another"),
+        (webhook("[checkpoint]\nstore = 'kafka'"), "checkpoint.store", "the sink is \"webhook\""),
+        (webhook("[dead_letter]\nstore = 'kafka'"), "dead_letter.store", "the sink is \"webhook\""),
+        (webhook("[reconcile]\ninterval_ms = '1h'"), "reconcile.interval_ms", "not Kafka"),
+    ] {
+        let errors = parse_fake(&text).unwrap_err();
+        assert!(matches!(&errors[..], [error] if error.key == key && error.reason.contains(reason)), "{errors:?}");
+    }
+}
+
+#[test]
+fn literal_secret_in_a_public_file_gives_a_warning() {
+    let warnings = parse_any(&webhook("token = 'x'"), true, &Fake::default()).unwrap().warnings;
+    assert!(matches!(&warnings[..], [warning] if warning.key == "sink.webhook.token"), "{warnings:?}");
+}

@@ -1,0 +1,58 @@
+//! Writes `[sink]` for a sink of Debezium Server other than Kafka.
+
+use walpost_sink::{Key, Kind, ValueType};
+
+use super::draft::Draft;
+use super::option_map::OptionMap;
+use super::text::Reference;
+use crate::destinations;
+
+const TYPE: &str = "debezium.sink.type";
+
+/// Returns the destination that replaces the configured sink.
+pub(super) fn find(options: &OptionMap) -> Option<&'static Kind> {
+    destinations::kinds().find(|kind| options.get(TYPE).map(str::trim) == Some(kind.debezium.name))
+}
+
+pub(super) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
+    let debezium = &kind.debezium;
+    let full_name = |option: &str| format!("debezium.sink.{}.{option}", debezium.name);
+    draft.section("[sink]");
+    draft.key("type", kind.name);
+    draft.section(kind.header);
+    for key in kind.keys() {
+        let Some((option, _)) = debezium.keys.iter().find(|(_, name)| *name == key.name) else { continue };
+        let value = options.take(&full_name(option));
+        if value.is_some() || key.is_required {
+            draft.comment(&full_name(option));
+            write_key(kind, key, value.as_deref(), draft);
+        }
+    }
+    for (option, supported) in debezium.only {
+        let name = full_name(option);
+        if let Some(value) = options.take(&name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
+            draft.block(&name, &value, &format!("walpost supports only {supported}; see the keys of {}.", kind.header));
+        }
+    }
+    options.take(TYPE);
+    draft.block(TYPE, debezium.name, debezium.differences);
+}
+
+/// Writes a reference to a new environment variable in place of a secret or a missing value.
+fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
+    let is_secret = |value: &str| match key.value {
+        _ if matches!(Reference::of(value), Some(Reference::Variable(_) | Reference::File(_))) => false,
+        ValueType::Secret | ValueType::Secrets => true,
+        ValueType::Url => value.contains(['@', '?']),
+        _ => false,
+    };
+    let translated = match value.filter(|value| !is_secret(value)) {
+        Some(value) => draft.translate(value),
+        None => {
+            let variable = format!("{}_{}", kind.name, key.name).to_uppercase();
+            draft.require_variable(&variable);
+            format!("${{{variable}}}")
+        }
+    };
+    draft.interpolated(key.name, &translated);
+}

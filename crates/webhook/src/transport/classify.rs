@@ -1,0 +1,47 @@
+//! Decides what a failed request means. No message quotes a response's body, which may repeat the payload.
+
+use walpost_core::diagnostics::failure::chain;
+use walpost_http::{Error, Response};
+use walpost_sink::{ErrorKind, SendError};
+
+use super::options::Options;
+
+pub(super) fn response(options: &Options, response: &Response, topic: &str) -> SendError {
+    let status = response.status.as_u16();
+    let (kind, hint) = match (status, response.retry_after) {
+        _ if options.reject_statuses.contains(&status) => {
+            (ErrorKind::Rejected, "see the receiver's log. Some receivers also answer so to a wrong signature")
+        }
+        (300..=399, _) => {
+            (ErrorKind::RouteClosed, "walpost follows no redirect, so set sink.webhook.url to its target")
+        }
+        (404 | 405 | 410, _) => (ErrorKind::RouteClosed, "correct sink.webhook.url"),
+        (401 | 403 | 407, _) => (ErrorKind::Denied, "check the secret, the token and the clock"),
+        (429 | 503, Some(pause)) => (ErrorKind::Throttled(pause), "all requests wait for its Retry-After"),
+        (429, None) => (ErrorKind::Temporary, "set limits.events_per_second to its rate limit"),
+        (408 | 425 | 501.., _) => (ErrorKind::Temporary, "see the receiver's log"),
+        _ => (ErrorKind::Ambiguous, "see the receiver's log"),
+    };
+    let what = format!("{} answered {} for the topic {topic}", options.url.origin(), response.status);
+    let error = SendError::new(kind, what);
+    let may_concern_one_event = kind == ErrorKind::Ambiguous || matches!(status, 403 | 404 | 410);
+    if !may_concern_one_event || kind == ErrorKind::Rejected {
+        return error.hint(hint);
+    }
+    let statuses = [&options.reject_statuses[..], &[status]].concat();
+    error
+        .hint(format!("{hint}. If this status concerns single events, set sink.webhook.reject_statuses = {statuses:?}"))
+}
+
+pub(super) fn error(options: &Options, error: &Error) -> SendError {
+    let (kind, hint) = match error {
+        Error::TlsFile { .. } => (ErrorKind::Denied, "correct the file, which must be in PEM format"),
+        Error::Untrusted { .. } => (ErrorKind::Denied, "check the host name, or set sink.webhook.ca_file"),
+        Error::Handshake { .. } => (ErrorKind::Unreachable, "check the scheme, the port and any client certificate"),
+        Error::Connect { .. } | Error::ConnectTimeout(_) => (ErrorKind::Unreachable, "check that the receiver runs"),
+        Error::ResponseTimeout(_) => (ErrorKind::Temporary, "make the receiver answer sooner, or raise timeout_ms"),
+        // A pooled connection can close just as it is reused, and a handler can crash on one event.
+        Error::Exchange(_) | Error::Request(_) => (ErrorKind::Ambiguous, "see the receiver's log"),
+    };
+    SendError::new(kind, format!("cannot post to {}: {}", options.url.origin(), chain(error))).hint(hint)
+}

@@ -1,0 +1,66 @@
+//! The destinations other than Kafka.
+
+mod contract;
+mod webhook;
+
+use walpost_testkit::consumer::Received;
+use walpost_testkit::destinations::{Sequences, Server};
+use walpost_testkit::relay::{Ended, Says as _, toml_string};
+
+use crate::rig::{Rig, eventually};
+
+const MODES: [&str; 2] = ["wal", "poll"];
+const TOPIC: &str = "outbox.event.order";
+
+/// A database with walpost's own outbox, whose relay publishes to a destination.
+struct Shop {
+    rig: Rig,
+    arrived: Sequences,
+}
+
+impl Shop {
+    fn open(mode: &str, server: &dyn Server, port: u16) -> Self {
+        let mut rig = Rig::empty("destination");
+        server.create_topic(TOPIC).unwrap();
+        rig.configure(|config| {
+            let config = config.set("source", "mode", &toml_string(mode)).set("poll", "lease_ms", "3000");
+            server.configure(config.outbox("public.outbox", &[]).outbox_key("layout", r#""walpost""#), port)
+        });
+        rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();
+        Self { rig, arrived: Sequences::default() }
+    }
+
+    fn set(&mut self, section: &str, key: &str, value: &str) {
+        self.rig.configure(|config| config.set(section, key, value));
+    }
+
+    fn call(&self, line: &str) -> Ended {
+        self.rig.call(&line.split(' ').collect::<Vec<_>>())
+    }
+
+    /// Writes numbered events. `key` is an SQL expression, in which `n` counts them.
+    fn write(&self, count: u32, key: &str) {
+        self.rig.sql(&format!(
+            "SELECT count(walpost.enqueue('order', ({key})::text, 'Changed', to_jsonb(n), numbered => true)) \
+             FROM generate_series(1, {count}) AS n"
+        ));
+    }
+
+    /// Waits until this many distinct events have arrived in all, checks their order, and returns the new records.
+    #[track_caller]
+    fn expect(&mut self, server: &dyn Server, total: usize) -> Vec<Received> {
+        let mut new = Vec::new();
+        eventually(&format!("{total} events"), || {
+            let records = server.take(TOPIC).unwrap();
+            self.arrived.add(&records).unwrap();
+            new.extend(records);
+            self.arrived.events.len() >= total
+        });
+        assert_eq!(self.arrived.events.len(), total);
+        new
+    }
+
+    fn has_dead_letter(&self, reason: &str) -> bool {
+        self.call("dlq list --json").output.says(reason)
+    }
+}

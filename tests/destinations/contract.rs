@@ -1,0 +1,135 @@
+//! What every destination guarantees, in both modes.
+
+use std::path::Path;
+use std::time::Duration;
+
+use walpost_testkit::chaos::{Schedule, destination};
+use walpost_testkit::destinations::{self, OVERSIZED, Server};
+use walpost_testkit::proxy::{Cut, Proxy};
+
+use super::{MODES, Shop, TOPIC};
+use crate::rig::{LIMIT, WALPOST, eventually};
+
+/// Runs the tests below for a type of sink.
+macro_rules! contract {
+    ($sink:ident) => {
+        contract!($sink: carries_events_and_serves_the_commands, loses_nothing_in_an_outage_or_a_crash,
+            rejected_row_parks_only_its_key, missing_topic_is_held_or_dead_lettered);
+    };
+    ($sink:ident: $($test:ident),+) => {
+        mod $sink {
+            $(
+                #[test]
+                fn $test() {
+                    super::in_both_modes(stringify!($sink), super::$test);
+                }
+            )+
+
+            #[test]
+            #[ignore = "slow: injects every fault once"]
+            fn survives_chaos() {
+                super::survives_chaos(stringify!($sink));
+            }
+        }
+    };
+}
+
+contract!(webhook);
+
+fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
+    for mode in MODES {
+        println!("{mode} mode");
+        test(mode, &mut *destinations::start(sink).unwrap());
+    }
+}
+
+fn carries_events_and_serves_the_commands(mode: &str, server: &mut dyn Server) {
+    let mut shop = Shop::open(mode, server, server.port());
+    let id = shop.rig.value(
+        r#"ALTER TABLE outbox ALTER payload DROP NOT NULL;
+           SELECT walpost.enqueue('order', E'a/é %41\n', 'Placed', '{"a": "é"}', '{"tenant": "t 1"}',
+                                  numbered => true)"#,
+    );
+    shop.rig.sql(r"SELECT walpost.enqueue('order', E'a/é %41\n', 'Gone', NULL, tombstone => true, numbered => true)");
+    shop.call("check").assert_success();
+    assert!(server.take(TOPIC).unwrap().is_empty());
+    let relay = shop.rig.start();
+    let records = shop.expect(server, 2);
+    relay.stop(LIMIT).unwrap().assert_success();
+    let placed = &records[0];
+    assert_eq!([placed.topic.clone(), placed.key_text(), placed.value_text()], [TOPIC, "a/é %41\n", r#"{"a": "é"}"#]);
+    assert_eq!([placed.id(), placed.header("tenant")], [Some(id.as_str()), Some("t 1")]);
+    assert_eq!(records[1].value, None);
+
+    assert_eq!(shop.call("tail --last 9 --no-follow").records().unwrap().len(), 2);
+    shop.call("replay --since 1h --yes").assert_said(0, &["resent 2 events"]);
+    assert_eq!(shop.expect(server, 2).iter().filter(|record| record.header("walpost-replay").is_some()).count(), 2);
+    shop.call("prune --older-than published --yes").assert_said(0, &["removed 2 rows"]);
+    shop.rig.configure(|config| config.sink("null"));
+    shop.call("check").assert_said(5, &["[sink_change_unconfirmed]"]);
+}
+
+fn loses_nothing_in_an_outage_or_a_crash(mode: &str, server: &mut dyn Server) {
+    let network = Proxy::to_port(server.port()).unwrap();
+    let mut shop = Shop::open(mode, server, network.port());
+    let relay = shop.rig.start();
+    shop.write(100, "n % 10");
+    shop.expect(server, 100);
+
+    // The server stores these, but the relay must not count on that.
+    network.mute();
+    shop.write(100, "n % 10");
+    relay.kill9().unwrap();
+    network.cut(Cut::Reset);
+    network.pass();
+    server.kill().unwrap();
+    let relay = shop.rig.start();
+    shop.write(100, "n % 10");
+    eventually("the outage to show", || relay.get("/readyz", LIMIT).unwrap().body.contains("[destination_"));
+    server.start_again().unwrap();
+    shop.expect(server, 300);
+    eventually("readiness", || relay.get("/readyz", LIMIT).unwrap().status == 200);
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+fn rejected_row_parks_only_its_key(mode: &str, server: &mut dyn Server) {
+    let mut shop = Shop::open(mode, server, server.port());
+    server.limit_size(true).unwrap();
+    shop.write(30, "n % 3");
+    shop.rig.sql(&format!(
+        "SELECT walpost.enqueue('order', '0', 'E', to_jsonb(repeat('x', {OVERSIZED})), numbered => true)"
+    ));
+    shop.write(30, "n % 3");
+    let _relay = shop.rig.start();
+    eventually("the dead letter", || shop.has_dead_letter("[destination_rejected]"));
+    shop.expect(server, 50);
+    server.limit_size(false).unwrap();
+    shop.call("dlq replay --key 0 --yes").assert_success();
+    shop.expect(server, 61);
+    eventually("the outcomes", || shop.call("replay --since 1h").output.contains("61 events to resend"));
+    server.limit_size(true).unwrap();
+    shop.call("replay --since 1h --skip-bad --yes").assert_said(0, &["resent 60 events"]);
+}
+
+fn missing_topic_is_held_or_dead_lettered(mode: &str, server: &mut dyn Server) {
+    let mut shop = Shop::open(mode, server, server.port());
+    shop.rig.sql("SELECT walpost.enqueue('late', 'k', 'E', '1')");
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_route_closed]", LIMIT).unwrap();
+    server.create_topic("outbox.event.late").unwrap();
+    eventually("the held event", || !server.take("outbox.event.late").unwrap().is_empty());
+    relay.stop(LIMIT).unwrap().assert_success();
+
+    shop.set("dead_letter", "on_closed_route", r#""dead_letter""#);
+    shop.rig.sql("SELECT walpost.enqueue('never', 'k', 'E', '1')");
+    shop.write(5, "n");
+    let _relay = shop.rig.start();
+    shop.expect(server, 5);
+    eventually("the dead letter", || shop.has_dead_letter("[destination_route_closed]"));
+}
+
+fn survives_chaos(sink: &str) {
+    let faults = destination::Fault::ALL;
+    let steps = Schedule::of_seed(1, faults).longest(Duration::from_secs(2)).take(faults.len());
+    destination::run(Path::new(&*WALPOST), sink, steps, Duration::MAX, |line| println!("{line}")).unwrap();
+}
