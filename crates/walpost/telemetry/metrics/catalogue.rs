@@ -138,17 +138,17 @@ metrics! {
     /// Records that the sink acknowledged. Each counts once, even if it was retried.
     Counter "walpost_delivered_records_total" [] = |facts, to| to.count(facts.totals().delivered);
     /// Records that the sink rejected or failed to deliver, by class: `row`, `route` (the topic is missing, is
-    /// forbidden, or rejects records of this age), `sink` (the broker is unreachable), `withdrawn` (an earlier record
+    /// forbidden, or rejects records of this age), `sink` (the sink is unreachable), `withdrawn` (an earlier record
     /// failed), `configuration`. These records are retried.
     Counter "walpost_undelivered_records_total" ["class"] = |facts, to| {
         from_zero(to, &FAILURE_CLASSES.map(class_label), &facts.totals().undelivered);
     };
     /// Failed deliveries, each of which leads to a retry or a dead letter. It is the sum of the classes above.
     Counter "walpost_retries_total" [] = |facts, to| to.count(facts.totals().undelivered.values().sum());
-    /// Records that are sent again although the broker may have them: after a failure, a reconnect or a lost lease.
+    /// Records that are sent again although the sink may have them: after a failure, a reconnect or a lost lease.
     /// No process knows how many it repeats after a crash; `walpost_reconcile_events` counts those too.
     Counter "walpost_resent_records_total" [] = |facts, to| to.count(facts.measurements.publishing.resent);
-    /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the broker is failing) or
+    /// 1 for the circuit breaker's current state and 0 for the others: `closed`, `open` (the sink is failing) or
     /// `half_open` (retried records are probing it).
     Gauge "walpost_circuit_breaker_state" ["state"] = |facts, to| {
         let states = [Breaker::Closed, Breaker::Open, Breaker::HalfOpen];
@@ -185,7 +185,7 @@ metrics! {
             _ => facts.seconds_since(stream.acknowledged_at),
         });
     };
-    /// Seconds since the sink became unreachable, otherwise 0. Brokers are probed after two seconds without a response.
+    /// Seconds since the sink became unreachable, otherwise 0. Kafka is probed after two seconds without a response.
     Gauge "walpost_sink_away_seconds" [] = |facts, to| {
         let since = facts.snapshot.sink_away.as_ref().map(|(_, since)| *since);
         of_stream(facts, to, |_| facts.age_or_zero(since));
