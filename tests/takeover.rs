@@ -195,13 +195,13 @@ fn open_transaction_of_fenced_instance_stays_invisible() {
     wait_until_unready(&first, "standing_by", &format!("process {holder}"));
     rig.insert("after", 0, 10);
     consumer.read_ids(&rig.committed(), LIMIT).unwrap();
-    // The first instance cannot know that the second has published its pending rows.
     let ended = first.stop(LIMIT).unwrap();
     // The broker may have acknowledged a few batches before its responses were withheld.
     let summary = ended.log.lines().find_map(|line| line.split_once(" unsettled="));
     let pending: i64 = summary.unwrap().1.split(' ').next().unwrap().parse().unwrap();
     assert!((ROWS / 2..=ROWS).contains(&pending), "{pending}");
-    ended.assert_said(9, &[&format!("[stop_incomplete] … {pending}")]);
+    // The second instance has taken over those rows.
+    ended.assert_success();
     second.stop(LIMIT).unwrap().assert_success();
     exactly_once::assert_exactly_once(&rig, &endpoint);
 }

@@ -183,7 +183,7 @@ impl Supervisor {
     }
 
     /// Reads and compares the slot, the checkpoint and the server.
-    async fn observe(&self) -> Result<Observed, AttemptEnd> {
+    async fn observe(&mut self) -> Result<Observed, AttemptEnd> {
         let source = self.settings.source();
         let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(AttemptEnd::Postgres)?;
         self.check_synchronous_before_connecting(&sql).await?;
@@ -202,6 +202,9 @@ impl Supervisor {
             compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         }
         let Compared { stored, server, last_session, known, state } = compared;
+        if let (StartState::SlotBusy { .. }, Some(own), Some(stored)) = (&state, &mut self.last_session, &stored) {
+            own.hand_over(stored);
+        }
         let (Some(position), Some(slot)) = (state.start(), slot) else {
             return Err(self.no_start(state));
         };

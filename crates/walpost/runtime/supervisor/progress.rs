@@ -103,6 +103,15 @@ impl LastSession {
         stored.is_none_or(|stored| stored.epoch < self.epoch)
     }
 
+    /// Leaves the unfinished work to another instance, if that one has claimed or advanced the checkpoint. Call this
+    /// only while another process holds the slot.
+    pub(super) fn hand_over(&mut self, stored: &Checkpoint) {
+        let is_claimed = stored.epoch > self.epoch && !self.has_written(stored);
+        if stored.system == self.system && (is_claimed || stored.position > self.position) {
+            self.unfinished = Unfinished::default();
+        }
+    }
+
     /// Records that the store, which now holds `stored`, is about to be claimed at `position`.
     pub(super) fn begin_claim(&mut self, stored: Option<&Checkpoint>, position: Lsn) {
         let before = stored.map_or(0, |stored| stored.epoch.0);

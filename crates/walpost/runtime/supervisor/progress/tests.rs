@@ -119,3 +119,20 @@ fn describes_only_nonzero_unfinished_work() {
          after the last checkpoint"
     );
 }
+
+#[test]
+fn unfinished_work_passes_only_to_an_instance_that_has_taken_over() {
+    for (what, stored, is_handed_over) in [
+        ("unchanged", stored(0x100, 5), false),
+        ("saved up to the pending row", stored(0x200, 5), false),
+        ("recreated", stored(0x100, 1), false),
+        ("another server", Checkpoint { system: SystemIdentifier(8), ..stored(0x300, 6) }, false),
+        ("claimed", stored(0x100, 6), true),
+        ("advanced in a store without epochs", stored(0x300, 5), true),
+    ] {
+        let mut last_session = last_session();
+        last_session.unfinished.unsettled = 1;
+        last_session.hand_over(&stored);
+        assert_eq!(last_session.unfinished.is_empty(), is_handed_over, "{what}");
+    }
+}
