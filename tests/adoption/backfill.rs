@@ -43,6 +43,21 @@ fn publishes_old_rows_before_new_ones_without_gap_or_duplicate() {
     rig.assert_delivered(Repeats::Forbidden);
 }
 
+#[test]
+fn large_transaction_after_the_checkpoint_does_not_stall_a_backfill() {
+    let mut rig = Rig::with_tables("backfill_large", &["public.outbox"]);
+    rig.sql(&format!("ALTER DATABASE {} SET logical_decoding_work_mem = '64kB'", rig.database.name()));
+    rig.configure(|config| config.outbox_key("backfill", BY_SEQ));
+    insert_old_rows(&rig, "outbox", 2);
+    rig.init();
+    rig.insert("old-7", 2, 2_000);
+    let relay = rig.start_streaming();
+    rig.assert_delivered(Repeats::Forbidden);
+    let has_streamed = "SELECT stream_txns > 0 FROM pg_stat_replication_slots WHERE slot_name = current_database()";
+    eventually("protocol 2 after the backfill", || rig.value(has_streamed) == "t");
+    stop(relay);
+}
+
 fn survives_kills(mut rig: Rig, repeats: Repeats) {
     // Without a timestamp column, a duplicate would have a later timestamp than the original.
     rig.sql("ALTER TABLE outbox ADD at timestamptz NOT NULL DEFAULT now()");

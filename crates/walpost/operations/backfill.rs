@@ -35,6 +35,23 @@ pub(crate) struct Pending {
     pub(crate) stored: Option<Stored>,
 }
 
+/// Returns whether [`pending`] may find a backfill, without reading any outbox.
+pub(crate) async fn may_be_pending(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    if settings.backfills().is_empty() {
+        return Ok(false);
+    }
+    if inspect::may_write(sql, "backfill").await? != Some(true) {
+        return Ok(true);
+    }
+    for backfill in settings.backfills() {
+        let stored = backfill::load(sql, settings.name(), &backfill.table).await?;
+        if stored.is_none_or(|stored| !stored.is_finished) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Returns each backfill that has not finished, or the problem that prevents it. A missing progress table is such a
 /// problem unless the caller `will_create` it.
 pub(crate) async fn pending(

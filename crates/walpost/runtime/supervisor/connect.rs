@@ -158,6 +158,10 @@ impl Supervisor {
         let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
         let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
         let backfill = pending.into_iter().next().map(Box::new);
+        if backfill.is_some() && reassembler.is_some() {
+            // An operator restarted the backfill after the protocol was chosen.
+            return Err(AttemptEnd::CheckpointMoved);
+        }
         Ok(Connection {
             sql,
             stream,
@@ -300,7 +304,9 @@ impl Supervisor {
         let version = inspect::version(sql).await.map_err(AttemptEnd::Postgres)?;
         let settings =
             source.stream(observed.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
-        let reassembler = self.reassembler(version);
+        // A backfill reads the stream without a reassembler, and the relay reconnects after it.
+        let needs_protocol_1 = backfill::may_be_pending(sql, &self.settings).await.map_err(AttemptEnd::Postgres)?;
+        let reassembler = self.reassembler(version).filter(|_| !needs_protocol_1);
         let settings = if reassembler.is_some() { streaming::enable(settings) } else { settings };
         let stream =
             Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(AttemptEnd::Postgres)?;
