@@ -61,7 +61,7 @@ fn works_without_the_table_and_sums_up_retention() {
 #[test]
 fn relay_reports_the_oldest_dead_letter_in_a_topic() {
     let (mut rig, _) = events_rig("history_topic_age");
-    let topic = format!("letters-{}", rig.database.name());
+    let topic = format!("dlq-{}", rig.database.name());
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
     rig.configure(|config| config.set("dead_letter", "store", r#""kafka""#));
     rig.configure(|config| config.set("dead_letter", "topic", &format!("{topic:?}")));
