@@ -6,7 +6,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends g++ make perl p
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --profile dist --locked --package walpost --features vendored,msk-iam,library-tls && strip target/dist/walpost
+RUN cargo build --profile dist --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls && strip target/dist/walpost
 
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.

@@ -48,6 +48,7 @@ const PRODUCT: &[&str] = &[
     "crates/postgres/src",
     "crates/kafka/src",
     "crates/sink/src",
+    "crates/rabbitmq/src",
     "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",

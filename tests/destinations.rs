@@ -1,11 +1,13 @@
 //! The destinations other than Kafka.
 
 mod contract;
+mod rabbitmq;
 mod webhook;
 
 use walpost_testkit::consumer::Received;
-use walpost_testkit::destinations::{Sequences, Server};
+use walpost_testkit::destinations::{Sequences, Server, USER};
 use walpost_testkit::relay::{Ended, Says as _, toml_string};
+use walpost_testkit::servers::Certificates;
 
 use crate::rig::{Rig, eventually};
 
@@ -24,7 +26,7 @@ impl Shop {
         server.create_topic(TOPIC).unwrap();
         rig.configure(|config| {
             let config = config.set("source", "mode", &toml_string(mode)).set("poll", "lease_ms", "3000");
-            server.configure(config.outbox("public.outbox", &[]).outbox_key("layout", r#""walpost""#), port)
+            server.configure(config.outbox("public.outbox", &[]).outbox_key("layout", r#""walpost""#), &[port])
         });
         rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();
         Self { rig, arrived: Sequences::default() }
@@ -58,6 +60,29 @@ impl Shop {
         });
         assert_eq!(self.arrived.events.len(), total);
         new
+    }
+
+    /// Writes an event without a number, whose key and headers are SQL expressions.
+    fn write_with_headers(&self, key: &str, headers: &str) {
+        self.rig.sql(&format!("SELECT walpost.enqueue('order', {key}, 'Odd', '1', {headers})"));
+    }
+
+    /// Publishes everything in WAL mode, and exits.
+    fn catch_up(&self) -> Ended {
+        self.call(&format!("run --until {}", self.rig.value("SELECT pg_current_wal_flush_lsn()")))
+    }
+
+    /// Makes the relay trust this authority, and present a certificate from it.
+    fn use_certificates(&mut self, section: &str, certificates: &Certificates) {
+        let client = certificates.client(USER).unwrap();
+        let files = [
+            ("ca_file", &certificates.authority),
+            ("certificate_file", &client.certificate),
+            ("key_file", &client.key),
+        ];
+        for (key, path) in files {
+            self.set(section, key, &format!("{path:?}"));
+        }
     }
 
     fn has_dead_letter(&self, reason: &str) -> bool {

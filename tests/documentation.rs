@@ -59,7 +59,9 @@ fn code_spans(text: &str) -> Vec<&str> {
 pub(crate) fn assert_valid(config: &str, source: &str) {
     let directory = TempDir::new();
     let secret = directory.write("secret", &"A".repeat(32));
-    let path = directory.write("walpost.toml", &config.replace("webhook.secret}", &format!("{secret}}}")));
+    let config =
+        config.replace("/run/secrets/sink}", "webhook.secret}").replace("webhook.secret}", &format!("{secret}}}"));
+    let path = directory.write("walpost.toml", &config);
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     let output =
         Command::new(&*WALPOST).args(["config", "check", "-c", &path]).env_remove("PGPASSWORD").output().unwrap();

@@ -244,6 +244,7 @@ fn warn_about_secrets(file: &File, findings: &mut Findings) {
             let secret = match value_type {
                 ValueType::Secret | ValueType::Secrets => Some(text.as_str()),
                 ValueType::Url => settings::password_of(&text),
+                ValueType::Urls => text.split(',').find_map(settings::password_of),
                 _ => None,
             };
             if secret.is_some_and(is_literal) && !overrides::is_variable(property.place) {

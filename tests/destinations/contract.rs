@@ -4,22 +4,24 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_testkit::chaos::{Schedule, destination};
-use walpost_testkit::destinations::{self, OVERSIZED, Server};
+use walpost_testkit::destinations::{self, Nodes, PASSWORD, Server};
 use walpost_testkit::proxy::{Cut, Proxy};
 
 use super::{MODES, Shop, TOPIC};
 use crate::rig::{LIMIT, WALPOST, eventually};
 
-/// Runs the tests below for a type of sink.
+/// Runs the tests below for a type of sink. An attribute applies to all but the first.
 macro_rules! contract {
-    ($sink:ident) => {
-        contract!($sink: carries_events_and_serves_the_commands, loses_nothing_in_an_outage_or_a_crash,
-            rejected_row_parks_only_its_key, missing_topic_is_held_or_dead_lettered);
+    ($(#[$slow:meta])? $sink:ident) => {
+        contract!($sink: carries_events_and_serves_the_commands, $(#[$slow])? loses_nothing_in_an_outage_or_a_crash,
+            $(#[$slow])? rejected_row_parks_only_its_key, $(#[$slow])? missing_topic_is_held_or_dead_lettered,
+            $(#[$slow])? publishes_older_rows_as_cloudevents);
     };
-    ($sink:ident: $($test:ident),+) => {
+    ($sink:ident: $($(#[$slow:meta])? $test:ident),+) => {
         mod $sink {
             $(
                 #[test]
+                $(#[$slow])?
                 fn $test() {
                     super::in_both_modes(stringify!($sink), super::$test);
                 }
@@ -35,11 +37,12 @@ macro_rules! contract {
 }
 
 contract!(webhook);
+contract! { #[ignore = "slow: starts two brokers"] rabbitmq }
 
 fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
     for mode in MODES {
         println!("{mode} mode");
-        test(mode, &mut *destinations::start(sink).unwrap());
+        test(mode, &mut *destinations::start(sink, Nodes::One).unwrap());
     }
 }
 
@@ -53,8 +56,10 @@ fn carries_events_and_serves_the_commands(mode: &str, server: &mut dyn Server) {
     shop.rig.sql(r"SELECT walpost.enqueue('order', E'a/é %41\n', 'Gone', NULL, tombstone => true, numbered => true)");
     shop.call("check").assert_success();
     assert!(server.take(TOPIC).unwrap().is_empty());
+    shop.set("log", "level", "'trace'");
     let relay = shop.rig.start();
     let records = shop.expect(server, 2);
+    assert!(!relay.log().contains(PASSWORD) && !relay.log().contains("tenant"), "{}", relay.log());
     relay.stop(LIMIT).unwrap().assert_success();
     let placed = &records[0];
     assert_eq!([placed.topic.clone(), placed.key_text(), placed.value_text()], [TOPIC, "a/é %41\n", r#"{"a": "é"}"#]);
@@ -62,8 +67,16 @@ fn carries_events_and_serves_the_commands(mode: &str, server: &mut dyn Server) {
     assert_eq!(records[1].value, None);
 
     assert_eq!(shop.call("tail --last 9 --no-follow").records().unwrap().len(), 2);
-    shop.call("replay --since 1h --yes").assert_said(0, &["resent 2 events"]);
-    assert_eq!(shop.expect(server, 2).iter().filter(|record| record.header("walpost-replay").is_some()).count(), 2);
+    // The destination must not discard a replay as a duplicate of the original, or of an earlier replay.
+    let mut replayed = 0;
+    for total in [2, 4] {
+        shop.call("replay --since 1h --yes").assert_said(0, &["resent 2 events"]);
+        eventually("the replay", || {
+            replayed +=
+                shop.expect(server, 2).iter().filter(|record| record.header("walpost-replay").is_some()).count();
+            replayed == total
+        });
+    }
     shop.call("prune --older-than published --yes").assert_said(0, &["removed 2 rows"]);
     shop.rig.configure(|config| config.sink("null"));
     shop.call("check").assert_said(5, &["[sink_change_unconfirmed]"]);
@@ -97,7 +110,8 @@ fn rejected_row_parks_only_its_key(mode: &str, server: &mut dyn Server) {
     server.limit_size(true).unwrap();
     shop.write(30, "n % 3");
     shop.rig.sql(&format!(
-        "SELECT walpost.enqueue('order', '0', 'E', to_jsonb(repeat('x', {OVERSIZED})), numbered => true)"
+        "SELECT walpost.enqueue('order', '0', 'E', to_jsonb(repeat('x', {})), numbered => true)",
+        server.oversized()
     ));
     shop.write(30, "n % 3");
     let _relay = shop.rig.start();
@@ -126,6 +140,21 @@ fn missing_topic_is_held_or_dead_lettered(mode: &str, server: &mut dyn Server) {
     let _relay = shop.rig.start();
     shop.expect(server, 5);
     eventually("the dead letter", || shop.has_dead_letter("[destination_route_closed]"));
+}
+
+fn publishes_older_rows_as_cloudevents(mode: &str, server: &mut dyn Server) {
+    let mut shop = Shop::open(mode, server, server.port());
+    shop.write(40, "n % 2");
+    shop.rig.configure(|config| config.outbox_key("cloudevents", "{ mode = 'binary', source = '/shop' }"));
+    if mode == "wal" {
+        shop.rig.configure(|config| config.outbox_key("backfill", "{ order_by = 'id' }"));
+        shop.set("source", "slot", &format!("'later_{}'", server.port()));
+        shop.call("init").assert_success();
+    }
+    let _relay = shop.rig.start();
+    let first = shop.expect(server, 40).remove(0);
+    let source = ["ce-source", "cloudEvents_source", "ce_source"].iter().find_map(|name| first.header(name));
+    assert_eq!(source, Some("/shop"));
 }
 
 fn survives_chaos(sink: &str) {

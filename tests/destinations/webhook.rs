@@ -17,10 +17,6 @@ fn shop_and_receiver(mode: &str) -> (Shop, Webhook) {
     (Shop::open(mode, &receiver, receiver.port()), receiver)
 }
 
-fn catch_up(shop: &Shop) {
-    shop.call(&format!("run --until {}", shop.rig.value("SELECT pg_current_wal_flush_lsn()"))).assert_success();
-}
-
 #[test]
 fn failing_key_delays_no_other_and_shows_in_the_status() {
     for mode in MODES {
@@ -56,7 +52,7 @@ fn restart_behind_a_failing_key_sends_no_dropped_or_erased_event() {
     eventually("the drop", || shop.rig.value(states) == "dropped");
     relay.kill9().unwrap();
     receiver.fail_keys(&[]);
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     assert_eq!(shop.expect(&receiver, 1)[0].key_text(), "1");
 }
 
@@ -118,7 +114,7 @@ fn check_reports_an_absent_receiver_and_rows_that_http_cannot_carry() {
     let (shop, mut receiver) = shop_and_receiver("wal");
     shop.call("check").assert_said(0, &["[destination_untested]", "[destination_unsafe] … set secret"]);
     shop.rig.sql(r#"SELECT walpost.enqueue('order', 'k', 'E', '1', '{"Host": "elsewhere"}')"#);
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     assert!(shop.has_dead_letter("[destination_unfit]") && receiver.take(TOPIC).unwrap().is_empty());
     receiver.kill().unwrap();
     shop.call("check").assert_said(5, &["[destination_unreachable]", "[destination_unfit]"]);
@@ -135,7 +131,7 @@ fn equal_rows_of_two_backfills_have_different_webhook_ids() {
         shop.rig.configure(|config| config.outbox(table, &[]).outbox_key("backfill", r#"{ order_by = "id" }"#));
     }
     shop.rig.init();
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     let records = receiver.take(TOPIC).unwrap();
     assert_ne!(records[0].header("webhook-id"), records[1].header("webhook-id"));
 }
@@ -145,18 +141,18 @@ fn rows_that_went_to_the_null_sink_need_a_backfill() {
     let (mut shop, receiver) = shop_and_receiver("wal");
     shop.rig.use_stdout();
     shop.rig.configure(|config| config.sink("null"));
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     shop.write(20, "n % 2");
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     shop.call("prune --older-than published").assert_said(0, &["20 rows to remove"]);
-    shop.rig.configure(|config| receiver.configure(config, receiver.port()));
-    catch_up(&shop);
+    shop.rig.configure(|config| receiver.configure(config, &receiver.ports()));
+    shop.catch_up().assert_success();
     shop.call("prune --older-than published").assert_said(0, &["keeping 20 rows: not proven"]);
     shop.rig.configure(|config| {
         config.outbox_key("backfill", r#"{ order_by = "id" }"#).outbox_key("cloudevents", r#"{ source = "/shop" }"#)
     });
     shop.rig.init();
-    catch_up(&shop);
+    shop.catch_up().assert_success();
     assert!(shop.expect(&receiver, 20).iter().all(|record| record.header("ce-source") == Some("/shop")));
 }
 

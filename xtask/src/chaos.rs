@@ -45,7 +45,7 @@ fn build(harness: &str, is_release: bool, needs_walpost: bool) -> Result<()> {
         return run_cargo(&[&build[..], &targets].concat(), &[]);
     }
     if needs_walpost {
-        run_cargo(&[&build[..], &["--release", "--package", "walpost"]].concat(), &[])?;
+        run_cargo(&[&build[..], &["--release", "--package", "walpost", "--features=all-destinations"]].concat(), &[])?;
     }
     let program = ["--release", "--package", "walpost-testkit", "--features", "clients", "--bin", harness];
     run_cargo(&[&build[..], &program].concat(), &[])

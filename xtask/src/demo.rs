@@ -6,6 +6,7 @@
 //!
 //! In poll mode, two relays share the table, and the survivor takes over from the killed one.
 
+mod broker;
 mod capture;
 mod leases;
 mod relay;
@@ -39,6 +40,15 @@ pub(crate) enum Sink {
     Webhook,
     /// A real Kafka broker.
     Kafka,
+    /// RabbitMQ with a quorum queue. Needs micromamba.
+    Rabbitmq,
+}
+
+impl Sink {
+    /// Returns the value of `sink.type`.
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
 }
 
 /// How the relay finds new rows.
@@ -78,13 +88,11 @@ impl Demo {
         step(&format!("Starting a temporary PostgreSQL with wal_level={wal_level}"));
         let postgres = Postgres::builder().setting("wal_level", wal_level).start()?;
         interrupt::check()?;
-        let kafka = match sink {
-            Sink::Stdout | Sink::Webhook => None,
-            Sink::Kafka => {
-                step("Starting a temporary Kafka");
-                Some(Kafka::start()?)
-            }
-        };
+        let mut kafka = None;
+        if sink == Sink::Kafka {
+            step("Starting a temporary Kafka");
+            kafka = Some(Kafka::start()?);
+        }
         interrupt::check()?;
         Ok(Self { sink, mode, postgres, kafka, scratch: Scratch::new("demo")? })
     }
@@ -140,12 +148,16 @@ impl Demo {
 
     /// Returns the lines under `[sink]`, and the consumer unless that is the relay's own output.
     fn start_consumer(&self) -> Result<(String, Option<Capture>)> {
-        if self.sink == Sink::Webhook {
-            return webhook::start(&self.scratch, &self.consumer_log()).map(|(sink, receiver)| (sink, Some(receiver)));
-        }
-        let Some(kafka) = &self.kafka else { return Ok(("type = \"stdout\"\n".to_owned(), None)) };
-        let sink = format!("type = \"kafka\"\n\n[sink.kafka]\n\"bootstrap.servers\" = \"{}\"\n", kafka.bootstrap());
-        Ok((sink, Some(self.kafka_consumer(kafka)?)))
+        let (lines, consumer) = match (self.sink, &self.kafka) {
+            (_, Some(kafka)) => {
+                let brokers = format!("\"bootstrap.servers\" = \"{}\"", kafka.bootstrap());
+                (format!("type = \"kafka\"\n\n[sink.kafka]\n{brokers}\n"), self.kafka_consumer(kafka)?)
+            }
+            (Sink::Stdout, _) => return Ok(("type = \"stdout\"\n".to_owned(), None)),
+            (Sink::Webhook, _) => webhook::start(&self.scratch, &self.consumer_log())?,
+            (other, _) => broker::start(&other.name(), &self.scratch, &self.consumer_log())?,
+        };
+        Ok((lines, Some(consumer)))
     }
 
     fn configure(&self, shop: &Shop<'_>, sink: &str) -> Result<()> {
@@ -210,6 +222,7 @@ fn build(sink: Sink) -> Result<()> {
         Sink::Stdout => run_cargo(&[&build[..], &["--no-default-features"]].concat(), &[]),
         Sink::Webhook => run_cargo(&[&build[..], &["--no-default-features", "--features=webhook"]].concat(), &[]),
         Sink::Kafka => run_cargo(&build, &[]),
+        other => broker::build(&other.name()),
     }
 }
 

@@ -49,21 +49,25 @@ mod tests {
 
     #[test]
     fn dependencies_point_one_way_and_core_does_no_io() {
-        let workspace = |package| {
+        let workspace = |package: &str| {
             let mut names = dependencies_of(package);
             names.retain(|name| name.starts_with("walpost"));
             names.sort();
             names.dedup();
             names
         };
-        let libraries = ["core", "events", "http", "kafka", "postgres", "shell", "sink", "webhook"]
-            .map(|name| format!("walpost-{name}"));
-        assert_eq!(workspace("walpost"), libraries);
+        let destinations = ["rabbitmq", "webhook"];
+        let libraries = ["core", "events", "http", "kafka", "postgres", "shell", "sink"];
+        let mut all: Vec<_> = libraries.iter().chain(&destinations).map(|name| format!("walpost-{name}")).collect();
+        all.sort();
+        assert_eq!(workspace("walpost"), all);
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
         assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
-        assert_eq!(workspace("walpost-sink"), ["walpost-core"]);
-        assert_eq!(workspace("walpost-webhook"), ["walpost-core", "walpost-http", "walpost-sink"]);
+        assert_eq!(workspace("walpost-sink"), ["walpost-core", "walpost-http"]);
+        for name in destinations {
+            assert_eq!(workspace(&format!("walpost-{name}")), ["walpost-core", "walpost-http", "walpost-sink"]);
+        }
         assert!(workspace("walpost-http").is_empty());
         assert!(workspace("walpost-shell").is_empty());
         assert!(workspace("walpost-core").is_empty());

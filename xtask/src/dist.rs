@@ -28,7 +28,7 @@ use crate::{interrupt, test};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The cargo features of a release build.
-const FEATURES: &str = "vendored,msk-iam,library-tls";
+const FEATURES: &str = "vendored,all-destinations,msk-iam,library-tls";
 
 /// A test that publishes events from PostgreSQL to Kafka. It must tolerate the warnings that a new broker causes.
 const DELIVERY: &str = "rows_committed_before_the_relay_starts_arrive";

@@ -1,8 +1,9 @@
 //! Unstable: only walpost's own crates may use this one, and any release can change it.
 //!
 //! An HTTP/1.1 client for one server, which keeps its idle connections open. It follows no redirect, because that would
-//! send the credentials to another server.
+//! send the credentials to another server. Other protocols use its [`Dialer`] for TCP and TLS.
 
+mod dialer;
 mod tls;
 
 use std::io;
@@ -10,15 +11,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+pub use dialer::{Dialer, Stream};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 pub use hyper::{Request, StatusCode, Uri, header, http};
 use hyper_util::rt::TokioIo;
-use openssl::ssl::SslConnector;
 pub use tls::{Roots, TlsFiles};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
 const AGENT: &str = concat!("walpost/", env!("CARGO_PKG_VERSION"));
@@ -88,6 +87,8 @@ pub struct Limits {
 pub struct Response {
     /// The status code.
     pub status: StatusCode,
+    /// The headers.
+    pub headers: header::HeaderMap,
     /// The delay that `Retry-After` asks for.
     pub retry_after: Option<Duration>,
     /// `None` if the body is incomplete or too large.
@@ -98,7 +99,8 @@ pub struct Response {
 #[derive(Debug)]
 pub struct Client {
     server: Uri,
-    tls: Option<SslConnector>,
+    default_port: u16,
+    dialer: Dialer,
     idle: Mutex<Vec<Connection>>,
 }
 
@@ -109,8 +111,9 @@ impl Client {
     /// A TLS file is unusable.
     pub fn new(server: &Uri, files: &TlsFiles) -> Result<Self, Error> {
         let is_tls = server.scheme_str() == Some("https");
-        let tls = is_tls.then(|| tls::connector(files)).transpose()?;
-        Ok(Self { server: server.clone(), tls, idle: Mutex::default() })
+        let dialer = Dialer::new(is_tls.then_some(files))?;
+        let default_port = if is_tls { 443 } else { 80 };
+        Ok(Self { server: server.clone(), default_port, dialer, idle: Mutex::default() })
     }
 
     /// Sends one request, on an idle connection if there is one.
@@ -158,14 +161,14 @@ impl Client {
         body_wait: Duration,
     ) -> Result<Response, Error> {
         connection.ready().await?;
-        let response = connection.send_request(request.map(Full::new)).await?;
-        let status = response.status();
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
-        let Ok(Ok(body)) = timeout(body_wait, Limited::new(response.into_body(), max_bytes).collect()).await else {
-            return Ok(Response { status, retry_after, body: None });
-        };
-        self.idle().push(connection);
-        Ok(Response { status, retry_after, body: Some(body.to_bytes()) })
+        let (head, body) = connection.send_request(request.map(Full::new)).await?.into_parts();
+        let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
+        let mut response = Response { status: head.status, headers: head.headers, retry_after, body: None };
+        if let Ok(Ok(body)) = timeout(body_wait, Limited::new(body, max_bytes).collect()).await {
+            response.body = Some(body.to_bytes());
+            self.idle().push(connection);
+        }
+        Ok(response)
     }
 
     async fn connection(&self) -> Result<Connection, Error> {
@@ -185,16 +188,11 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<Connection, Error> {
-        let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
-        let default_port = if self.tls.is_some() { 443 } else { 80 };
-        let port = self.server.port_u16().unwrap_or(default_port);
-        let failed = |cause| Error::Connect { address: format!("{host}:{port}"), cause };
-        let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        match &self.tls {
-            Some(connector) => start_http(tls::start(connector, host, stream).await?).await,
-            None => start_http(stream).await,
-        }
+        let port = self.server.port_u16().unwrap_or(self.default_port);
+        let stream = self.dialer.connect(self.server.host().unwrap_or_default(), port).await?;
+        let (connection, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(driver);
+        Ok(connection)
     }
 }
 
@@ -205,12 +203,6 @@ fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
         Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok(),
     }
-}
-
-async fn start_http(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Connection, Error> {
-    let (connection, driver) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(driver);
-    Ok(connection)
 }
 
 #[cfg(test)]

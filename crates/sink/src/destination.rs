@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, codes, is_quotable};
 
 use crate::Message;
 
@@ -34,6 +34,18 @@ pub trait Destination: Send + Sync {
 pub trait Connection: Send + Sync {
     /// Sends a message once, and succeeds only when it is durable. Concurrent calls need no order among them.
     fn send(self: Arc<Self>, message: Message) -> Pending<()>;
+
+    /// Returns the most messages of one key that [`send_run`](Self::send_run) takes for this topic.
+    fn max_run(&self, _topic: &str) -> usize {
+        1
+    }
+
+    /// Sends consecutive messages of one key, and returns how many of the later ones are durable too. The server must
+    /// never store one without all before it. An error concerns the first message.
+    fn send_run(self: Arc<Self>, first: Message, _later: Vec<Message>) -> Pending<usize> {
+        let sent = self.send(first);
+        Box::pin(async { sent.await.map(|()| 0) })
+    }
 
     /// Fails if an idle connection no longer reaches the server.
     fn probe(self: Arc<Self>) -> Pending<()>;
@@ -86,9 +98,37 @@ impl SendError {
         Self { kind, message: Diagnostic::new(code, what) }
     }
 
+    /// Creates the error for a record that the protocol cannot carry.
+    #[must_use]
+    pub fn unfit(cause: &str) -> Self {
+        Self::new(ErrorKind::Unfit, format!("the destination's protocol cannot carry the record: {cause}"))
+            .hint("correct the row or the configuration")
+    }
+
+    /// Creates that error for one of the record's headers.
+    #[must_use]
+    pub fn unfit_header(name: &str, problem: &str) -> Self {
+        let header = if is_quotable(name) { format!("the header {name:?}") } else { "a header".to_owned() };
+        Self::unfit(&format!("{header} {problem}"))
+    }
+
     /// Adds the next step.
     #[must_use]
     pub fn hint(self, hint: impl Into<String>) -> Self {
         Self { message: self.message.hint(hint), ..self }
+    }
+}
+
+/// Classifies a failure to connect.
+impl From<walpost_http::Error> for SendError {
+    fn from(error: walpost_http::Error) -> Self {
+        use walpost_http::Error::{Handshake, TlsFile, Untrusted};
+        let (kind, hint) = match error {
+            TlsFile { .. } => (ErrorKind::Denied, "correct the file, which must be in PEM format"),
+            Untrusted { .. } => (ErrorKind::Denied, "check the host name, or set the sink's ca_file"),
+            Handshake { .. } => (ErrorKind::Unreachable, "check the scheme, the port and any client certificate"),
+            _ => (ErrorKind::Unreachable, "check that the server runs"),
+        };
+        Self::new(kind, error.to_string()).hint(hint)
     }
 }

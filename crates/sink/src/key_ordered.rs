@@ -12,7 +12,8 @@ use walpost_core::record::Record;
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 
-use crate::queues::{Queues, Retries};
+use crate::audit::Audit;
+use crate::queues::{Queues, Retries, Run};
 use crate::{Connection, Destination, ErrorKind, Message, SendError};
 
 /// How often to look for changed credentials.
@@ -23,6 +24,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a reset waits for answers. Each record that it gives up on may become a duplicate.
 const RESET_GRACE: Duration = Duration::from_secs(5);
+
+/// How long a closing sink waits for the check of its topics.
+const AUDIT_GRACE: Duration = Duration::from_secs(1);
 
 const FIRST_RECONNECT_WAIT: Duration = Duration::from_millis(50);
 const MAX_RECONNECT_WAIT: Duration = Duration::from_secs(3);
@@ -39,6 +43,7 @@ pub struct KeyOrdered {
     reload: Reload,
     relay: Arc<str>,
     queues: Queues,
+    audit: Audit,
     sends: JoinSet<Answer>,
     connection: Option<Arc<dyn Connection>>,
     /// Counts the lost connections, so that a late error cannot close a newer one.
@@ -60,7 +65,9 @@ pub struct KeyOrdered {
 struct Answer {
     ticket: Ticket,
     generation: u64,
-    outcome: Result<(), SendError>,
+    topic: Arc<str>,
+    /// The number of later records that were delivered with it.
+    outcome: Result<usize, SendError>,
 }
 
 impl KeyOrdered {
@@ -72,6 +79,7 @@ impl KeyOrdered {
             destination,
             reload,
             relay: relay.into(),
+            audit: Audit::default(),
             sends: JoinSet::new(),
             connection: None,
             generation: 0,
@@ -91,6 +99,9 @@ impl KeyOrdered {
     /// Waits at most `limit` for the open records, and returns the remaining reports.
     pub async fn close(mut self, limit: Duration) -> Vec<Delivery> {
         self.withdraw_all(limit).await;
+        if let Some(connection) = &self.connection {
+            let _ = timeout(limit.min(AUDIT_GRACE), self.audit.finish(connection)).await;
+        }
         self.queues.reports
     }
 
@@ -111,10 +122,13 @@ impl KeyOrdered {
         if self.denial.is_some() {
             return self.upkeep_at;
         }
-        while let Some((ticket, record)) = self.queues.start(now) {
-            let send = Arc::clone(connection).send(Message { record, relay: Arc::clone(&self.relay) });
-            let generation = self.generation;
-            self.sends.spawn(async move { Answer { ticket, generation, outcome: send.await } });
+        self.audit.start(connection);
+        let generation = self.generation;
+        let message = |record| Message { record, relay: Arc::clone(&self.relay) };
+        while let Some(Run { ticket, first, later }) = self.queues.start(now, |topic| connection.max_run(topic)) {
+            let topic = Arc::clone(&first.topic);
+            let send = Arc::clone(connection).send_run(message(first), later.into_iter().map(message).collect());
+            self.sends.spawn(async move { Answer { ticket, generation, topic, outcome: send.await } });
         }
         self.queues.next_start(now).map_or(self.upkeep_at, |at| at.min(self.upkeep_at))
     }
@@ -161,7 +175,8 @@ impl KeyOrdered {
     fn answered(&mut self, answer: Answer, now: Moment) {
         let is_current = answer.generation == self.generation;
         match answer.outcome.as_ref().map_err(|error| (error.kind, error)) {
-            Ok(()) => {
+            Ok(_) => {
+                self.audit.add(&answer.topic, now);
                 self.has_delivered = true;
                 self.denial = None;
                 self.reconnects.reset();

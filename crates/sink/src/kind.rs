@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use walpost_core::util::options::OptionError;
+use walpost_http::{Roots, TlsFiles};
 
 use crate::Destination;
 
@@ -45,6 +46,9 @@ impl PartialEq for Kind {
 
 impl Eq for Kind {}
 
+/// Returns the value of an option of Debezium Server, and marks the option as imported.
+pub type TakeOption<'a> = &'a mut dyn FnMut(&str) -> Option<String>;
+
 /// A sink of Debezium Server. The names of its options lack the prefix `debezium.sink.NAME.`.
 #[derive(Debug)]
 pub struct DebeziumSink {
@@ -52,6 +56,8 @@ pub struct DebeziumSink {
     pub name: &'static str,
     /// Each option that becomes a key, and that key.
     pub keys: &'static [(&'static str, &'static str)],
+    /// Returns the value of a key that follows from several options.
+    pub derive: fn(key: &str, TakeOption<'_>) -> Option<String>,
     /// Each option that walpost can match with only one value, and that value.
     pub only: &'static [(&'static str, &'static str)],
     /// What consumers receive differently. The user must confirm it.
@@ -81,6 +87,8 @@ pub enum ValueType {
     Text,
     /// A URL, which may contain a password.
     Url,
+    /// A list of such URLs.
+    Urls,
     /// A string that others must not read.
     Secret,
     /// A list of such strings.
@@ -89,13 +97,42 @@ pub enum ValueType {
     List,
     /// The path of a file, whose change makes the relay reconnect.
     File,
-    /// A positive integer.
+    /// `true` or `false`.
+    Flag { default: bool },
+    /// An integer, which may be zero only if its default is.
     Number { default: u64, max: u64 },
     /// A positive duration.
     Millis { default: u64, max: u64 },
     /// A nested section of strings under any names.
     Section,
 }
+
+/// The keys of a broker's user and password.
+pub const LOGIN_KEYS: &[Key] = &[
+    Key {
+        name: "username",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""walpost""#, r#""other""#],
+        doc: &["The user, unless the URL has one."],
+    },
+    Key {
+        name: "password",
+        value: ValueType::Secret,
+        is_required: false,
+        samples: [r#""${file:/run/secrets/sink}""#, r#""other""#],
+        doc: &["The password, unless the URL has one. Here it needs no percent-encoding."],
+    },
+];
+
+/// The key of a broker's timeout.
+pub const TIMEOUT_KEY: Key = Key {
+    name: "timeout_ms",
+    value: ValueType::Millis { default: 15_000, max: 600_000 },
+    is_required: false,
+    samples: ["30000", "5000"],
+    doc: &["How long to wait for an acknowledgement before an event is sent again."],
+};
 
 /// The keys for TLS, which every destination has.
 pub const TLS_KEYS: &[Key] = &[
@@ -150,6 +187,14 @@ impl Values {
         self.0.iter().filter_map(move |(key, value)| Some((key.strip_prefix(name)?.strip_prefix('.')?, value.as_str())))
     }
 
+    /// Returns the paths in the [`TLS_KEYS`].
+    #[must_use]
+    pub fn tls_files(&self) -> TlsFiles {
+        let path = |name| self.text(name).map(str::to_owned);
+        let roots = path("ca_file").map_or(Roots::System, Roots::Only);
+        TlsFiles { roots, certificate: path("certificate_file"), key: path("key_file") }
+    }
+
     /// Checks that the [`TLS_KEYS`] fit together, and fit a URL that does or does not ask for TLS.
     ///
     /// # Errors
@@ -163,6 +208,12 @@ impl Values {
             (None, Some(_)) => Err(OptionError::new("key_file", "[config_missing_key] set certificate_file too")),
             _ => Ok(()),
         }
+    }
+}
+
+impl<const N: usize> From<[(&str, &str); N]> for Values {
+    fn from(pairs: [(&str, &str); N]) -> Self {
+        Self(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
     }
 }
 

@@ -3,15 +3,28 @@
 //! A destination other than Kafka describes itself with a [`Kind`], and implements [`Destination`] and [`Connection`].
 //! [`KeyOrdered`] builds the whole contract of a sink on those: order, retries, reconnecting and backpressure.
 
+mod audit;
 mod destination;
 mod history;
 mod key_ordered;
 mod kind;
 mod message;
 mod queues;
+mod servers;
+mod template;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use audit::{closed_route, unsafe_setting, untested};
 pub use destination::{Connection, Destination, ErrorKind, Pending, SendError};
 pub use key_ordered::{KeyOrdered, Reload};
-pub use kind::{Build, DebeziumSink, Key, Kind, TLS_KEYS, ValueType, Values};
-pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER};
+pub use kind::{Build, DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType, Values};
+pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
 pub use queues::Retries;
+pub use servers::{CONNECT_TIMEOUT, Node, Scheme, Servers, is_loopback};
+pub use template::Template;
+
+/// Locks a mutex. A panic ends the process, so poisoning carries no information.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

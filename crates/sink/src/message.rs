@@ -1,11 +1,15 @@
 //! A record on its way to a destination.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use sha2::{Digest as _, Sha256};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::record::Record;
+
+use crate::SendError;
 
 /// Holds the key, where the protocol has no field for it.
 pub const KEY_HEADER: &str = "walpost-key";
@@ -16,6 +20,15 @@ pub const TOMBSTONE_HEADER: &str = "walpost-tombstone";
 
 /// These can differ between two attempts for the same row.
 const CHANGING_HEADERS: [&str; 2] = ["traceparent", "ce_time"];
+
+/// What CloudEvents' HTTP binding escapes beside non-ASCII bytes (section 3.1.3.2).
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+
+/// Escapes a key or a CloudEvents attribute for a header of a text protocol.
+#[must_use]
+pub fn percent_encoded(value: &[u8]) -> String {
+    percent_encode(value, ESCAPED).to_string()
+}
 
 /// A record on its way to a destination.
 #[derive(Debug, Clone)]
@@ -30,6 +43,21 @@ impl Message {
     /// Returns the headers that are not null, in order. Of those with one name, a destination keeps the last.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.record.headers.iter().filter_map(|header| Some((&*header.name, header.value.as_ref()?)))
+    }
+
+    /// Returns the last header of each name that is not null.
+    ///
+    /// # Errors
+    /// A header could be taken for the record's key or topic, or could mark it as a tombstone.
+    pub fn distinct_headers(&self) -> Result<BTreeMap<&str, &Bytes>, SendError> {
+        let mut headers = BTreeMap::new();
+        for (name, value) in self.headers() {
+            if [KEY_HEADER, TOPIC_HEADER, TOMBSTONE_HEADER].iter().any(|own| name.eq_ignore_ascii_case(own)) {
+                return Err(SendError::unfit_header(name, "is reserved for the relay"));
+            }
+            headers.insert(name, value);
+        }
+        Ok(headers)
     }
 
     /// Returns 32 hex digits that identify the event across retries and restarts. They must not change in a later

@@ -1,8 +1,8 @@
 //! Decides which record to send next. It does no I/O and reads no clock.
 //!
-//! No destination refuses the successors of a failed message, so each topic and key has at most one unanswered record.
-//! A failure withdraws the later records of its key. The caller publishes them again, and the failed one then waits
-//! here for its backoff while other keys go on.
+//! No destination refuses the successors of a failed message, so each topic and key has at most one unanswered run: a
+//! single record, or several that the destination stores atomically. A failure withdraws the later records of its key.
+//! The caller publishes them again, and the failed one then waits here for its backoff while other keys go on.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -26,6 +26,9 @@ const OUTAGE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest pause that a server can ask for. The slot retains WAL meanwhile.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
+
+/// The most bytes in a run of several records.
+const MAX_RUN_BYTES: usize = 1 << 20;
 
 /// How a failed record is retried.
 #[derive(Debug, Clone)]
@@ -56,9 +59,17 @@ pub(crate) struct Queues {
     pub(crate) reports: Vec<Delivery>,
 }
 
+/// Consecutive records of one key, under the ticket of the first.
+pub(crate) struct Run {
+    pub(crate) ticket: Ticket,
+    pub(crate) first: Arc<Record>,
+    pub(crate) later: Vec<Arc<Record>>,
+}
+
 #[derive(Debug)]
 struct Attempt {
     record: Arc<Record>,
+    later: Vec<(Ticket, Arc<Record>)>,
     started_at: Moment,
     is_retry: bool,
 }
@@ -95,8 +106,8 @@ impl Queues {
         if self.new.len() >= self.concurrency { Window::for_records(2 * self.concurrency) } else { Window::UNLIMITED }
     }
 
-    /// Returns a record to send now. The caller must pass its outcome to [`finish`](Self::finish).
-    pub(crate) fn start(&mut self, now: Moment) -> Option<(Ticket, Arc<Record>)> {
+    /// Returns a run to send now. The caller must pass its outcome to [`finish`](Self::finish).
+    pub(crate) fn start(&mut self, now: Moment, max_run: impl Fn(&str) -> usize) -> Option<Run> {
         self.next_start(now).filter(|at| *at <= now)?;
         let is_retry = self.next_retry().is_some_and(|at| at <= now);
         let (ticket, record) = if is_retry {
@@ -106,8 +117,24 @@ impl Queues {
             self.new.pop_first()?
         };
         self.open_retries += usize::from(is_retry);
-        self.open.insert(ticket, Attempt { record: Arc::clone(&record), started_at: now, is_retry });
-        Some((ticket, record))
+        let later = if is_retry { Vec::new() } else { self.take_successors(&record, max_run(&record.topic)) };
+        let records = later.iter().map(|(_, record)| Arc::clone(record)).collect();
+        self.open.insert(ticket, Attempt { record: Arc::clone(&record), later, started_at: now, is_retry });
+        Some(Run { ticket, first: record, later: records })
+    }
+
+    fn take_successors(&mut self, first: &Record, max_run: usize) -> Vec<(Ticket, Arc<Record>)> {
+        if max_run == 1 {
+            return Vec::new();
+        }
+        let Some(queue) = order_key(first).and_then(|key| self.successors.get_mut(&key)) else { return Vec::new() };
+        let mut bytes = first.weight();
+        let fitting = queue.iter().take(max_run - 1).take_while(|(_, record)| {
+            bytes += record.weight();
+            bytes <= MAX_RUN_BYTES
+        });
+        let count = fitting.count();
+        queue.drain(..count).collect()
     }
 
     /// Returns when a record can start, or `None` if that needs another record or an outcome first.
@@ -119,35 +146,44 @@ impl Queues {
         Some(due_at).max(self.paused_until)
     }
 
-    /// Reports the outcome of an open record.
-    pub(crate) fn finish(&mut self, ticket: Ticket, outcome: Result<(), SendError>, now: Moment) {
-        let Some(Attempt { record, started_at, is_retry }) = self.open.remove(&ticket) else { return };
+    /// Reports the outcome of an open run, which on success is the number of its later records that were delivered.
+    pub(crate) fn finish(&mut self, ticket: Ticket, outcome: Result<usize, SendError>, now: Moment) {
+        let Some(Attempt { record, mut later, started_at, is_retry }) = self.open.remove(&ticket) else { return };
         self.open_retries -= usize::from(is_retry);
-        let outcome = outcome.map_err(|error| self.classify(&record, error, now));
+        let undelivered = later.split_off(*outcome.as_ref().unwrap_or(&0));
+        let outcome = outcome.map(drop).map_err(|error| self.classify(&record, error, now));
         if outcome.is_ok() {
             self.history.succeeded(&record, started_at);
         }
         if let Some(Entry::Occupied(mut queue)) = order_key(&record).map(|key| self.successors.entry(key)) {
+            for successor in undelivered.into_iter().rev() {
+                queue.get_mut().push_front(successor);
+            }
             match queue.get_mut().pop_front_if(|_| outcome.is_ok()) {
                 Some((next, record)) => self.schedule(next, record),
-                None => self.reports.extend(withdrawn(queue.remove().into_iter().map(|(later, _)| later), not_sent)),
+                None => self.reports.extend(withdrawn(tickets(queue.remove()), not_sent)),
             }
+        } else {
+            self.reports.extend(withdrawn(tickets(undelivered), not_sent));
         }
         self.reports.push(Delivery { ticket, outcome });
+        self.reports.extend(tickets(later).map(|ticket| Delivery { ticket, outcome: Ok(()) }));
     }
 
     /// Withdraws every record that is not open. No record may be pushed until the open ones have ended too.
     pub(crate) fn withdraw_waiting(&mut self) {
         let new = std::mem::take(&mut self.new).into_keys();
         let delayed = std::mem::take(&mut self.delayed).into_keys().map(|(_, ticket)| ticket);
-        let later = self.successors.drain().flat_map(|(_, queue)| queue).map(|(ticket, _)| ticket);
+        let later = self.successors.drain().flat_map(|(_, queue)| tickets(queue));
         self.reports.extend(withdrawn(new.chain(delayed).chain(later), not_sent));
     }
 
     /// Gives up on the open records, whose outcomes stay unknown.
     pub(crate) fn withdraw_open(&mut self) {
         let reason = || Diagnostic::new(codes::RECORD_WITHDRAWN, "the sink was reset before the answer arrived");
-        self.reports.extend(withdrawn(std::mem::take(&mut self.open).into_keys(), reason));
+        for (ticket, attempt) in std::mem::take(&mut self.open) {
+            self.reports.extend(withdrawn(std::iter::once(ticket).chain(tickets(attempt.later)), reason));
+        }
         self.open_retries = 0;
     }
 
@@ -195,6 +231,10 @@ impl Queues {
 /// Records without a key have no order.
 fn order_key(record: &Record) -> Option<OrderKey> {
     Some((Arc::clone(&record.topic), record.key.clone()?))
+}
+
+fn tickets(records: impl IntoIterator<Item = (Ticket, Arc<Record>)>) -> impl Iterator<Item = Ticket> {
+    records.into_iter().map(|(ticket, _)| ticket)
 }
 
 fn not_sent() -> Diagnostic {

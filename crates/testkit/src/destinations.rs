@@ -1,35 +1,56 @@
 //! The servers of the destinations other than Kafka, behind one interface for the contract test and the chaos test.
 
+mod client;
 mod http;
+mod rabbitmq;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use http::{HttpServer, Reply, Request};
+pub use rabbitmq::RabbitMq;
 pub use webhook::Webhook;
 
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::relay::Config;
 
-/// The size of a payload that a server [with a limit](Server::limit_size) rejects.
-pub const OVERSIZED: usize = 20_000;
+/// The usual result of [`Server::oversized`].
+const OVERSIZED: usize = 20_000;
+
+/// The user as which relays log in.
+pub const USER: &str = "walpost";
+/// That user's password.
+pub const PASSWORD: &str = "hunter2";
+
+/// Sends a payload to a topic without the relay, and does not wait for an answer.
+pub type Publisher = Box<dyn Fn(&str, &str) -> Result<(), Error> + Send + Sync>;
 
 /// A running destination. Each method fails if the server cannot be controlled.
 pub trait Server {
-    /// Returns its port on the loopback address.
-    fn port(&self) -> u16;
+    /// Returns the port of each node, on the loopback address.
+    fn ports(&self) -> Vec<u16>;
 
-    /// Makes a relay publish to it through this port, which may be that of a proxy.
-    fn configure(&self, config: Config, port: u16) -> Config;
+    /// Returns the port of its first node.
+    fn port(&self) -> u16 {
+        self.ports()[0]
+    }
+
+    /// Makes a relay publish to it through these ports, which may be those of proxies.
+    fn configure(&self, config: Config, ports: &[u16]) -> Config;
 
     /// Makes it accept a topic.
     fn create_topic(&self, topic: &str) -> Result<(), Error>;
 
-    /// Makes it reject or accept [`OVERSIZED`] payloads.
+    /// Returns the size of a payload that it rejects while it has a limit.
+    fn oversized(&self) -> usize {
+        OVERSIZED
+    }
+
+    /// Makes it reject or accept oversized payloads.
     fn limit_size(&self, is_limited: bool) -> Result<(), Error>;
 
-    /// Returns what it has stored in a topic since the last call, in order.
+    /// Returns the next records of a topic, in order. It may wait briefly for the first.
     fn take(&self, topic: &str) -> Result<Vec<Received>, Error>;
 
     /// Ends it abruptly. In a cluster, this ends the leader.
@@ -39,14 +60,24 @@ pub trait Server {
     fn start_again(&mut self) -> Result<(), Error>;
 }
 
+/// How many nodes a server has, if it can have several.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Nodes {
+    /// One.
+    One,
+    /// Enough to lose the leader without losing data.
+    Replicated,
+}
+
 /// Starts the server for a value of `sink.type`.
 ///
 /// # Errors
 ///
 /// Fails if the type is unknown, or the server does not start.
-pub fn start(sink: &str) -> Result<Box<dyn Server>, Error> {
+pub fn start(sink: &str, nodes: Nodes) -> Result<Box<dyn Server>, Error> {
     match sink {
         "webhook" => Ok(Box::new(Webhook::start()?)),
+        "rabbitmq" => Ok(Box::new(RabbitMq::start(nodes, "")?)),
         other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
     }
 }

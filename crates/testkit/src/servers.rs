@@ -38,6 +38,8 @@ mod prometheus;
 #[cfg(feature = "clients")]
 mod registry;
 mod scratch;
+#[cfg(feature = "clients")]
+mod service;
 mod shared;
 mod tools;
 mod versions;
@@ -66,13 +68,15 @@ pub use kdc::Kdc;
 pub use kubernetes::ApiServer;
 pub use pgbouncer::PgBouncer;
 pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
-#[cfg(feature = "clients")]
-pub(crate) use process::tail;
 pub use process::{Identity, Signal, dependent, signal_group, spawn_dependent};
+#[cfg(feature = "clients")]
+pub(crate) use process::{run, tail};
 pub use prometheus::Prometheus;
 #[cfg(feature = "clients")]
 pub use registry::{Apicurio, Outage, Schema, StubRegistry};
 pub use scratch::{Scratch, sweep};
+#[cfg(feature = "clients")]
+pub(crate) use service::Service;
 pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgres};
 pub use tools::Tool;
 pub use versions::{postgres_of, postgres_versions};

@@ -17,6 +17,7 @@ pub const KIND: Kind = Kind {
     debezium: DebeziumSink {
         name: "http",
         keys: &[("url", "url"), ("timeout.ms", "timeout_ms"), ("authentication.webhook.secret", "secret")],
+        derive: |_, _| None,
         only: &[("authentication.type", "standard-webhooks")],
         differences: "walpost sends headers under their own names, without X-DEBEZIUM- and base64. It posts each event \
                       alone, several keys at a time, and a tombstone as an empty body. The converters above still \

@@ -10,10 +10,9 @@ use std::time::{Duration, SystemTime};
 
 use options::Options;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Limits};
-use walpost_sink::{Connection, Destination, Message, Pending, SendError, Values};
+use walpost_sink::{Connection, Destination, Message, Pending, SendError, Values, unsafe_setting, untested};
 
 /// A response's body is read only to keep its connection.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
@@ -75,18 +74,14 @@ impl Connection for Pool {
     fn check(self: Arc<Self>, _: Vec<String>) -> Pending<Vec<Finding>> {
         let options = &self.options;
         let origin = options.url.origin();
-        let untested = format!(
-            "{} {origin} accepts connections, but only an event can test the path and the credentials",
-            codes::DESTINATION_UNTESTED
-        );
-        let mut findings = vec![Finding::note("sink.webhook.url", untested, "")];
+        let note = format!("{origin} accepts connections, but only an event can test the path and the credentials");
+        let mut findings = vec![untested("sink.webhook.url", &note, "")];
         if !options.url.is_encrypted() && !options.url.is_local() {
-            let exposed = format!("{} events and credentials travel unencrypted", codes::DESTINATION_UNSAFE);
-            findings.push(Finding::warning("sink.webhook.url", exposed, "use https"));
+            findings.push(unsafe_setting("sink.webhook.url", "events and credentials travel unencrypted", "use https"));
         }
         if !options.is_authenticated() {
-            let unsigned = format!("{} the receiver cannot verify who sends a request", codes::DESTINATION_UNSAFE);
-            findings.push(Finding::warning("sink.webhook", unsigned, "set secret"));
+            let warning = "the receiver cannot verify who sends a request";
+            findings.push(unsafe_setting("sink.webhook", warning, "set secret"));
         }
         Box::pin(async { Ok(findings) })
     }

@@ -18,6 +18,10 @@ struct World {
     unreported: BTreeSet<u64>,
     unsettled: BTreeSet<u64>,
     open: Vec<u64>,
+    max_run: usize,
+    /// The latest run that each record has started.
+    runs: BTreeMap<u64, Vec<u64>>,
+    stored: BTreeSet<u64>,
     rejected: Vec<u64>,
     attempts: u64,
 }
@@ -32,6 +36,9 @@ impl World {
             unreported: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             open: Vec::new(),
+            max_run: 1,
+            runs: BTreeMap::new(),
+            stored: BTreeSet::new(),
             rejected: Vec::new(),
             attempts: 0,
         }
@@ -54,6 +61,7 @@ impl World {
         for Delivery { ticket: Ticket(number), outcome } in std::mem::take(&mut self.queues.reports) {
             assert!(self.unreported.remove(&number), "{number} was reported twice");
             let class = outcome.err().map(|failure| failure.class);
+            assert_eq!(class.is_none(), self.stored.contains(&number), "{number} has the wrong outcome");
             let has_successor = self.unreported.range(number..).any(|later| self.key(*later) == self.key(number));
             assert!(!has_successor || matches!(class, None | Some(Class::Withdrawn)), "{number} left a successor");
             self.rejected.extend((class == Some(Class::Row)).then_some(number));
@@ -65,9 +73,11 @@ impl World {
             self.queues.push(Ticket(number), record(number, &self.key(number).to_string()).into());
             self.unreported.insert(number);
         }
-        while let Some((Ticket(number), _)) = self.queues.start(self.now) {
-            let first = self.unsettled.iter().find(|other| self.key(**other) == self.key(number));
-            assert_eq!(first, Some(&number), "a record overtook an earlier one of its key");
+        while let Some(Run { ticket: Ticket(number), first, later }) = self.queues.start(self.now, |_| self.max_run) {
+            let run: Vec<u64> = [first].iter().chain(&later).map(|record| record.identity.ordinal).collect();
+            let of_key = self.unsettled.iter().filter(|other| self.key(**other) == self.key(number));
+            assert!(of_key.take(run.len().min(self.max_run)).eq(&run), "a record overtook an earlier one of its key");
+            self.runs.insert(number, run);
             assert!(!self.open.contains(&number) && self.open.len() < self.queues.concurrency);
             self.open.push(number);
             self.attempts += 1;
@@ -76,7 +86,12 @@ impl World {
     }
 
     fn answer(&mut self, number: u64, error: Option<ErrorKind>) {
-        let outcome = error.map_or(Ok(()), |kind| Err(SendError::new(kind, "failed")));
+        let run = &self.runs[&number];
+        let later = usize::try_from(self.attempts).unwrap() % run.len();
+        if error.is_none() {
+            self.stored.extend(&run[..=later]);
+        }
+        let outcome = error.map_or(Ok(later), |kind| Err(SendError::new(kind, "failed")));
         self.queues.finish(Ticket(number), outcome, self.now);
     }
 
@@ -98,8 +113,8 @@ fn every_record_is_reported_once_and_in_the_order_of_its_key() {
     let steps = prop::collection::vec((0..20_u8, 0..60_u8, 0..16_usize), 300);
     let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(Config::with_cases(200), random);
-    let outcome = runner.run(&(1..9_usize, 1..60_u8, steps), |(concurrency, keys, steps)| {
-        let mut world = World::new(concurrency);
+    let outcome = runner.run(&(1..9_usize, 1..5_usize, 1..60_u8, steps), |(concurrency, max_run, keys, steps)| {
+        let mut world = World { max_run, ..World::new(concurrency) };
         for (action, choice, error) in steps {
             let is_reset = action == 0;
             if is_reset {

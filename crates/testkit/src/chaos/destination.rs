@@ -1,6 +1,6 @@
 //! The chaos test for a destination other than Kafka.
 //!
-//! Two shops publish to it through one proxy: one in WAL mode with a standby, and one in poll mode with two relays.
+//! Two shops publish to it through proxies: one in WAL mode with a standby, and one in poll mode with two relays.
 //! After each fault, every committed event must arrive, in the order of its key. Nobody replays a dead letter unless
 //! the fault was meant to cause it, so any other one fails the run.
 
@@ -15,7 +15,7 @@ use super::fault::faults;
 use super::inject::LIMIT;
 use super::{Error, Step};
 use crate::clock::sleep_for;
-use crate::destinations::{self, Server};
+use crate::destinations::{self, Nodes, Server};
 use crate::proxy::{Cut, Proxy};
 use crate::servers::Postgres;
 
@@ -36,7 +36,8 @@ const CUT_INTERVAL: Duration = Duration::from_millis(50);
 /// A run in progress. The fields are declared in the order in which they must be dropped.
 struct Run {
     shops: Vec<Shop>,
-    network: Proxy,
+    /// One proxy for each node.
+    network: Vec<Proxy>,
     server: Box<dyn Server>,
     postgres: Postgres,
 }
@@ -71,11 +72,12 @@ pub fn run(
 
 impl Run {
     fn begin(program: &Path, sink: &str) -> Result<Self, Error> {
-        let server = destinations::start(sink)?;
-        let network = Proxy::to_port(server.port());
-        let network = network.map_err(|source| Error::Io { doing: "start the proxy".to_owned(), source })?;
+        let server = destinations::start(sink, Nodes::Replicated)?;
+        let network: Result<Vec<_>, _> = server.ports().into_iter().map(Proxy::to_port).collect();
+        let network = network.map_err(Error::io("start a proxy"))?;
+        let ports: Vec<u16> = network.iter().map(Proxy::port).collect();
         let postgres = Postgres::builder().start()?;
-        let shops = ["wal", "poll"].map(|mode| Shop::open(program, mode, &postgres, &*server, network.port()));
+        let shops = ["wal", "poll"].map(|mode| Shop::open(program, mode, &postgres, &*server, &ports));
         Ok(Self { shops: shops.into_iter().collect::<Result<_, _>>()?, network, server, postgres })
     }
 
@@ -95,21 +97,21 @@ impl Run {
             Fault::RelayKill | Fault::RelayStop | Fault::Rejection => return Ok(()),
             Fault::RelayFreeze | Fault::NetworkCut => {}
             Fault::ServerKill => self.server.kill()?,
-            Fault::NetworkStall => self.network.stall(),
-            Fault::AnswersLost => self.network.mute(),
+            Fault::NetworkStall => self.network.iter().for_each(Proxy::stall),
+            Fault::AnswersLost => self.network.iter().for_each(Proxy::mute),
             Fault::PostgresKill => self.postgres.kill9()?,
         }
         let since = Instant::now();
         while since.elapsed() < step.lasts {
             if step.fault == Fault::NetworkCut {
-                self.network.cut(Cut::Reset);
+                self.network.iter().for_each(|proxy| proxy.cut(Cut::Reset));
             }
             sleep_for(CUT_INTERVAL);
         }
         if step.fault == Fault::AnswersLost {
-            self.network.cut(Cut::Reset);
+            self.network.iter().for_each(|proxy| proxy.cut(Cut::Reset));
         }
-        self.network.pass();
+        self.network.iter().for_each(Proxy::pass);
         self.server.start_again()?;
         self.postgres.start_again()?;
         Ok(self.shops.iter().try_for_each(|shop| shop.relays[relay].sigcont())?)

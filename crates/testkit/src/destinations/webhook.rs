@@ -1,10 +1,11 @@
 //! A receiver of webhooks that keeps what it accepts.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use percent_encoding::percent_decode;
 
+use super::client::lock;
 use super::{HttpServer, OVERSIZED, Reply, Request, Server};
 use crate::consumer::Received;
 use crate::failure::Error;
@@ -59,11 +60,12 @@ impl State {
 }
 
 impl Server for Webhook {
-    fn port(&self) -> u16 {
-        self.server.port()
+    fn ports(&self) -> Vec<u16> {
+        vec![self.server.port()]
     }
 
-    fn configure(&self, config: Config, port: u16) -> Config {
+    fn configure(&self, config: Config, ports: &[u16]) -> Config {
+        let port = ports[0];
         config.sink("webhook").set("sink.webhook", "url", &toml_string(&format!("http://127.0.0.1:{port}/{{topic}}")))
     }
 
@@ -103,8 +105,4 @@ fn record_of(request: &Request) -> Received {
         headers: headers.iter().map(|(name, value)| (name.to_string(), Some(value.as_bytes().to_vec()))).collect(),
         timestamp_ms: None,
     }
-}
-
-fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -285,7 +285,7 @@ fn spawn_from_long_lived_thread(command: Command) -> io::Result<Child> {
 }
 
 /// Runs a program to completion and returns its stdout.
-pub(super) fn run(mut command: Command, what: &str) -> Result<String> {
+pub(crate) fn run(mut command: Command, what: &str) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().map_err(Error::io(format_args!("run {what}")))?;
     check(&output, what)
 }

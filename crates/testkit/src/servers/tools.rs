@@ -65,6 +65,8 @@ impl Tool {
     /// Python with the reference library of Standard Webhooks, and a type checker.
     pub const WEBHOOK_PYTHON: Self =
         Self { program: "python", also: &["mypy==2.5.0"], ..Self::new(Source::PyPi("1.4.2"), "standardwebhooks") };
+    /// The RabbitMQ server. Erlang and the other programs are in the same directory.
+    pub const RABBITMQ: Self = Self::new(Source::Conda("4.2.5"), "rabbitmq-server");
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
     pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };
@@ -82,7 +84,7 @@ impl Tool {
         self.path().map(Command::new)
     }
 
-    pub(super) fn path(self) -> Result<PathBuf> {
+    pub(crate) fn path(self) -> Result<PathBuf> {
         let (version, programs) = match self.source {
             Source::Conda(version) | Source::PyPi(version) => (version, "bin"),
             Source::Debian => ("debian", "usr/bin"),

@@ -79,9 +79,13 @@ fn read_key(
             let field = Field::read(table, section, name, None, reader);
             (field.value, field.place)
         }
-        ValueType::Secrets | ValueType::List => {
+        ValueType::Urls | ValueType::Secrets | ValueType::List => {
             let field = Field::read(table, section, name, None, reader);
             (field.value.map(|List(text)| text), field.place)
+        }
+        ValueType::Flag { default } => {
+            let field = Field::read(table, section, name, default, reader);
+            (Some(Text::from(field.value.to_string().as_str())), field.place)
         }
         ValueType::Number { default, .. } => {
             let field = Field::read(table, section, name, default, reader);
@@ -101,14 +105,16 @@ fn read_key(
 
 pub(super) fn describe(kind: &'static Kind) -> Section {
     let describe_key = |key: &walpost_sink::Key| {
+        let unset = None::<Text>.show();
         let (kind, default) = match key.value {
-            ValueType::Text | ValueType::Url | ValueType::Secret | ValueType::File => (Text::KIND, None),
-            ValueType::Secrets | ValueType::List => (List::KIND, None),
-            ValueType::Number { default, .. } => (u64::KIND, Some(default)),
-            ValueType::Millis { default, .. } => (Millis::KIND, Some(default)),
-            ValueType::Section => (Properties::<true>::KIND, None),
+            ValueType::Text | ValueType::Url | ValueType::Secret | ValueType::File => (Text::KIND, unset),
+            ValueType::Urls | ValueType::Secrets | ValueType::List => (List::KIND, unset),
+            ValueType::Flag { default } => (bool::KIND, default.show()),
+            ValueType::Number { default, .. } => (u64::KIND, default.show()),
+            ValueType::Millis { default, .. } => (Millis::KIND, default.show()),
+            ValueType::Section => (Properties::<true>::KIND, unset),
         };
-        Key { name: key.name, kind, default: default.show(), doc: key.doc, samples: key.samples }
+        Key { name: key.name, kind, default, doc: key.doc, samples: key.samples }
     };
     Section { header: kind.header, doc: kind.doc, keys: kind.keys().map(describe_key).collect() }
 }

@@ -40,6 +40,9 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
     }
 }
 
+/// The keys of a destination that are valid only together.
+const PAIRED_KEYS: &[&[&str]] = &[&["certificate_file", "key_file"], &["username", "password"]];
+
 /// Returns a valid configuration that sets `key` to `value`.
 fn sample(section: &Section, key: &Key, value: &str) -> String {
     let mut lines: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -56,7 +59,8 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
     if let Some(kind) = crate::destinations::kinds().find(|kind| kind.header == section.header) {
         add("[sink]", format!("type = {:?}", kind.name));
         let is_needed = |other: &&walpost_sink::Key| {
-            other.is_required || [key.name, other.name].iter().all(|name| name.ends_with("_file"))
+            other.is_required
+                || PAIRED_KEYS.iter().any(|group| group.contains(&key.name) && group.contains(&other.name))
         };
         for other in kind.keys().filter(is_needed).filter(|other| other.name != key.name) {
             add(section.header, format!("{} = {}", other.name, other.samples[0]));
@@ -82,7 +86,7 @@ fn every_key_changes_the_settings() {
     let env = env.with_file("/run/secrets/registry", "secret").with_file("/run/secrets/hash.key", &"00".repeat(32));
     let env = env.with_file("/run/secrets/keys/2026-12.key", &"01".repeat(32));
     let env = env.with_file("/run/secrets/keys/2027-01.key", &"02".repeat(32));
-    let env = env.with_file("/run/secrets/webhook", &"A".repeat(32));
+    let env = env.with_file("/run/secrets/webhook", &"A".repeat(32)).with_file("/run/secrets/sink", "secret");
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
     for section in raw::manual() {
         for key in &section.keys {

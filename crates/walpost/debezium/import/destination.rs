@@ -21,10 +21,16 @@ pub(super) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
     draft.key("type", kind.name);
     draft.section(kind.header);
     for key in kind.keys() {
-        let Some((option, _)) = debezium.keys.iter().find(|(_, name)| *name == key.name) else { continue };
-        let value = options.take(&full_name(option));
+        let mut sources = Vec::new();
+        let mut take = |option: &str| options.take(&full_name(option)).inspect(|_| sources.push(full_name(option)));
+        let value = match debezium.keys.iter().find(|(_, name)| *name == key.name) {
+            Some((option, _)) => take(option),
+            None => (debezium.derive)(key.name, &mut take),
+        };
+        if !sources.is_empty() {
+            draft.comment(&sources.join(", "));
+        }
         if value.is_some() || key.is_required {
-            draft.comment(&full_name(option));
             write_key(kind, key, value.as_deref(), draft);
         }
     }
@@ -43,7 +49,7 @@ fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
     let is_secret = |value: &str| match key.value {
         _ if matches!(Reference::of(value), Some(Reference::Variable(_) | Reference::File(_))) => false,
         ValueType::Secret | ValueType::Secrets => true,
-        ValueType::Url => value.contains(['@', '?']),
+        ValueType::Url | ValueType::Urls => value.contains(['@', '?']),
         _ => false,
     };
     let translated = match value.filter(|value| !is_secret(value)) {

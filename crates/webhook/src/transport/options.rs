@@ -7,8 +7,8 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _};
 use sha2::Sha256;
 use walpost_core::util::options::OptionError;
+use walpost_http::TlsFiles;
 use walpost_http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use walpost_http::{Roots, TlsFiles};
 use walpost_sink::{KEY_HEADER, TOMBSTONE_HEADER, TOPIC_HEADER, Values};
 
 use super::url::Url;
@@ -38,15 +38,13 @@ impl Options {
         let url =
             Url::parse(values.text("url").unwrap_or_default()).map_err(|reason| OptionError::new("url", reason))?;
         values.check_tls(url.is_encrypted())?;
-        let path = |name| values.text(name).map(str::to_owned);
-        let roots = path("ca_file").map_or(Roots::System, Roots::Only);
         Ok(Self {
             signers: values.list("secret").unwrap_or_default().into_iter().map(signer).collect::<Result<_, _>>()?,
             headers: headers(values, &url)?,
             concurrency: values.number("concurrency"),
             timeout: Duration::from_millis(values.number("timeout_ms")),
             reject_statuses: reject_statuses(values)?,
-            tls: TlsFiles { roots, certificate: path("certificate_file"), key: path("key_file") },
+            tls: values.tls_files(),
             url,
         })
     }

@@ -4,12 +4,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hmac::Mac as _;
-use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
-use walpost_core::internal::is_quotable;
 use walpost_http::Request;
 use walpost_http::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use walpost_http::http::Method;
-use walpost_sink::{ErrorKind, KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, TOPIC_HEADER};
+use walpost_sink::{KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
 
 use super::options::{Options, is_reserved};
 
@@ -33,17 +31,14 @@ const ROUTING_HEADERS: &[&str] = &[
     "x-rewrite-url",
 ];
 
-/// What CloudEvents' HTTP binding escapes beside non-ASCII bytes (section 3.1.3.2).
-const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
-
 /// Builds the request for an attempt at this Unix time.
 pub(super) fn build(options: &Options, message: &Message, timestamp: u64) -> Result<Request<Bytes>, SendError> {
     let record = &*message.record;
     let body = record.value.clone().unwrap_or_default();
     let id = format!("msg_{}", message.deduplication_id());
     let own_headers = [
-        (TOPIC_HEADER, Some(escaped(record.topic.as_bytes()))),
-        (KEY_HEADER, record.key.as_deref().map(escaped)),
+        (TOPIC_HEADER, Some(percent_encoded(record.topic.as_bytes()))),
+        (KEY_HEADER, record.key.as_deref().map(percent_encoded)),
         (TOMBSTONE_HEADER, record.value.is_none().then(|| "true".to_owned())),
         // Some servers answer 411 to an empty POST without a length.
         ("content-length", body.is_empty().then(|| "0".to_owned())),
@@ -59,11 +54,13 @@ pub(super) fn build(options: &Options, message: &Message, timestamp: u64) -> Res
     }
     let bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
     if bytes > MAX_HEADER_BYTES {
-        return Err(unfit(&format!("the key and the headers have {bytes} bytes, but the limit is {MAX_HEADER_BYTES}")));
+        return Err(SendError::unfit(&format!(
+            "the key and the headers have {bytes} bytes, but the limit is {MAX_HEADER_BYTES}"
+        )));
     }
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
-    *request.uri_mut() = options.url.target(record).map_err(unfit)?;
+    *request.uri_mut() = options.url.target(record).map_err(SendError::unfit)?;
     *request.headers_mut() = headers;
     Ok(request)
 }
@@ -71,20 +68,20 @@ pub(super) fn build(options: &Options, message: &Message, timestamp: u64) -> Res
 /// Returns the configured headers together with those of the record.
 fn row_headers(options: &Options, message: &Message) -> Result<HeaderMap, SendError> {
     if message.headers().count() > MAX_HEADERS {
-        return Err(unfit(&format!("it has more than {MAX_HEADERS} headers")));
+        return Err(SendError::unfit(&format!("it has more than {MAX_HEADERS} headers")));
     }
     let mut headers = options.headers.clone();
     for (original, value) in message.headers() {
         // The record follows CloudEvents' Kafka binding.
         let (name, value) = match original.strip_prefix("ce_") {
-            Some(attribute) => (HeaderName::try_from(format!("ce-{attribute}")), escaped(value).into()),
+            Some(attribute) => (HeaderName::try_from(format!("ce-{attribute}")), percent_encoded(value).into()),
             None => (HeaderName::try_from(original), value.clone()),
         };
-        let name = name.map_err(|_| bad_header(original, "has a name that HTTP does not allow"))?;
+        let name = name.map_err(|_| SendError::unfit_header(original, "has a name that HTTP does not allow"))?;
         // HTTP ignores case, so `ID` would replace the event's ID.
         let is_second_id = name == "id" && headers.get(&name).is_some_and(|id| id.as_bytes() != value);
         if is_second_id || is_forbidden(options, &name) {
-            return Err(bad_header(original, "is reserved for the relay"));
+            return Err(SendError::unfit_header(original, "is reserved for the relay"));
         }
         headers.insert(name, header_value(original, value)?);
     }
@@ -109,20 +106,7 @@ pub(super) fn signatures(options: &Options, id: &str, timestamp: u64, body: &[u8
     (!signatures.is_empty()).then(|| signatures.join(" "))
 }
 
-fn escaped(value: &[u8]) -> String {
-    percent_encode(value, ESCAPED).to_string()
-}
-
 fn header_value(name: &str, value: Bytes) -> Result<HeaderValue, SendError> {
-    HeaderValue::from_maybe_shared(value).map_err(|_| bad_header(name, "has a line break or a control character"))
-}
-
-fn bad_header(name: &str, problem: &str) -> SendError {
-    let header = if is_quotable(name) { format!("the header {name:?}") } else { "a header".to_owned() };
-    unfit(&format!("{header} {problem}"))
-}
-
-fn unfit(cause: &str) -> SendError {
-    SendError::new(ErrorKind::Unfit, format!("the record cannot become an HTTP request: {cause}"))
-        .hint("correct the row or the configuration")
+    HeaderValue::from_maybe_shared(value)
+        .map_err(|_| SendError::unfit_header(name, "has a line break or a control character"))
 }

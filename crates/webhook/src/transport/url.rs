@@ -1,7 +1,5 @@
 //! The endpoint's URL, into whose path or query a record can put its topic and key.
 
-use std::net::IpAddr;
-
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use walpost_core::record::Record;
 use walpost_http::Uri;
@@ -62,8 +60,7 @@ impl Url {
     }
 
     pub(super) fn is_local(&self) -> bool {
-        let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
-        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+        self.server.host().is_some_and(walpost_sink::is_loopback)
     }
 
     /// Returns the path and query for a record.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{Error, LIMIT};
 use crate::chaos::poll::writers::Writers;
-use crate::destinations::{OVERSIZED, Sequences, Server};
+use crate::destinations::{Sequences, Server};
 use crate::failure::succeed;
 use crate::relay::{Config, Relay, Walpost, toml_string};
 use crate::servers::{Postgres, PostgresEndpoint, tail, wait_until};
@@ -38,7 +38,7 @@ impl Shop {
         mode: &'static str,
         postgres: &Postgres,
         server: &dyn Server,
-        port: u16,
+        ports: &[u16],
     ) -> Result<Self, Error> {
         let postgres = postgres.endpoint().clone();
         postgres.psql("postgres", &format!("CREATE DATABASE {mode}"))?;
@@ -52,7 +52,7 @@ impl Shop {
             .set("retry", "max_ms", "1000")
             .outbox("public.outbox", &[])
             .outbox_key("layout", r#""walpost""#);
-        let walpost = Walpost::new(program, &server.configure(config, port))?;
+        let walpost = Walpost::new(program, &server.configure(config, ports))?;
         succeed(&walpost, "init --with-outbox --with-enqueue")?;
         postgres.psql(mode, WRITE)?;
         let writers = Some(Writers::start(&postgres.url(mode), 1, PAUSE));
@@ -80,7 +80,7 @@ impl Shop {
 
     pub(super) fn reject_and_replay(&mut self, server: &dyn Server) -> Result<(), Error> {
         server.limit_size(true)?;
-        self.sql(&format!("SELECT write('order', 'key-0', repeat('x', {OVERSIZED}))"))?;
+        self.sql(&format!("SELECT write('order', 'key-0', repeat('x', {}))", server.oversized()))?;
         let list = || self.walpost.call(&["dlq", "list", "--json"]);
         wait_until("a dead letter", LIMIT, || list().is_ok_and(|list| list.output.contains("orderkey-0")))?;
         server.limit_size(false)?;

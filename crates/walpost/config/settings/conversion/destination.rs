@@ -69,17 +69,20 @@ impl Conversion<'_> {
 
     fn value_error(&self, value_type: ValueType, value: &str) -> Option<String> {
         match value_type {
-            ValueType::Number { max, .. } | ValueType::Millis { max, .. } => {
-                let is_valid = value.parse().is_ok_and(|number: u64| (1..=max).contains(&number));
-                (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use 1 to {max}"))
+            ValueType::Number { default, max } | ValueType::Millis { default, max } => {
+                let min = default.min(1);
+                let is_valid = value.parse().is_ok_and(|number: u64| (min..=max).contains(&number));
+                (!is_valid).then(|| format!("[config_out_of_range] {value} is out of range; use {min} to {max}"))
             }
             ValueType::File => {
                 let path = Path::new(value);
                 self.env.can_read(path).err().map(|cause| files::unreadable(path, &cause))
             }
-            ValueType::Url | ValueType::Secret | ValueType::Secrets | ValueType::Section => is_blank(value)
-                .then(|| "the value, or the file or variable that it refers to, is empty; fill it in".to_owned()),
-            ValueType::Text | ValueType::List => None,
+            ValueType::Url | ValueType::Urls | ValueType::Secret | ValueType::Secrets | ValueType::Section => {
+                is_blank(value)
+                    .then(|| "the value, or the file or variable that it refers to, is empty; fill it in".to_owned())
+            }
+            ValueType::Text | ValueType::List | ValueType::Flag { .. } => None,
         }
     }
 }

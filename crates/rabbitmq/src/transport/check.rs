@@ -1,0 +1,218 @@
+//! Finds the exchanges, bindings and queues that would hold or lose events.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use amq_protocol::frame::AMQPFrame;
+use amq_protocol::protocol::AMQPClass;
+use amq_protocol::protocol::exchange::{AMQPMethod, Declare};
+use amq_protocol::types::ShortString;
+use serde_json::Value;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_http::Uri;
+use walpost_sink::{SendError, closed_route, is_loopback, unsafe_setting, untested};
+
+use super::channels::{Answer, Request};
+use super::frames::Encoded;
+use super::management::Management;
+use super::options::{AMQPS, Options};
+use super::{Broker, NOT_FOUND};
+
+const MANAGEMENT_KEY: &str = "sink.rabbitmq.management_url";
+
+/// An exchange, and a routing key if it is known.
+type Route = (String, Option<String>);
+
+pub(super) async fn findings(broker: &Broker, topics: &[String]) -> Result<Vec<Finding>, SendError> {
+    let options = &*broker.options;
+    let mut findings = Vec::from_iter(options.servers.exposure(AMQPS));
+    let mut routes = routes(options, topics);
+    for exchange in routes.iter().map(|(exchange, _)| exchange.clone()).collect::<BTreeSet<_>>() {
+        if !exchange.is_empty() && is_missing(broker, &exchange).await? {
+            let remedy = "create it as a durable exchange, or correct sink.rabbitmq.exchange";
+            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", remedy));
+            routes.retain(|(other, _)| *other != exchange);
+        }
+    }
+    let Some(url) = &options.management else {
+        let note = "the bindings, the queues' settings and the write permission were not checked";
+        findings.push(untested("sink.rabbitmq", note, "set management_url for the first two"));
+        return Ok(findings);
+    };
+    findings.push(untested("sink.rabbitmq", "only an event can test the write permission", ""));
+    if url.scheme_str() == Some("http") && !url.host().is_some_and(is_loopback) {
+        findings.push(unsafe_setting(MANAGEMENT_KEY, "the password travels unencrypted", "use https"));
+    }
+    if let Err(cause) = check_routes(options, url, &routes, &mut findings).await {
+        let remedy = "check the URL, and give the user the tag management";
+        findings.push(unsafe_setting(MANAGEMENT_KEY, &format!("cannot check the queues: {cause}"), remedy));
+    }
+    Ok(findings)
+}
+
+fn routes(options: &Options, topics: &[String]) -> BTreeSet<Route> {
+    if topics.is_empty() {
+        return options.exchange.fixed().map(|exchange| (exchange.to_owned(), None)).into_iter().collect();
+    }
+    let routing_key = |topic: &str| (!options.routing_key.has_key()).then(|| options.routing_key.for_topic(topic));
+    topics.iter().map(|topic| (options.exchange.for_topic(topic), routing_key(topic))).collect()
+}
+
+/// Some versions deny a passive declaration to a user who may only write, which proves nothing.
+async fn is_missing(broker: &Broker, exchange: &str) -> Result<bool, SendError> {
+    let declare = Declare { exchange: ShortString::truncated(exchange), passive: true, ..Declare::default() };
+    let mut frames = Encoded::default();
+    let encoded = frames.push(&AMQPFrame::Method(1, AMQPClass::Exchange(AMQPMethod::Declare(declare))));
+    encoded.map_err(|_| SendError::unfit("AMQP cannot encode the name of its exchange"))?;
+    let answer = broker.ask_alone(Request { frames, id: None }).await?;
+    Ok(matches!(answer, Answer::Closed { reason, .. } if reason.reply_code == NOT_FOUND))
+}
+
+async fn check_routes(
+    options: &Options,
+    url: &Uri,
+    routes: &BTreeSet<Route>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), String> {
+    let mut topology = Topology { management: Management::new(options, url)?, exchanges: BTreeMap::new() };
+    let mut queues = BTreeSet::new();
+    for (exchange, routing_key) in routes {
+        let reached = topology.queues(exchange, routing_key.as_deref()).await?;
+        if reached.is_empty() {
+            let key =
+                routing_key.as_ref().map_or("any routing key".to_owned(), |key| format!("the routing key {key:?}"));
+            let remedy = "bind a queue, or give the exchange an alternate exchange";
+            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
+        }
+        queues.extend(reached);
+    }
+    for (name, _) in topology.exchanges.iter().filter(|(_, exchange)| exchange.settings["durable"] == false) {
+        let warning = "a restart of the broker can remove it with its bindings";
+        findings.push(unsafe_setting(&format!("exchange {name:?}"), warning, "make it durable"));
+    }
+    for name in queues {
+        for (warning, remedy) in risks(&topology.management.get("queues", &name, "").await?) {
+            findings.push(unsafe_setting(&format!("queue {name:?}"), warning, remedy));
+        }
+    }
+    Ok(())
+}
+
+struct Topology<'a> {
+    management: Management<'a>,
+    exchanges: BTreeMap<String, Exchange>,
+}
+
+struct Exchange {
+    settings: Value,
+    bindings: Value,
+    alternate: Option<String>,
+}
+
+impl Topology<'_> {
+    /// Returns the queues that a message may reach, directly or through other exchanges.
+    async fn queues(&mut self, first: &str, routing_key: Option<&str>) -> Result<BTreeSet<String>, String> {
+        let mut queues = BTreeSet::new();
+        let mut visited = BTreeSet::new();
+        let mut unvisited = vec![first.to_owned()];
+        while let Some(name) = unvisited.pop() {
+            if !visited.insert(name.clone()) {
+                continue;
+            }
+            let exchange = self.exchange(&name).await?;
+            let bindings = exchange.bindings.as_array().into_iter().flatten();
+            let bindings: Vec<_> = bindings.filter(|binding| exchange.may_match(binding, routing_key)).collect();
+            unvisited.extend(exchange.alternate.clone().filter(|_| bindings.is_empty()));
+            for binding in bindings {
+                let destination = binding["destination"].as_str().map(str::to_owned);
+                match binding["destination_type"].as_str() {
+                    Some("queue") => queues.extend(destination),
+                    _ => unvisited.extend(destination),
+                }
+            }
+        }
+        Ok(queues)
+    }
+
+    async fn exchange(&mut self, name: &str) -> Result<&Exchange, String> {
+        let name = if name.is_empty() { "amq.default" } else { name };
+        if !self.exchanges.contains_key(name) {
+            let settings = self.management.get("exchanges", name, "").await?;
+            let bindings = self.management.get("exchanges", name, "/bindings/source").await?;
+            let mut alternate = settings["arguments"]["alternate-exchange"].clone();
+            if let Some(policy) = settings["policy"].as_str().filter(|_| alternate.is_null()) {
+                // Unlike a single policy, their list needs no further tag.
+                let policies = self.management.get("policies", "", "").await?;
+                let policy = policies.as_array().into_iter().flatten().find(|other| other["name"] == policy);
+                alternate = policy.map(|policy| policy["definition"]["alternate-exchange"].clone()).unwrap_or_default();
+            }
+            let alternate = alternate.as_str().map(str::to_owned);
+            self.exchanges.insert(name.to_owned(), Exchange { settings, bindings, alternate });
+        }
+        Ok(&self.exchanges[name])
+    }
+}
+
+impl Exchange {
+    fn may_match(&self, binding: &Value, routing_key: Option<&str>) -> bool {
+        let pattern = binding["routing_key"].as_str().unwrap_or_default();
+        match self.settings["type"].as_str().zip(routing_key) {
+            Some(("direct", key)) => pattern == key,
+            Some(("topic", key)) => matches_topic(pattern, key),
+            _ => true,
+        }
+    }
+}
+
+/// `*` stands for one word, and `#` for any number of them.
+fn matches_topic(pattern: &str, key: &str) -> bool {
+    let words: Vec<&str> = key.split('.').collect();
+    // The numbers of words that the pattern so far can have consumed.
+    let mut consumed = vec![0];
+    for part in pattern.split('.') {
+        let is_next = |count: &usize| words.get(*count).is_some_and(|word| part == "*" || part == *word);
+        consumed = match consumed.first() {
+            Some(&least) if part == "#" => (least..=words.len()).collect(),
+            _ => consumed.into_iter().filter(is_next).map(|count| count + 1).collect(),
+        };
+    }
+    consumed.contains(&words.len())
+}
+
+/// Returns how a queue can lose confirmed messages, with the remedy.
+fn risks(queue: &Value) -> Vec<(&'static str, &'static str)> {
+    let setting =
+        |name: &str| queue["arguments"].get(format!("x-{name}")).or(queue["effective_policy_definition"].get(name));
+    let has = |name: &str| setting(name).is_some();
+    let mut risks = Vec::new();
+    if queue["durable"] == false || queue["auto_delete"] == true || queue["exclusive"] == true || has("expires") {
+        risks.push(("it is temporary, and its events disappear with it", "use a quorum queue that does not expire"));
+    } else if queue["type"] == "classic" {
+        risks.push(("a classic queue can lose confirmed events when its node fails", "use a quorum queue"));
+    }
+    if queue["type"] == "stream" || has("dead-letter-exchange") {
+        return risks;
+    }
+    let rejects = setting("overflow").is_some_and(|overflow| overflow != "drop-head");
+    if (has("max-length") || has("max-length-bytes")) && !rejects {
+        risks.push(("it drops its oldest events when it is full", "set its overflow to reject-publish"));
+    }
+    if has("message-ttl") {
+        risks.push(("it drops events that outlive its message-ttl", "give it a dead-letter exchange"));
+    }
+    risks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topic_patterns_match_whole_words() {
+        for pattern in ["#", "a.b.c", "a.*.c", "a.#", "#.c", "a.b.#.c.#"] {
+            assert!(matches_topic(pattern, "a.b.c"), "{pattern}");
+        }
+        for pattern in ["", "*", "a.*", "a.b.c.*", "b.#", "#.b", "a.b.c*"] {
+            assert!(!matches_topic(pattern, "a.b.c"), "{pattern}");
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Makes a running relay log what `walpost check` would say about settings that lose acknowledged messages.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::time::Moment;
+
+use crate::{Connection, lock};
+
+/// A topic that stays in use is checked again after this long, because its settings can change.
+const INTERVAL: Duration = Duration::from_mins(1);
+
+/// The most topics that are checked in one interval.
+const MAX_TOPICS: usize = 200;
+
+/// The most warnings that are remembered, so that they are not repeated.
+const MAX_WARNINGS: usize = 1000;
+
+/// Returns the warning about a setting that can lose, reorder or expose events.
+#[must_use]
+pub fn unsafe_setting(subject: &str, message: &str, remedy: &str) -> Finding {
+    Finding::warning(subject, format!("{} {message}", codes::DESTINATION_UNSAFE), remedy)
+}
+
+/// Returns the note about something that could not be checked.
+#[must_use]
+pub fn untested(subject: &str, message: &str, remedy: &str) -> Finding {
+    Finding::note(subject, format!("{} {message}", codes::DESTINATION_UNTESTED), remedy)
+}
+
+/// Returns the error about a topic that the destination would not take.
+#[must_use]
+pub fn closed_route(subject: &str, message: &str, remedy: &str) -> Finding {
+    Finding::error(subject, format!("{} {message}", codes::DESTINATION_ROUTE_CLOSED), remedy)
+}
+
+#[derive(Default)]
+pub(crate) struct Audit {
+    seen: BTreeSet<Arc<str>>,
+    unchecked: Vec<String>,
+    forget_at: Option<Moment>,
+    checks: JoinSet<()>,
+    logged: Arc<Mutex<BTreeSet<String>>>,
+}
+
+impl Audit {
+    /// Notes a topic to which a message was delivered.
+    pub(crate) fn add(&mut self, topic: &Arc<str>, now: Moment) {
+        if self.forget_at.is_none_or(|at| at <= now) && self.unchecked.is_empty() {
+            self.forget_at = Some(now.after(INTERVAL));
+            self.seen.clear();
+        }
+        if self.seen.len() < MAX_TOPICS && self.seen.insert(Arc::clone(topic)) {
+            self.unchecked.push(topic.to_string());
+        }
+    }
+
+    /// Checks the new topics in the background, unless a check is running.
+    pub(crate) fn start(&mut self, connection: &Arc<dyn Connection>) {
+        self.checks.try_join_next();
+        if self.unchecked.is_empty() || !self.checks.is_empty() {
+            return;
+        }
+        let check = Arc::clone(connection).check(std::mem::take(&mut self.unchecked));
+        let logged = Arc::clone(&self.logged);
+        self.checks.spawn(async move {
+            // A lost connection is reported by the deliveries.
+            for finding in check.await.unwrap_or_default() {
+                log_once(&finding, &mut lock(&logged));
+            }
+        });
+    }
+
+    /// Waits until all topics are checked, so that a short run warns too.
+    pub(crate) async fn finish(&mut self, connection: &Arc<dyn Connection>) {
+        self.start(connection);
+        while self.checks.join_next().await.is_some() {
+            self.start(connection);
+        }
+    }
+}
+
+fn log_once(finding: &Finding, logged: &mut BTreeSet<String>) {
+    let text = finding.without_severity();
+    let Some(warning) = text.strip_prefix(&format!("{} ", codes::DESTINATION_UNSAFE)) else { return };
+    if logged.len() >= MAX_WARNINGS {
+        logged.clear();
+    }
+    if logged.insert(warning.to_owned()) {
+        tracing::warn!(code = "destination_unsafe", "{warning}");
+    }
+}

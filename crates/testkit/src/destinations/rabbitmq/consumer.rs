@@ -1,0 +1,100 @@
+//! Reads and writes queues with a client that shares no code with the relay.
+
+use std::collections::BTreeMap;
+
+use amqprs::channel::{BasicAckArguments, BasicConsumeArguments, BasicPublishArguments, Channel, ConsumerMessage};
+use amqprs::connection::{Connection, OpenConnectionArguments};
+use amqprs::{BasicProperties, FieldValue};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::timeout;
+
+use crate::consumer::Received;
+use crate::destinations::Publisher;
+use crate::destinations::client::{self, READ_WAIT, call};
+use crate::failure::Error;
+
+/// A connection and its channel, which must be closed inside the runtime.
+struct Client(Option<(Connection, Channel)>);
+
+impl Client {
+    fn open(port: u16) -> Result<Self, Error> {
+        call(async {
+            let arguments = OpenConnectionArguments::new("127.0.0.1", port, "guest", "guest");
+            let connection = Connection::open(&arguments).await?;
+            let channel = connection.open_channel(None).await?;
+            Ok(Self(Some((connection, channel))))
+        })
+    }
+
+    fn channel(&self) -> client::Outcome<&Channel> {
+        Ok(&self.0.as_ref().ok_or("the channel is closed")?.1)
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        if let Some((connection, channel)) = self.0.take() {
+            // The broker may be gone.
+            let _ = call(async move {
+                channel.close().await?;
+                Ok(connection.close().await?)
+            });
+        }
+    }
+}
+
+pub(super) struct Consumer {
+    client: Client,
+    messages: UnboundedReceiver<ConsumerMessage>,
+}
+
+impl Consumer {
+    pub(super) fn start(port: u16, queue: &str) -> Result<Self, Error> {
+        let client = Client::open(port)?;
+        let arguments = BasicConsumeArguments::new(queue, "");
+        let (_, messages) = call(async { Ok(client.channel()?.basic_consume_rx(arguments).await?) })?;
+        Ok(Self { client, messages })
+    }
+
+    pub(super) fn take(&mut self) -> Result<Vec<Received>, Error> {
+        call(async {
+            let mut messages = Vec::new();
+            if timeout(READ_WAIT, self.messages.recv_many(&mut messages, usize::MAX)).await == Ok(0) {
+                return Err("the consumer was canceled".into());
+            }
+            if let Some(last) = messages.last().and_then(|message| message.deliver.as_ref()) {
+                self.client.channel()?.basic_ack(BasicAckArguments::new(last.delivery_tag(), true)).await?;
+            }
+            Ok(messages.into_iter().map(record).collect())
+        })
+    }
+}
+
+pub(super) fn publisher(port: u16) -> Result<Publisher, Error> {
+    let client = Client::open(port)?;
+    Ok(client::publisher(move |topic, payload| {
+        let properties = BasicProperties::default().with_persistence(true).finish();
+        let route = BasicPublishArguments::new("events", &topic);
+        call(async { Ok(client.channel()?.basic_publish(properties, payload.into(), route).await?) })
+    }))
+}
+
+/// The properties become headers whose names start with `amqp.`.
+fn record(message: ConsumerMessage) -> Received {
+    let properties = message.basic_properties.unwrap_or_default();
+    let mut headers = BTreeMap::new();
+    for (name, value) in properties.headers().into_iter().flat_map(AsRef::as_ref) {
+        if let FieldValue::S(text) = value {
+            headers.insert(name.to_string(), text.to_string().into_bytes());
+        }
+    }
+    for (name, value) in [
+        ("message_id", properties.message_id().cloned()),
+        ("type", properties.message_type().cloned()),
+        ("content_type", properties.content_type().cloned()),
+        ("delivery_mode", properties.delivery_mode().map(|mode| mode.to_string())),
+    ] {
+        headers.extend(value.map(|value| (format!("amqp.{name}"), value.into_bytes())));
+    }
+    client::record(headers, message.content.unwrap_or_default())
+}
