@@ -49,6 +49,7 @@ const PRODUCT: &[&str] = &[
     "crates/kafka/src",
     "crates/sink/src",
     "crates/rabbitmq/src",
+    "crates/nats/src",
     "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",

@@ -1,6 +1,7 @@
 //! The destinations other than Kafka.
 
 mod contract;
+mod nats;
 mod rabbitmq;
 mod webhook;
 
@@ -70,6 +71,26 @@ impl Shop {
     /// Publishes everything in WAL mode, and exits.
     fn catch_up(&self) -> Ended {
         self.call(&format!("run --until {}", self.rig.value("SELECT pg_current_wal_flush_lsn()")))
+    }
+
+    /// Publishes events of one key twice, as after a crash before the checkpoint. Each must be stored only once.
+    fn publish_twice(&mut self, server: &dyn Server, count: u32) -> Vec<Received> {
+        let slot = self.rig.value("SELECT slot_name FROM pg_replication_slots WHERE database = current_database()");
+        self.rig.sql(&format!("SELECT pg_copy_logical_replication_slot('{slot}', '{slot}_copy')"));
+        self.rig.sql("CREATE TABLE saved AS TABLE walpost.checkpoint");
+        self.write(count, "1");
+        self.catch_up().assert_success();
+        let records = self.expect(server, count as usize);
+        let is_active = format!("SELECT active FROM pg_replication_slots WHERE slot_name = '{slot}'");
+        eventually("a free slot", || self.rig.value(&is_active) == "f");
+        self.rig.sql(&format!("SELECT pg_drop_replication_slot('{slot}')"));
+        self.rig.sql(&format!("SELECT pg_copy_logical_replication_slot('{slot}_copy', '{slot}')"));
+        self.rig.sql("DELETE FROM walpost.checkpoint; INSERT INTO walpost.checkpoint TABLE saved");
+        self.write(1, "1");
+        self.catch_up().assert_said(0, &[&format!("events={}", count + 1)]);
+        self.expect(server, count as usize + 1);
+        assert_eq!(self.arrived.duplicates, 0);
+        records
     }
 
     /// Makes the relay trust this authority, and present a certificate from it.

@@ -4,7 +4,6 @@
 
 mod archive;
 mod codes;
-#[cfg(feature = "kafka")]
 mod compare;
 mod config_path;
 mod contract;
@@ -135,7 +134,6 @@ enum Command {
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
     /// differences. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
     /// See docs/retention.md.
-    #[cfg(feature = "kafka")]
     #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
     Reconcile(compare::Reconcile),
     /// Compare with another relay, without publishing; exits with 5 if they differ
@@ -396,7 +394,6 @@ fn perform(command: Command) -> Exit {
             inspecting(&config, |settings| commands::history(settings, options))
         }
         Command::Archive(archive) => finish(async move { archive.run() }),
-        #[cfg(feature = "kafka")]
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),

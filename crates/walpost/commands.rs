@@ -26,7 +26,6 @@ mod import;
 mod init;
 mod man_pages;
 mod prune;
-#[cfg(feature = "kafka")]
 mod reconcile;
 mod repair;
 mod replay;
@@ -50,7 +49,6 @@ pub(crate) use init::init_with;
 pub use init::{Init, init};
 pub use man_pages::{completions, man};
 pub(crate) use prune::{Prune, prune};
-#[cfg(feature = "kafka")]
 pub(crate) use reconcile::{Reconcile, reconcile};
 pub(crate) use repair::repair_with;
 pub use repair::{Fill, RecoveryOption, Repair, repair};

@@ -1,21 +1,24 @@
-//! Compares the records that walpost would publish with those in Kafka, for `walpost reconcile` and `walpost shadow`.
+//! Compares the records that walpost would publish with stored ones, for `walpost reconcile` and `walpost shadow`.
 //!
 //! An event is identified by its topic and its `id` header. Only hashes of its other parts are kept.
 
+#[cfg(feature = "kafka")]
+mod kafka;
 mod report;
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 
+#[cfg(feature = "kafka")]
+pub(crate) use kafka::{hash_without_id, read_error, topic_reader};
 pub(crate) use report::{Difference, Kind, Report};
 use serde::Serialize;
-use walpost_core::diagnostics::failure::chain;
 use walpost_core::record::Record;
 use walpost_core::trace::{TRACEPARENT, TraceParent};
 use walpost_events::volatile;
-use walpost_kafka::{Consumed, ReadError, TopicReader};
+use walpost_sink::Stored;
 
-use crate::config::settings::{Settings, Sink};
-use crate::exit::{CommandError, Exit};
+use crate::config::settings::Settings;
 use crate::operations::preview::REPLAY_HEADER;
 
 /// The header in which walpost writes the event ID.
@@ -73,23 +76,13 @@ impl Fingerprint {
         }
     }
 
-    pub(crate) fn found(topic: &str, record: &Consumed<'_>) -> Self {
-        Self::found_by(topic, record, ID_HEADER)
-    }
-
-    /// Like [`Self::found`], for a relay that writes the ID to `id_header`.
-    pub(crate) fn found_by(topic: &str, record: &Consumed<'_>, id_header: &str) -> Self {
-        let id = header(&record.headers, id_header).map(|(_, value)| value);
+    /// Summarizes a record of another destination, whose headers are [`unordered`].
+    pub(crate) fn stored(topic: &str, record: &Stored, headers: &[Header<'_>]) -> Self {
+        let id = header(headers, ID_HEADER).map(|(_, value)| value);
         Self {
-            // A record without the header matches no event.
-            identity: if id.is_some() {
-                identity((topic, id))
-            } else {
-                identity((topic, record.partition, record.offset))
-            },
-            hashes: hashes(record.key, record.value, &record.headers),
-            timestamp_ms: record.is_create_time.then_some(record.timestamp_ms),
-            partition: Some(record.partition),
+            identity: if id.is_some() { identity((topic, id)) } else { identity((topic, 0, record.offset)) },
+            hashes: hashes(record.key.as_deref(), record.value.as_deref(), headers),
+            ..Self::default()
         }
     }
 
@@ -117,6 +110,14 @@ pub(crate) fn headers_of(record: &Record) -> Vec<Header<'_>> {
     record.headers.iter().map(|header| (&*header.name, header.value.as_deref())).collect()
 }
 
+/// Returns what every destination keeps of the headers: the last value of each name that is not null, without white
+/// space around it. They are sorted by name.
+pub(crate) fn unordered<'a>(headers: impl IntoIterator<Item = Header<'a>>) -> Vec<Header<'a>> {
+    let trimmed = |value: &'a [u8]| str::from_utf8(value).map_or(value, |text| text.trim().as_bytes());
+    let present = headers.into_iter().filter_map(|(name, value)| Some((name, Some(trimmed(value?)))));
+    present.collect::<BTreeMap<_, _>>().into_iter().collect()
+}
+
 /// Returns the header with the event's ID. walpost writes that to `id`, unless it also writes the header `name`.
 fn own_id<'a>(headers: &[Header<'a>], name: &str) -> Option<Header<'a>> {
     header(headers, name).or_else(|| header(headers, ID_HEADER))
@@ -127,8 +128,8 @@ pub(crate) fn header<'a>(headers: &[Header<'a>], wanted: &str) -> Option<Header<
 }
 
 /// Returns whether `walpost replay` has sent a record.
-pub(crate) fn is_replay(record: &Consumed<'_>) -> bool {
-    header(&record.headers, REPLAY_HEADER).is_some()
+pub(crate) fn is_replay(headers: &[Header<'_>]) -> bool {
+    header(headers, REPLAY_HEADER).is_some()
 }
 
 /// Returns the `id` header for a report.
@@ -139,13 +140,6 @@ pub(crate) fn event_id(headers: &[Header<'_>]) -> String {
 /// Like [`event_id`], for a relay that writes the ID to the header `name`.
 pub(crate) fn event_id_by(headers: &[Header<'_>], name: &str) -> String {
     label(own_id(headers, name).and_then(|(_, value)| value).unwrap_or_default())
-}
-
-/// Returns the hash that a record's headers would have without `id`.
-pub(crate) fn hash_without_id(headers: &[Header<'_>]) -> u64 {
-    let mut headers = comparable(headers);
-    headers.retain(|(name, _)| *name != ID_HEADER);
-    hash(headers)
 }
 
 /// Truncates an ID as a dead letter does.
@@ -177,24 +171,8 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Returns a reader for the sink's topics.
-pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
-    let Sink::Kafka(kafka) = settings.sink() else {
-        let message = "[config_conflict] there are no topics to compare with: sink.type is not \"kafka\"";
-        return Err(CommandError::with_message(Exit::Configuration, message));
-    };
-    TopicReader::new(kafka).map_err(|error| read_error(&error))
-}
-
 /// Returns the topics that do not depend on a row, and those that the operator has named.
 pub(crate) fn known_topics(settings: &Settings, named: &[String]) -> Vec<String> {
     let fixed = settings.all_outboxes().iter().filter_map(|outbox| outbox.router.only_topic());
     fixed.map(str::to_owned).chain(named.iter().cloned()).collect()
-}
-
-pub(crate) fn read_error(error: &ReadError) -> CommandError {
-    let hint =
-        if matches!(error, ReadError::Forbidden { .. }) { "; grant it Describe and Read on the topic" } else { "" };
-    let exit = if error.is_retried() { Exit::Unreachable } else { Exit::SinkRefused };
-    CommandError::with_message(exit, chain(error) + hint)
 }

@@ -8,7 +8,6 @@ pub mod allocator;
 pub mod backends;
 pub mod cli;
 pub mod commands;
-#[cfg(feature = "kafka")]
 mod compare;
 mod compat;
 pub mod config;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use walpost_testkit::chaos::{Schedule, destination};
 use walpost_testkit::destinations::{self, Nodes, PASSWORD, Server};
 use walpost_testkit::proxy::{Cut, Proxy};
+use walpost_testkit::relay::Says as _;
 
 use super::{MODES, Shop, TOPIC};
 use crate::rig::{LIMIT, WALPOST, eventually};
@@ -38,6 +39,7 @@ macro_rules! contract {
 
 contract!(webhook);
 contract! { #[ignore = "slow: starts two brokers"] rabbitmq }
+contract! { #[ignore = "slow: waits for several retries"] nats }
 
 fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
     for mode in MODES {
@@ -155,6 +157,33 @@ fn publishes_older_rows_as_cloudevents(mode: &str, server: &mut dyn Server) {
     let first = shop.expect(server, 40).remove(0);
     let source = ["ce-source", "cloudEvents_source", "ce_source"].iter().find_map(|name| first.header(name));
     assert_eq!(source, Some("/shop"));
+}
+
+/// For a destination that can be read. `lose` makes it lose a topic, and `trim` removes all but its last record.
+pub(super) fn reconciles(mode: &str, server: &dyn Server, lose: impl Fn(), trim: impl Fn()) {
+    let mut shop = Shop::open(mode, server, server.port());
+    shop.rig.configure(|config| config.outbox_key("cloudevents", "{ source = '/shop' }"));
+    shop.write(1100, "'é ' || n % 3");
+    shop.rig.sql(r#"SELECT walpost.enqueue('order', 'k', 'E', '1', '{"z": " a ", "b": null}', numbered => true)"#);
+    let _relay = shop.rig.start();
+    shop.expect(server, 1101);
+    let is_matching = || {
+        let ended = shop.call("reconcile --since 1h");
+        ended.status.success() && ended.output.says("matching … 1101")
+    };
+    eventually("a match", is_matching);
+    shop.call("reconcile --since 1h --topic typo").assert_said(2, &["[topic_missing]"]);
+
+    lose();
+    eventually("the loss to show", || shop.call("reconcile --since 1h").output.says("found 1101 differences"));
+    shop.call("reconcile --since 1h --publish-missing --yes").assert_success();
+    eventually("a match", is_matching);
+    shop.rig.sql("UPDATE outbox SET payload = '0' WHERE aggregate_id = 'k'");
+    assert!(shop.call("reconcile --since 1h").output.says("found 1 difference"));
+
+    trim();
+    let output = shop.call("reconcile --since 1h --publish-missing").output;
+    assert!(output.says("deleted its older records") && output.says("nothing to publish"), "{output}");
 }
 
 fn survives_chaos(sink: &str) {

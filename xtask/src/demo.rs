@@ -42,6 +42,8 @@ pub(crate) enum Sink {
     Kafka,
     /// RabbitMQ with a quorum queue. Needs micromamba.
     Rabbitmq,
+    /// NATS with JetStream. Needs Go or micromamba.
+    Nats,
 }
 
 impl Sink {

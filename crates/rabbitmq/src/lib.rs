@@ -14,6 +14,7 @@ pub const KIND: Kind = Kind {
     doc: &["The broker of the `rabbitmq` sink. See [RabbitMQ](rabbitmq.md)."],
     key_groups: &[KEYS, LOGIN_KEYS, TLS_KEYS],
     messaging_system: "rabbitmq",
+    has_reader: false,
     debezium: DebeziumSink {
         name: "rabbitmq",
         keys: &[("connection.username", "username"), ("connection.password", "password"), ("ackTimeout", "timeout_ms")],

@@ -7,7 +7,7 @@ use std::time::Duration;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::{Diagnostic, codes, is_quotable};
 
-use crate::Message;
+use crate::{Message, Reader};
 
 /// A running operation. It must time out by itself, and may be dropped at any point.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, SendError>> + Send>>;
@@ -52,6 +52,11 @@ pub trait Connection: Send + Sync {
 
     /// Returns what would lose or block the events of these topics. It must not publish or change anything.
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>>;
+
+    /// Returns a reader, if the destination [has one](crate::Kind::has_reader).
+    fn reader(self: Arc<Self>) -> Option<Arc<dyn Reader>> {
+        None
+    }
 }
 
 /// What a failure means for the next attempt.

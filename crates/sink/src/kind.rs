@@ -25,6 +25,8 @@ pub struct Kind {
     pub key_groups: &'static [&'static [Key]],
     /// OpenTelemetry's `messaging.system`.
     pub messaging_system: &'static str,
+    /// Whether its messages can be read without consuming them.
+    pub has_reader: bool,
     /// How to import the matching sink of Debezium Server.
     pub debezium: DebeziumSink,
     /// `None` in a build without its feature.

@@ -10,6 +10,7 @@ mod key_ordered;
 mod kind;
 mod message;
 mod queues;
+mod reader;
 mod servers;
 mod template;
 
@@ -21,6 +22,7 @@ pub use key_ordered::{KeyOrdered, Reload};
 pub use kind::{Build, DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType, Values};
 pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
 pub use queues::Retries;
+pub use reader::{Reader, Removals, Stored};
 pub use servers::{CONNECT_TIMEOUT, Node, Scheme, Servers, is_loopback};
 pub use template::Template;
 

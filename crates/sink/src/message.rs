@@ -48,14 +48,15 @@ impl Message {
     /// Returns the last header of each name that is not null.
     ///
     /// # Errors
-    /// A header could be taken for the record's key or topic, or could mark it as a tombstone.
+    /// A header could be taken for the record's ID, key or topic, or could mark it as a tombstone.
     pub fn distinct_headers(&self) -> Result<BTreeMap<&str, &Bytes>, SendError> {
         let mut headers = BTreeMap::new();
         for (name, value) in self.headers() {
-            if [KEY_HEADER, TOPIC_HEADER, TOMBSTONE_HEADER].iter().any(|own| name.eq_ignore_ascii_case(own)) {
+            let is_own = [KEY_HEADER, TOPIC_HEADER, TOMBSTONE_HEADER].iter().any(|own| name.eq_ignore_ascii_case(own));
+            let replaces_id = headers.insert(name, value).is_some_and(|earlier| name == "id" && earlier != value);
+            if is_own || replaces_id {
                 return Err(SendError::unfit_header(name, "is reserved for the relay"));
             }
-            headers.insert(name, value);
         }
         Ok(headers)
     }

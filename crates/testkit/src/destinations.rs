@@ -2,12 +2,14 @@
 
 mod client;
 mod http;
+mod nats;
 mod rabbitmq;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use http::{HttpServer, Reply, Request};
+pub use nats::Nats;
 pub use rabbitmq::RabbitMq;
 pub use webhook::Webhook;
 
@@ -78,6 +80,7 @@ pub fn start(sink: &str, nodes: Nodes) -> Result<Box<dyn Server>, Error> {
     match sink {
         "webhook" => Ok(Box::new(Webhook::start()?)),
         "rabbitmq" => Ok(Box::new(RabbitMq::start(nodes, "")?)),
+        "nats" => Ok(Box::new(Nats::start(nodes, "", "")?)),
         other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
     }
 }

@@ -71,7 +71,7 @@ pub(super) struct Reconcile {
     /// Preview publishing the missing events; they arrive out of order
     #[arg(long, conflicts_with = "json")]
     publish_missing: bool,
-    /// Also publish events that Kafka may have removed; on a compacted topic, they replace newer values
+    /// Also publish events that the broker may have removed; on a compacted topic, they replace newer values
     #[arg(long, requires = "publish_missing")]
     include_unverifiable: bool,
     /// Publish them instead of previewing
@@ -91,6 +91,7 @@ impl Reconcile {
 }
 
 #[derive(Debug, Args)]
+#[cfg(feature = "kafka")]
 pub(super) struct Shadow {
     /// How long to watch for new events
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
@@ -108,6 +109,7 @@ pub(super) struct Shadow {
     comparison: Comparison,
 }
 
+#[cfg(feature = "kafka")]
 impl Shadow {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Shadow) {
         let Self { duration, events, wait, id_header, comparison } = self;

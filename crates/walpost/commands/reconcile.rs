@@ -24,6 +24,7 @@ use std::time::Duration;
 use buckets::{Buckets, Entry, Source};
 use matching::Matcher;
 use tokio::task::LocalSet;
+use topics::Topics;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::dlq::admin::State;
 use walpost_core::protocol::pgoutput::{Cell, Message};
@@ -31,7 +32,6 @@ use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::preview::Preview;
-use walpost_kafka::TopicReader;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased::ErasedIds;
@@ -63,7 +63,7 @@ pub(crate) struct Reconcile {
     pub(crate) is_json: bool,
     /// With `--publish-missing`, whether `--yes` was given.
     pub(crate) publishes: Option<bool>,
-    /// Whether a row counts as missing even if Kafka may have removed its record.
+    /// Whether a row counts as missing even if the broker may have removed its record.
     pub(crate) include_unverifiable: bool,
 }
 
@@ -82,8 +82,8 @@ struct Comparison {
 }
 
 async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Comparison, SetupError> {
-    let mut reader = compare::topic_reader(configured)?;
-    topics::require_existing(&reader, &options.topics)?;
+    let mut reader = Topics::open(configured).await?;
+    reader.require_existing(&options.topics).await?;
     let expanded = patterns::expand(configured.clone()).await?;
     let settings = &expanded;
     let session = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
@@ -110,7 +110,7 @@ async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Compar
     for readable in &tables {
         erased.push(ErasedIds::load(sql, &readable.table).await?);
     }
-    collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis))?;
+    collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis)).await?;
     if let Some(slot) = slot {
         collector.read_slot(slot).await?;
     }
@@ -124,7 +124,7 @@ async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Compar
         result = matcher.run(&mut collector.buckets)?;
     }
     if result.report.count(Kind::Missing) > 0 && !options.include_unverifiable {
-        let unverifiable = topics::unverifiable(&reader, settings, &matcher.topics, options.margin).await?;
+        let unverifiable = reader.unverifiable(&matcher.topics, options.margin).await?;
         if !unverifiable.until.is_empty() {
             matcher.unverifiable_until = unverifiable.until;
             result = matcher.run(&mut collector.buckets)?;
@@ -149,8 +149,8 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
     report.print();
     if options.include_unverifiable {
         say!(
-            "warning: [reconcile_unverifiable] Kafka may already have had and removed these events; on a compacted topic, \
-             an old event replaces the latest value of its key"
+            "warning: [reconcile_unverifiable] the broker may already have had and removed these events; on a \
+             compacted topic, an old event replaces the latest value of its key"
         );
     }
     let published = match options.publishes {
@@ -290,6 +290,7 @@ impl<'a> Collector<'a> {
             while let Some((time, insert)) = scan.next().await? {
                 bar.inc(1);
                 let Some(routed) = preview::route(&mut preview, self.sql, &insert).await? else { continue };
+                let routed = routed.map(|record| topics::as_stored(self.settings, record));
                 if since.is_none_or(|since| time < since) {
                     routed.iter().try_for_each(|record| self.buckets.push(&Entry::mark(Source::OtherRow, record)))?;
                     continue;
@@ -328,26 +329,26 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    fn read_topics(&mut self, reader: &mut TopicReader, unknown_since_ms: i64) -> Result<(), CommandError> {
+    async fn read_topics(&mut self, reader: &mut Topics, unknown_since_ms: i64) -> Result<(), CommandError> {
         let bar = progress::start("reading records", None);
         let margin_ms = i64::try_from(self.options.margin.as_millis()).unwrap_or(i64::MAX);
         for (name, &(topic, earliest)) in &self.topics {
             let mut written = Ok(());
             let read = reader.read(name, earliest.saturating_sub(margin_ms), |record| {
                 bar.inc(1);
-                let source = match compare::is_replay(record) {
+                let source = match compare::is_replay(record.headers) {
                     true => Source::Replay,
                     false => {
                         Source::Record { offset: record.offset, needs_row: record.timestamp_ms >= unknown_since_ms }
                     }
                 };
-                let (fingerprint, label) = (Fingerprint::found(name, record), compare::event_id(&record.headers));
+                let label = compare::event_id(record.headers);
                 if written.is_ok() {
-                    written = self.buckets.push(&Entry { source, fingerprint, topic, label });
+                    written = self.buckets.push(&Entry { source, fingerprint: record.fingerprint, topic, label });
                 }
             });
+            read.await?;
             written?;
-            read.map_err(|error| compare::read_error(&error))?;
         }
         Ok(())
     }
@@ -358,7 +359,7 @@ impl<'a> Collector<'a> {
         while let Some(message) = changes.next().await? {
             if let Some(Ok(record)) = preview::route(&mut preview, self.sql, &message).await? {
                 bar.inc(1);
-                self.buckets.push(&Entry::mark(Source::InFlight, &record))?;
+                self.buckets.push(&Entry::mark(Source::InFlight, &topics::as_stored(self.settings, record)))?;
             }
         }
         Ok(slot.close().await?)

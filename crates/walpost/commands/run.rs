@@ -69,7 +69,6 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
-    #[cfg(feature = "kafka")]
     super::reconcile::scheduled::start(&settings, &status)?;
     start_guard(&settings, &status);
     tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));

@@ -26,12 +26,14 @@ pub fn check(filter: &str) -> Result<(), String> {
     }
 }
 
+/// The libraries whose errors walpost logs itself.
+const SILENCED: &str = "pgwire_replication=off,async_nats=off";
+
 /// Builds the filter. A bare level applies to walpost, and limits its dependencies to warnings and errors. It also
-/// silences `pgwire_replication`, because walpost itself logs the errors that end a stream.
+/// silences some of them.
 pub(crate) fn env_filter(filter: &str) -> Result<EnvFilter, tracing_subscriber::filter::ParseError> {
     match filter.trim().parse::<LevelFilter>() {
-        Ok(level) => EnvFilter::builder()
-            .parse(format!("{},{OURS}={level},pgwire_replication=off", level.min(LevelFilter::WARN))),
+        Ok(level) => EnvFilter::builder().parse(format!("{},{OURS}={level},{SILENCED}", level.min(LevelFilter::WARN))),
         Err(_) => EnvFilter::builder().parse(filter),
     }
 }

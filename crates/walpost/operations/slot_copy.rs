@@ -19,7 +19,6 @@ const MAX_DECODED_BYTES: i64 = 8 << 20;
 
 /// Returns a temporary copy of the slot. Fails if the relay could not start, because the slot's position then says
 /// nothing about what was published.
-#[cfg(feature = "kafka")]
 pub(crate) async fn create(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
     let copy = copy(sql, settings).await;
     start_state(sql, settings).await?;

@@ -14,6 +14,7 @@ pub const KIND: Kind = Kind {
     doc: &["The HTTP endpoint of the `webhook` sink. See [Webhooks](webhooks.md)."],
     key_groups: &[KEYS, TLS_KEYS],
     messaging_system: "webhook",
+    has_reader: false,
     debezium: DebeziumSink {
         name: "http",
         keys: &[("url", "url"), ("timeout.ms", "timeout_ms"), ("authentication.webhook.secret", "secret")],

@@ -107,7 +107,7 @@ section! {
     RECONCILE_OUT_OF_ORDER = "reconcile_out_of_order":
         "Missing events that are published now arrive after later events with the same key.";
     RECONCILE_UNVERIFIABLE = "reconcile_unverifiable":
-        "Kafka may have removed a record, so its absence proves nothing.";
+        "The broker may have removed a record, so its absence proves nothing.";
     RECONCILED = "reconciled": "A scheduled reconciliation found no difference.";
     RECONCILE_DIFFERS = "reconcile_differs": "The last scheduled reconciliation found differences.",
         Advice::reason(Severity::Warning, "The topics differ from the outbox", "reconciliation-fails",

@@ -23,7 +23,7 @@ pub(super) const READ_WAIT: Duration = Duration::from_millis(100);
 pub(super) type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// It has its own thread, so that the clients answer heartbeats between calls.
-static RUNTIME: LazyLock<Handle> = LazyLock::new(|| {
+pub(super) static RUNTIME: LazyLock<Handle> = LazyLock::new(|| {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime starts");
     let handle = runtime.handle().clone();
     thread::spawn(move || runtime.block_on(std::future::pending::<()>()));

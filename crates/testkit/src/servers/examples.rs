@@ -100,13 +100,13 @@ const TYPESCRIPT: Recipe = Recipe {
 };
 
 /// A toolchain for which Debian's version is too old.
-struct Toolchain {
+pub(super) struct Toolchain {
     tool: Tool,
     version_script: &'static str,
     minimum: (u32, u32),
 }
 
-const GO_TOOLCHAIN: Toolchain = Toolchain { tool: Tool::GO, version_script: "go version", minimum: (1, 26) };
+pub(super) const GO_TOOLCHAIN: Toolchain = Toolchain { tool: Tool::GO, version_script: "go version", minimum: (1, 26) };
 const NODE_TOOLCHAIN: Toolchain =
     Toolchain { tool: Tool::NODE, version_script: "node --version && npm --version", minimum: (20, 19) };
 
@@ -253,7 +253,7 @@ impl Toolchain {
     }
 
     /// Returns a `PATH` that has it, and installs it first if necessary.
-    fn search_path(&self) -> Result<OsString> {
+    pub(super) fn search_path(&self) -> Result<OsString> {
         let system_path = std::env::var_os("PATH").unwrap_or_default();
         if self.is_on_path() {
             return Ok(system_path);

@@ -1,9 +1,10 @@
-//! Installs command-line tools from conda-forge, PyPI or Debian, each into its own directory.
+//! Installs command-line tools from conda-forge, PyPI, Go modules or Debian, each into its own directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::examples::GO_TOOLCHAIN;
 use super::install::{install_dependencies, lock, update_package_lists};
 use super::process::run;
 use super::scratch::{create_dir, write_file};
@@ -25,6 +26,8 @@ enum Source {
     Conda(&'static str),
     /// This version from PyPI.
     PyPi(&'static str),
+    /// This version of a Go package, which is compiled.
+    Go { path: &'static str, version: &'static str },
     /// Debian's package. It is only unpacked, because installing it would start a service on all interfaces.
     Debian,
 }
@@ -67,6 +70,11 @@ impl Tool {
         Self { program: "python", also: &["mypy==2.5.0"], ..Self::new(Source::PyPi("1.4.2"), "standardwebhooks") };
     /// The RabbitMQ server. Erlang and the other programs are in the same directory.
     pub const RABBITMQ: Self = Self::new(Source::Conda("4.2.5"), "rabbitmq-server");
+    /// The NATS server. Debian's is too old for atomic batches.
+    pub const NATS_SERVER: Self =
+        Self::new(Source::Go { path: "github.com/nats-io/nats-server/v2", version: "2.15.3" }, "nats-server");
+    /// The command-line client of NATS, with its load tool.
+    pub const NATS: Self = Self::new(Source::Go { path: "github.com/nats-io/natscli/nats", version: "0.5.0" }, "nats");
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
     pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };
@@ -86,15 +94,18 @@ impl Tool {
 
     pub(crate) fn path(self) -> Result<PathBuf> {
         let (version, programs) = match self.source {
-            Source::Conda(version) | Source::PyPi(version) => (version, "bin"),
+            Source::Conda(version) | Source::PyPi(version) | Source::Go { version, .. } => (version, "bin"),
             Source::Debian => ("debian", "usr/bin"),
         };
         let root = services_folder().join(format!("{}-{version}", self.package));
         // Written last, so that an interrupted installation is repeated.
         let marker = root.join("installed");
         if !marker.exists() {
-            if matches!(self.source, Source::PyPi(_)) {
-                install_dependencies(&[Need::Python])?;
+            // These take the lock themselves.
+            match self.source {
+                Source::PyPi(_) => install_dependencies(&[Need::Python])?,
+                Source::Go { .. } => drop(GO_TOOLCHAIN.search_path()?),
+                Source::Conda(_) | Source::Debian => {}
             }
             let _lock = lock()?;
             // Another test may have installed it while this one waited for the lock.
@@ -118,6 +129,12 @@ impl Tool {
                 call("python3", |python| python.args(["-m", "venv"]).arg(root))?;
                 let install = ["install", "--quiet", &format!("{package}=={version}")];
                 call(root.join("bin/pip"), |pip| pip.args(install).args(self.also))
+            }
+            Source::Go { path, version } => {
+                let mut go = Command::new("go");
+                go.env("PATH", GO_TOOLCHAIN.search_path()?).env("GOTOOLCHAIN", "local").env("GOBIN", root.join("bin"));
+                go.args(["install", &format!("{path}@v{version}")]);
+                run(go, &format!("go install {path}")).map(drop)
             }
             Source::Debian => {
                 let downloads = Scratch::new("download")?;

@@ -44,7 +44,6 @@ pub(crate) struct Reconcile {
 }
 
 impl Settings {
-    #[cfg(feature = "kafka")]
     pub(crate) fn reconcile(&self) -> &Reconcile {
         &self.reconcile
     }

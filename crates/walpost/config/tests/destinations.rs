@@ -32,7 +32,7 @@ fn each_mistake_gives_one_error_at_its_key() {
         (webhook("headers.te = 'x'"), "sink.webhook.headers.te", "choose another"),
         (webhook("[checkpoint]\nstore = 'kafka'"), "checkpoint.store", "the sink is \"webhook\""),
         (webhook("[dead_letter]\nstore = 'kafka'"), "dead_letter.store", "the sink is \"webhook\""),
-        (webhook("[reconcile]\ninterval_ms = '1h'"), "reconcile.interval_ms", "not Kafka"),
+        (webhook("[reconcile]\ninterval_ms = '1h'"), "reconcile.interval_ms", "cannot read events back"),
     ] {
         let errors = parse_fake(&text).unwrap_err();
         assert!(matches!(&errors[..], [error] if error.key == key && error.reason.contains(reason)), "{errors:?}");

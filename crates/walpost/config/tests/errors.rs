@@ -432,7 +432,7 @@ fn rejects_unusable_filters_retry_limits_and_schedules() {
         ("wal", "[retry]\nrow_max_attempts = 0", "row_max_attempts: [config_out_of_range]"),
         ("wal", "[retry]\nroute_timeout_ms = 1\n[dead_letter]\non_closed_route = 'hold'", "retries forever"),
         ("poll", "[retry]\nroute_max_attempts = 3", "poll.max_attempts"),
-        ("wal", "[reconcile]\ninterval_ms = 5000", "the sink is not Kafka"),
+        ("wal", "[reconcile]\ninterval_ms = 5000", "cannot read events back"),
         ("wal", "[reconcile]\ninterval_ms = 5000\nwindow_ms = 5000", "never be compared"),
         ("wal", "[reconcile]\nignore = ['missing']", "cannot be ignored"),
     ] {

@@ -68,8 +68,9 @@ impl Conversion<'_> {
 
 fn reconcile_obstacle(file: &raw::File) -> Option<&'static str> {
     let is_polling = file.source.mode.value == raw::poll::Mode::Poll;
-    if file.sink.r#type.value != Some(SinkType::Kafka) {
-        Some("the sink is not Kafka")
+    let can_read = |sink: SinkType| sink == SinkType::Kafka || sink.kind().is_some_and(|kind| kind.has_reader);
+    if !file.sink.r#type.value.is_some_and(can_read) {
+        Some("walpost cannot read events back from this sink")
     } else if is_polling && file.poll.after_publish.value == raw::poll::AfterPublish::Delete {
         Some("the relay deletes each published row")
     } else if file.outboxes.iter().all(|outbox| outbox.message_prefix.is_set()) {

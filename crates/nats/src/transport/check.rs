@@ -1,0 +1,83 @@
+//! Finds the subjects without a stream, and the streams that lose acknowledged messages.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use walpost_core::diagnostics::finding::Finding;
+use walpost_sink::{ErrorKind, SendError, closed_route, unsafe_setting, untested};
+
+use super::JetStream;
+use super::message::is_subject;
+use super::options::TLS;
+use super::session::Session;
+
+pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result<Vec<Finding>, SendError> {
+    let mut findings = Vec::from_iter(jetstream.options.servers.exposure(TLS));
+    let note = match topics {
+        [] => "no topic is known yet, so no stream was checked",
+        _ => "only an event can test the permission to publish",
+    };
+    findings.push(untested("sink.nats", note, ""));
+    match check_streams(&jetstream.session, topics, &mut findings).await {
+        Err(error) if error.kind == ErrorKind::RouteClosed => {
+            let remedy = "allow it to publish to $JS.API.STREAM.NAMES and $JS.API.STREAM.INFO.*";
+            findings.push(unsafe_setting("sink.nats", "the user may not check the streams", remedy));
+        }
+        outcome => outcome?,
+    }
+    Ok(findings)
+}
+
+async fn check_streams(session: &Session, topics: &[String], findings: &mut Vec<Finding>) -> Result<(), SendError> {
+    if session.stream_of(">").await?.is_none() && topics.is_empty() {
+        findings.push(closed_route("sink.nats", "the account has no stream", "create one for the outbox's topics"));
+    }
+    let mut streams = BTreeSet::new();
+    for topic in topics.iter().filter(|topic| is_subject(topic)) {
+        let stream = session.stream_of(topic).await?;
+        if stream.is_none() {
+            let remedy = "create a stream for it, or add the subject to one";
+            findings.push(closed_route(&format!("subject {topic}"), "no stream has it", remedy));
+        }
+        streams.extend(stream);
+    }
+    for name in streams {
+        let subject = format!("stream {name}");
+        let config = &session.api(&format!("STREAM.INFO.{name}"), &json!({})).await?["config"];
+        if config["no_ack"] == true || config["sealed"] == true {
+            findings.push(closed_route(
+                &subject,
+                "it acknowledges no message",
+                "use a stream without no_ack or sealed",
+            ));
+        }
+        findings.extend(risks(config).into_iter().map(|(warning, remedy)| unsafe_setting(&subject, warning, remedy)));
+    }
+    Ok(())
+}
+
+/// Returns how a stream can lose acknowledged messages, with the remedy.
+fn risks(config: &Value) -> Vec<(&'static str, &'static str)> {
+    let is_limited = |name: &str| config[name].as_i64() > Some(0);
+    let mut risks = Vec::new();
+    if config["storage"] == "memory" {
+        risks.push(("it keeps its events only in memory", "use file storage"));
+    }
+    if config["num_replicas"].as_i64() < Some(2) {
+        let warning = "it has one replica, which by default acknowledges an event before it is on disk";
+        risks.push((warning, "use three replicas, or set the server's sync_interval to always"));
+    }
+    if config["persist_mode"] == "async" {
+        risks.push(("it acknowledges an event before writing it", "use the default persist_mode"));
+    }
+    if config["retention"] == "interest" {
+        risks.push(("it discards an event that no consumer matches", "use the retention limits or workqueue"));
+    }
+    if (is_limited("max_msgs") || is_limited("max_bytes")) && config["discard"] != "new" {
+        risks.push(("it drops its oldest events when it is full, even unread ones", "set discard to new"));
+    }
+    if is_limited("max_msgs_per_subject") && config["discard_new_per_subject"] != true {
+        risks.push(("it keeps only the newest events of each topic", "remove max_msgs_per_subject"));
+    }
+    risks
+}

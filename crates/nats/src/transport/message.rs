@@ -1,0 +1,77 @@
+//! Turns a record into a message, and back.
+
+use async_nats::header::NATS_MESSAGE_ID;
+use async_nats::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use percent_encoding::percent_decode_str;
+use walpost_sink::{KEY_HEADER, Message, SendError, Stored, TOMBSTONE_HEADER, percent_encoded};
+
+#[derive(Default)]
+pub(super) struct Outgoing {
+    pub(super) headers: HeaderMap,
+    pub(super) payload: Bytes,
+}
+
+impl Outgoing {
+    pub(super) fn new(message: &Message) -> Result<Self, SendError> {
+        let record = &*message.record;
+        if !is_subject(&record.topic) {
+            return Err(SendError::unfit("a subject cannot start or end with a dot, or have two in a row"));
+        }
+        let mut headers = HeaderMap::new();
+        for (name, value) in message.distinct_headers()? {
+            let (name, value) = header(name, value).map_err(|problem| SendError::unfit_header(name, problem))?;
+            headers.insert(name, value);
+        }
+        headers.insert(NATS_MESSAGE_ID, message.deduplication_id());
+        if let Some(key) = &record.key {
+            headers.insert(KEY_HEADER, percent_encoded(key));
+        }
+        if record.value.is_none() {
+            headers.insert(TOMBSTONE_HEADER, "true");
+        }
+        Ok(Self { headers, payload: record.value.clone().unwrap_or_default() })
+    }
+}
+
+/// The router already excludes wildcards, spaces and the `$` of the system's subjects.
+pub(super) fn is_subject(topic: &str) -> bool {
+    !topic.split('.').any(str::is_empty)
+}
+
+fn header(name: &str, value: &[u8]) -> Result<(HeaderName, HeaderValue), &'static str> {
+    if is_for_server(name) {
+        return Err("is reserved for the server");
+    }
+    // The record follows CloudEvents' Kafka binding.
+    let (name, value) = match name.strip_prefix("ce_") {
+        Some(attribute) => (format!("ce-{attribute}").parse().ok(), percent_encoded(value).parse()),
+        None => {
+            let text = str::from_utf8(value).map_err(|_| "is not UTF-8")?;
+            (name.parse().ok().filter(|_| !name.is_empty()), text.parse())
+        }
+    };
+    Ok((name.ok_or("has a name that NATS does not allow")?, value.map_err(|_| "has a line break")?))
+}
+
+/// With such a header, a row could purge its stream, or expire early.
+fn is_for_server(name: &str) -> bool {
+    name.get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case("nats-"))
+}
+
+pub(super) fn restore(message: &async_nats::Message) -> Stored {
+    let mut stored = Stored { value: Some(message.payload.clone()), ..Stored::default() };
+    for (name, values) in message.headers.iter().flat_map(HeaderMap::iter) {
+        let name: &str = name.as_ref();
+        let value = values.last().map_or("", HeaderValue::as_str);
+        let decoded = || percent_decode_str(value).collect::<Bytes>();
+        match (name, name.strip_prefix("ce-")) {
+            (KEY_HEADER, _) => stored.key = Some(decoded()),
+            (TOMBSTONE_HEADER, _) => stored.value = None,
+            (_, Some(attribute)) => stored.headers.push((format!("ce_{attribute}"), decoded())),
+            _ if is_for_server(name) => {}
+            _ => stored.headers.push((name.to_owned(), value.to_owned().into())),
+        }
+    }
+    stored
+}

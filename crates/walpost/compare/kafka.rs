@@ -1,0 +1,49 @@
+//! The parts of a comparison that only Kafka needs.
+
+use walpost_core::diagnostics::failure::chain;
+use walpost_kafka::{Consumed, ReadError, TopicReader};
+
+use super::{Fingerprint, Header, ID_HEADER, comparable, hash, hashes, header, identity};
+use crate::config::settings::{Settings, Sink};
+use crate::exit::{CommandError, Exit};
+
+impl Fingerprint {
+    /// Summarizes a record of a relay that writes the ID to `id_header`.
+    pub(crate) fn found_by(topic: &str, record: &Consumed<'_>, id_header: &str) -> Self {
+        let id = header(&record.headers, id_header).map(|(_, value)| value);
+        Self {
+            // A record without the header matches no event.
+            identity: if id.is_some() {
+                identity((topic, id))
+            } else {
+                identity((topic, record.partition, record.offset))
+            },
+            hashes: hashes(record.key, record.value, &record.headers),
+            timestamp_ms: record.is_create_time.then_some(record.timestamp_ms),
+            partition: Some(record.partition),
+        }
+    }
+}
+
+/// Returns the hash that a record's headers would have without `id`.
+pub(crate) fn hash_without_id(headers: &[Header<'_>]) -> u64 {
+    let mut headers = comparable(headers);
+    headers.retain(|(name, _)| *name != ID_HEADER);
+    hash(headers)
+}
+
+/// Returns a reader for the sink's topics.
+pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
+    let Sink::Kafka(kafka) = settings.sink() else {
+        let message = "[config_conflict] there are no topics to compare with: sink.type is not \"kafka\"";
+        return Err(CommandError::with_message(Exit::Configuration, message));
+    };
+    TopicReader::new(kafka).map_err(|error| read_error(&error))
+}
+
+pub(crate) fn read_error(error: &ReadError) -> CommandError {
+    let hint =
+        if matches!(error, ReadError::Forbidden { .. }) { "; grant it Describe and Read on the topic" } else { "" };
+    let exit = if error.is_retried() { Exit::Unreachable } else { Exit::SinkRefused };
+    CommandError::with_message(exit, chain(error) + hint)
+}

@@ -1,0 +1,101 @@
+//! What is particular to NATS.
+
+use std::fs;
+
+use serde_json::json;
+use walpost_testkit::destinations::{Nats, Nodes, Server as _};
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{Certificates, Scratch};
+
+use super::{MODES, Shop, TOPIC, contract};
+use crate::rig::LIMIT;
+
+const SECTION: &str = "sink.nats";
+
+fn shop_and_server(users: &str, settings: &str) -> (Shop, Nats) {
+    let server = Nats::start(Nodes::One, users, settings).unwrap();
+    (Shop::open("wal", &server, server.port()), server)
+}
+
+#[test]
+fn busy_key_goes_in_batches_where_allowed_and_a_crash_stores_nothing_twice() {
+    for is_atomic in [true, false] {
+        let (mut shop, server) = shop_and_server("", "");
+        server.create_stream(TOPIC, json!({"allow_atomic": is_atomic})).unwrap();
+        let records = shop.publish_twice(&server, 600);
+        assert_eq!(records.iter().any(|record| record.header("Nats-Batch-Id").is_some()), is_atomic);
+    }
+}
+
+#[test]
+fn bad_rows_and_a_denied_subject_become_dead_letters() {
+    let user = "{user: limited, password: p, permissions: {publish: {allow: [outbox.event.order]}}}";
+    let (mut shop, server) = shop_and_server(user, "max_payload: 100000");
+    shop.set(SECTION, "url", &format!("'nats://limited:p@127.0.0.1:{}'", server.port()));
+    shop.set("dead_letter", "on_closed_route", "'dead_letter'");
+    shop.call("check").assert_said(0, &["may not check the streams"]);
+    shop.rig.sql("SELECT walpost.enqueue(unnest('{Order,a..b}'::text[]), 'k', 'E', '1')");
+    shop.write(30, "1");
+    shop.write_with_headers("'1'", r#"'{"nats-rollup": "all"}'"#);
+    shop.write_with_headers("'break'", r#"'{"h": "a\r\nNats-Rollup: all"}'"#);
+    shop.write_with_headers("'name'", r#"'{"a: b": "c"}'"#);
+    shop.write_with_headers("'long'", "jsonb_build_object('h', repeat('v', 70000))");
+    shop.write_with_headers("'longer'", "jsonb_build_object('h', repeat('v', 100000))");
+    shop.write(30, "n % 2");
+    shop.catch_up().assert_success();
+    shop.expect(&server, 45);
+    for reason in ["may not publish", "two in a row", "nats-rollup", "line break", "has a name", "64k", "max_payload"] {
+        assert!(shop.has_dead_letter(reason), "{reason}");
+    }
+}
+
+#[test]
+fn check_and_run_report_streams_that_lose_events_and_a_full_one_only_delays() {
+    let (mut shop, server) = shop_and_server("", "");
+    server.create_stream(TOPIC, json!({"max_msgs": 20, "discard": "new", "allow_atomic": true})).unwrap();
+    shop.write(30, "1");
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_failed] … maximum messages", LIMIT).unwrap();
+    shop.expect(&server, 20);
+    server.manage("PURGE", TOPIC, &json!({})).unwrap();
+    shop.expect(&server, 30);
+
+    shop.rig.sql("SELECT walpost.enqueue('lossy', 'k', 'E', '1')");
+    assert!(shop.call("check").output.says("error: … outbox.event.lossy: no stream"));
+    let lossy = json!({"storage": "memory", "retention": "interest", "max_msgs": 5, "max_msgs_per_subject": 1});
+    server.create_stream("outbox.event.lossy", lossy).unwrap();
+    shop.call("check").assert_said(0, &["in memory", "one replica", "no consumer", "drops its oldest", "the newest"]);
+    relay.wait_for_log("no consumer matches", LIMIT).unwrap();
+    shop.call("reconcile --since 1h").assert_said(6, &["removes consumed messages"]);
+}
+
+#[test]
+fn logs_in_with_an_nkey_over_mutual_tls_and_stops_at_a_wrong_login() {
+    let dir = Scratch::new("tls").unwrap();
+    let certificates = Certificates::make(dir.path()).unwrap();
+    let dir = dir.path().display();
+    let users = "{nkey: UAD3RMHITD4XWS5SI5SNCM54OOYB5EBFOOEJY6S7UP4LJJ4VVEP3JM2W}, \
+                 {user: deaf, password: p, permissions: {subscribe: {deny: ['>']}}}";
+    let files = format!("ca_file: '{dir}/ca.crt', cert_file: '{dir}/server.crt', key_file: '{dir}/server.key'");
+    let (mut shop, server) = shop_and_server(users, &format!("allow_non_tls: true\ntls {{ {files}, verify: true }}"));
+    shop.write(3, "n");
+    for (start, cause) in [("nats://deaf:x@", "violation"), ("nats://deaf:p@", "_INBOX"), ("tls://", "certificate")] {
+        shop.set(SECTION, "url", &format!("'{start}127.0.0.1:{}'", server.port()));
+        shop.catch_up().assert_said(6, &["destination_denied", cause]);
+    }
+    fs::write(format!("{dir}/seed"), "SUAAV7DXTJ6J5JKPMLK3EGJHPPHXQQC4MYXZYP4JGR2UEWLHIJFARTERTU\r\n").unwrap();
+    shop.set(SECTION, "credentials", &format!("'${{file:{dir}/seed}}'"));
+    shop.use_certificates(SECTION, &certificates);
+    shop.catch_up().assert_success();
+    shop.expect(&server, 3);
+}
+
+#[test]
+#[ignore = "slow: reconciles many times"]
+fn reconciles() {
+    for mode in MODES {
+        let server = Nats::start(Nodes::One, "", "").unwrap();
+        let trim = || drop(server.manage("PURGE", TOPIC, &json!({"keep": 1})).unwrap());
+        contract::reconciles(mode, &server, || server.create_topic(TOPIC).unwrap(), trim);
+    }
+}
