@@ -50,6 +50,7 @@ const PRODUCT: &[&str] = &[
     "crates/sink/src",
     "crates/rabbitmq/src",
     "crates/nats/src",
+    "crates/redis/src",
     "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",

@@ -3,6 +3,7 @@
 mod contract;
 mod nats;
 mod rabbitmq;
+mod redis;
 mod webhook;
 
 use walpost_testkit::consumer::Received;
@@ -24,6 +25,8 @@ struct Shop {
 impl Shop {
     fn open(mode: &str, server: &dyn Server, port: u16) -> Self {
         let mut rig = Rig::empty("destination");
+        let database = rig.value("SELECT current_database()");
+        rig.sql(&format!("ALTER DATABASE {database} SET walpost.max_event_bytes = 2000000"));
         server.create_topic(TOPIC).unwrap();
         rig.configure(|config| {
             let config = config.set("source", "mode", &toml_string(mode)).set("poll", "lease_ms", "3000");

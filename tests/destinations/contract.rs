@@ -40,6 +40,7 @@ macro_rules! contract {
 contract!(webhook);
 contract! { #[ignore = "slow: starts two brokers"] rabbitmq }
 contract! { #[ignore = "slow: waits for several retries"] nats }
+contract! { #[ignore = "slow: waits for several retries"] redis }
 
 fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
     for mode in MODES {

@@ -44,6 +44,8 @@ pub(crate) enum Sink {
     Rabbitmq,
     /// NATS with JetStream. Needs Go or micromamba.
     Nats,
+    /// Redis Streams. Needs micromamba.
+    Redis,
 }
 
 impl Sink {

@@ -4,10 +4,12 @@ mod client;
 mod http;
 mod nats;
 mod rabbitmq;
+mod redis;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::redis::Redis;
 pub use http::{HttpServer, Reply, Request};
 pub use nats::Nats;
 pub use rabbitmq::RabbitMq;
@@ -81,6 +83,7 @@ pub fn start(sink: &str, nodes: Nodes) -> Result<Box<dyn Server>, Error> {
         "webhook" => Ok(Box::new(Webhook::start()?)),
         "rabbitmq" => Ok(Box::new(RabbitMq::start(nodes, "")?)),
         "nats" => Ok(Box::new(Nats::start(nodes, "", "")?)),
+        "redis" => Ok(Box::new(Redis::start(nodes, "")?)),
         other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
     }
 }

@@ -75,6 +75,10 @@ impl Tool {
         Self::new(Source::Go { path: "github.com/nats-io/nats-server/v2", version: "2.15.3" }, "nats-server");
     /// The command-line client of NATS, with its load tool.
     pub const NATS: Self = Self::new(Source::Go { path: "github.com/nats-io/natscli/nats", version: "0.5.0" }, "nats");
+    /// The Redis server. Debian's is too old for `WAITAOF`.
+    pub const REDIS: Self = Self::new(Source::Conda("8.8.0"), "redis-server");
+    /// The load tool of Redis.
+    pub const REDIS_BENCHMARK: Self = Self { program: "redis-benchmark", ..Self::REDIS };
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
     pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };

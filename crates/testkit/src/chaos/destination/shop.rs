@@ -42,6 +42,7 @@ impl Shop {
     ) -> Result<Self, Error> {
         let postgres = postgres.endpoint().clone();
         postgres.psql("postgres", &format!("CREATE DATABASE {mode}"))?;
+        postgres.psql(mode, &format!("ALTER DATABASE {mode} SET walpost.max_event_bytes = 2000000"))?;
         let topic = format!("outbox.event.{mode}");
         server.create_topic(&topic)?;
         // Some freezes are shorter than these timeouts, and some are longer.

@@ -1,0 +1,161 @@
+//! Finds the server that owns each stream, and hands it the entries.
+
+mod check;
+mod classify;
+mod entry;
+mod link;
+mod options;
+mod reader;
+mod writer;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+
+use classify::Failure;
+use futures_util::future::join_all;
+use link::Link;
+use options::Options;
+use redis::{Cmd, FromRedisValue};
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::util::options::OptionError;
+use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Values, lock};
+use writer::Writer;
+
+/// All open messages share one wait for `fsync`.
+const CONCURRENCY: usize = 4000;
+
+const MAX_REDIRECTS: usize = 4;
+const MAX_KNOWN_OWNERS: usize = 100_000;
+
+pub(crate) fn build(values: &Values) -> Result<Arc<dyn Destination>, OptionError> {
+    Ok(Arc::new(Options::new(values)?))
+}
+
+impl Destination for Options {
+    fn address(&self) -> String {
+        format!("{} (stream \"{}\")", self.servers.address(), self.stream)
+    }
+
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
+    }
+
+    fn validate(&self, message: &Message) -> Result<(), SendError> {
+        entry::validate(message)
+    }
+
+    fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
+        Box::pin(async move {
+            let first = Arc::new(Writer::start(find_primary(&self).await?).await?);
+            let writers = HashMap::from([(first.link.node.clone(), Ok(Arc::clone(&first)))]);
+            let streams = Streams { options: self, first, writers: writers.into(), owners: Mutex::default() };
+            Ok(Arc::new(streams) as Arc<dyn Connection>)
+        })
+    }
+}
+
+/// Returns the only primary among the URLs, or any node of a cluster.
+async fn find_primary(options: &Arc<Options>) -> Result<Link, SendError> {
+    let mut primaries = Vec::new();
+    let mut error = SendError::new(ErrorKind::Unreachable, "sink.redis.url has only replicas").hint("add the primary");
+    for opened in join_all(options.servers.nodes.iter().map(|node| Link::open(options, node))).await {
+        match opened {
+            Ok(link) if link.is_cluster => return Ok(link),
+            Ok(link) => primaries.extend(link.is_primary.then_some(link)),
+            Err(_) if error.kind == ErrorKind::Denied => {}
+            Err(latest) => error = latest,
+        }
+    }
+    if let [one, other, ..] = &primaries[..] {
+        // One of them will lose its data when it becomes a replica.
+        let what = format!("both {} and {} are primaries", one.node, other.node);
+        return Err(SendError::new(ErrorKind::Unreachable, what).hint("finish the failover, or list only one of them"));
+    }
+    primaries.pop().ok_or(error)
+}
+
+struct Streams {
+    options: Arc<Options>,
+    first: Arc<Writer>,
+    /// A failure to connect is kept, because the sink then replaces all connections.
+    writers: tokio::sync::Mutex<HashMap<Node, Result<Arc<Writer>, SendError>>>,
+    /// The topics that a cluster has redirected.
+    owners: Mutex<HashMap<String, Arc<Writer>>>,
+}
+
+impl Streams {
+    fn owner(&self, topic: &str) -> Arc<Writer> {
+        Arc::clone(lock(&self.owners).get(topic).unwrap_or(&self.first))
+    }
+
+    /// Runs an operation on the owner of a topic's stream.
+    async fn at_owner<T, F>(&self, topic: &str, operation: impl Fn(Arc<Writer>) -> F) -> Result<T, SendError>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        for _ in 0..MAX_REDIRECTS {
+            match operation(self.owner(topic)).await {
+                Ok(value) => return Ok(value),
+                Err(Failure::Final(error)) => return Err(error),
+                Err(Failure::Moved(node)) => Box::pin(self.redirect(topic, node)).await?,
+            }
+        }
+        Err(SendError::new(ErrorKind::Temporary, format!("the cluster's nodes disagree on the owner of {topic}")))
+    }
+
+    async fn redirect(&self, topic: &str, node: Node) -> Result<(), SendError> {
+        let mut writers = self.writers.lock().await;
+        if !writers.contains_key(&node) {
+            let writer = async { Writer::start(Link::open(&self.options, &node).await?).await }.await;
+            let writer = writer.map(Arc::new).map_err(|error| SendError { kind: ErrorKind::Unreachable, ..error });
+            writers.insert(node.clone(), writer);
+        }
+        let mut owners = lock(&self.owners);
+        if owners.len() >= MAX_KNOWN_OWNERS {
+            owners.clear();
+        }
+        owners.insert(topic.to_owned(), writers[&node].clone()?);
+        Ok(())
+    }
+
+    async fn query<T: FromRedisValue>(&self, topic: &str, command: &Cmd) -> Result<T, SendError> {
+        self.at_owner(topic, |writer| async move { writer.link.query(command).await }).await
+    }
+
+    /// Returns the type of a topic's key, such as `stream` or `none`.
+    async fn key_type(&self, topic: &str) -> Result<String, SendError> {
+        self.query(topic, redis::cmd("TYPE").arg(self.options.stream.for_topic(topic))).await
+    }
+}
+
+impl Connection for Streams {
+    fn send(self: Arc<Self>, message: Message) -> Pending<()> {
+        Box::pin(async { self.send_run(message, Vec::new()).await.map(drop) })
+    }
+
+    fn max_run(&self, _: &str) -> usize {
+        writer::SCRIPT_ENTRIES
+    }
+
+    fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
+        Box::pin(async move {
+            entry::validate(&first)?;
+            let later = later.into_iter().take_while(|message| entry::validate(message).is_ok());
+            let run: Arc<[Message]> = std::iter::once(first).chain(later).collect();
+            self.at_owner(&run[0].record.topic, |writer| writer.append(Arc::clone(&run))).await?;
+            Ok(run.len() - 1)
+        })
+    }
+
+    fn probe(self: Arc<Self>) -> Pending<()> {
+        Box::pin(async move { self.first.link.probe().await })
+    }
+
+    fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async move { check::findings(&self, &topics).await })
+    }
+
+    fn reader(self: Arc<Self>) -> Option<Arc<dyn Reader>> {
+        Some(self)
+    }
+}

@@ -1,0 +1,27 @@
+#!lua
+-- Appends entries to one stream. Unlike a pipeline, a script stops at its first error, which keeps their order.
+--
+-- ARGV has the producer's name. Then, for each entry, it has the number of its names and values, its deduplication ID
+-- or an empty string, and those names and values.
+local stream = KEYS[1]
+local producer = ARGV[1]
+local length = redis.call('XLEN', stream)
+local position = 2
+while ARGV[position] do
+  local id = ARGV[position + 1]
+  local first = position + 2
+  position = first + ARGV[position]
+  if id == '' then
+    redis.call('XADD', stream, '*', unpack(ARGV, first, position - 1))
+  else
+    redis.call('XADD', stream, 'IDMP', producer, id, '*', unpack(ARGV, first, position - 1))
+  end
+end
+
+-- If all entries were duplicates, their originals may not be durable yet. WAIT and WAITAOF cover them only after a
+-- write on this connection, so this one sets the stream's last ID to the value that it already has.
+if redis.call('XLEN', stream) == length then
+  redis.setresp(3)
+  redis.call('XSETID', stream, redis.call('XINFO', 'STREAM', stream).map['last-generated-id'])
+end
+return 1

@@ -1,0 +1,37 @@
+//! Validates `[sink.redis]`.
+
+use std::time::Duration;
+
+use walpost_core::util::options::OptionError;
+use walpost_sink::{Scheme, Servers, Template, Values};
+
+const REDIS: Scheme = Scheme { name: "redis", port: 6379 };
+pub(super) const REDISS: Scheme = Scheme { name: "rediss", port: 6379 };
+
+pub(super) struct Options {
+    pub(super) servers: Servers,
+    pub(super) database: u32,
+    pub(super) stream: Template,
+    pub(super) replicas: u64,
+    pub(super) needs_fsync: bool,
+    pub(super) timeout: Duration,
+}
+
+impl Options {
+    pub(super) fn new(values: &Values) -> Result<Self, OptionError> {
+        let servers = Servers::parse(values, REDIS, REDISS)?;
+        let database = servers.path.as_deref().unwrap_or("0").parse();
+        let stream = values.text("stream").unwrap_or("{topic}");
+        if stream.is_empty() || stream.contains(char::is_control) {
+            return Err(OptionError::new("stream", "write a name without control characters"));
+        }
+        Ok(Self {
+            database: database.map_err(|_| OptionError::new("url", "its path must be the number of a database"))?,
+            stream: Template::parse("stream", stream, &["{topic}"])?,
+            replicas: values.number("replicas"),
+            needs_fsync: values.text("fsync") != Some("false"),
+            timeout: Duration::from_millis(values.number("timeout_ms")),
+            servers,
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! Appends all waiting entries of one server in one round trip, and waits until they are durable.
+
+use std::sync::Arc;
+
+use redis::{Cmd, Value};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use walpost_sink::{ErrorKind, Message, SendError};
+
+use super::classify::{Failure, lost, reply};
+use super::entry;
+use super::link::Link;
+use super::options::Options;
+
+const SCRIPT: &str = include_str!("append.lua");
+
+/// A script blocks the server, so only a single run may exceed these.
+pub(super) const SCRIPT_ENTRIES: usize = 500;
+const SCRIPT_BYTES: usize = 256 << 10;
+
+/// A round trip ends with the run that reaches this size.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The lowest value of `proto-max-bulk-len`, and its default.
+const MIN_VALUE_LIMIT: usize = 1 << 20;
+const DEFAULT_VALUE_LIMIT: usize = 512 << 20;
+
+pub(super) struct Writer {
+    pub(super) link: Arc<Link>,
+    /// The sink's concurrency bounds it.
+    queue: mpsc::UnboundedSender<Job>,
+    _task: JoinSet<()>,
+}
+
+struct Job {
+    run: Arc<[Message]>,
+    bytes: usize,
+    outcome: oneshot::Sender<Result<(), Failure>>,
+}
+
+impl Writer {
+    /// Fails if no write could become durable, so that retries do not fill the streams with duplicates.
+    pub(super) async fn start(link: Link) -> Result<Self, SendError> {
+        if let Some(wait) = wait_command(&link.options, 1).filter(|_| link.is_primary) {
+            require_replicas(&link, copies(&link, link.query(&wait).await?)?)?;
+        }
+        let link = Arc::new(link);
+        let (queue, jobs) = mpsc::unbounded_channel();
+        Ok(Self { _task: JoinSet::from_iter([write_all(Arc::clone(&link), jobs)]), link, queue })
+    }
+
+    pub(super) async fn append(self: Arc<Self>, run: Arc<[Message]>) -> Result<(), Failure> {
+        let bytes = run.iter().map(|message| message.record.weight()).sum();
+        // A run of this size has only one message.
+        if bytes > MIN_VALUE_LIMIT {
+            Box::pin(self.check_size(bytes)).await?;
+        }
+        let (outcome, receiver) = oneshot::channel();
+        // If this fails, so does the receiver.
+        let _ = self.queue.send(Job { run, bytes, outcome });
+        receiver.await.map_err(|_| lost(&self.link.node, &"it was closed"))?
+    }
+
+    /// The server would close the connection, which looks like an outage.
+    async fn check_size(&self, bytes: usize) -> Result<(), SendError> {
+        for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+            let limit = self.link.setting(name).await.and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_VALUE_LIMIT);
+            if bytes > limit {
+                let what = format!("the record has about {bytes} bytes, but Redis takes {limit}");
+                return Err(SendError::new(ErrorKind::Rejected, what).hint(format!("raise its {name}")));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Job {
+    fn topic(&self) -> &str {
+        &self.run[0].record.topic
+    }
+}
+
+async fn write_all(link: Arc<Link>, mut queue: mpsc::UnboundedReceiver<Job>) {
+    let mut broken: Option<SendError> = None;
+    while let Some(first) = queue.recv().await {
+        let scripts = into_scripts(take_batch(first, &mut queue));
+        let written = match &broken {
+            Some(error) => Err(error.clone()),
+            None => write(&link, &scripts).await,
+        };
+        let outcomes = written.unwrap_or_else(|error| vec![Err(broken.insert(error).clone().into()); scripts.len()]);
+        for (jobs, outcome) in scripts.into_iter().zip(outcomes) {
+            for job in jobs {
+                // This fails only if the job was abandoned.
+                let _ = job.outcome.send(outcome.clone());
+            }
+        }
+    }
+}
+
+fn take_batch(first: Job, queue: &mut mpsc::UnboundedReceiver<Job>) -> Vec<Job> {
+    let mut bytes = first.bytes;
+    let mut jobs = vec![first];
+    while bytes < BATCH_BYTES
+        && let Ok(job) = queue.try_recv()
+    {
+        bytes += job.bytes;
+        jobs.push(job);
+    }
+    jobs.retain(|job| !job.outcome.is_closed());
+    jobs
+}
+
+/// Divides the jobs into scripts, each for one topic.
+fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
+    jobs.sort_by(|one, other| one.topic().cmp(other.topic()));
+    let mut scripts: Vec<Vec<Job>> = Vec::new();
+    let mut entries = 0;
+    let mut bytes = 0;
+    for job in jobs {
+        entries += job.run.len();
+        bytes += job.bytes;
+        let fits = entries <= SCRIPT_ENTRIES && bytes <= SCRIPT_BYTES;
+        if let Some(script) = scripts.last_mut().filter(|script| fits && script[0].topic() == job.topic()) {
+            script.push(job);
+        } else {
+            entries = job.run.len();
+            bytes = job.bytes;
+            scripts.push(vec![job]);
+        }
+    }
+    scripts
+}
+
+/// Returns the outcome of each script. After an error, the connection must be replaced.
+async fn write(link: &Link, scripts: &[Vec<Job>]) -> Result<Vec<Result<(), Failure>>, SendError> {
+    if scripts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let options = &*link.options;
+    let mut commands = redis::pipe();
+    for jobs in scripts {
+        let mut script = redis::cmd("EVAL");
+        script.arg(SCRIPT).arg(1).arg(options.stream.for_topic(jobs[0].topic())).arg(&*jobs[0].run[0].relay);
+        for message in jobs.iter().flat_map(|job| &*job.run) {
+            entry::write(message, link.deduplicates, &mut script);
+        }
+        commands.add_command(script);
+    }
+    if let Some(wait) = wait_command(options, options.timeout.as_millis()) {
+        commands.add_command(wait);
+    }
+    let mut replies = link.exchange(&commands).await?.into_iter();
+    let outcomes: Vec<_> = scripts.iter().zip(&mut replies).map(|(jobs, value)| outcome(link, jobs, value)).collect();
+    if let Some(waited) = replies.next().filter(|_| outcomes.iter().any(Result::is_ok)) {
+        require_durable(link, waited).map_err(|error| SendError { kind: ErrorKind::Unreachable, ..error })?;
+    }
+    Ok(outcomes)
+}
+
+fn outcome(link: &Link, jobs: &[Job], value: Value) -> Result<(), Failure> {
+    let mut outcome = reply(&link.node, value);
+    if let Err(Failure::Final(SendError { message, .. })) = &mut outcome {
+        message.what = format!("cannot append to {}: {}", link.options.stream.for_topic(jobs[0].topic()), message.what);
+    }
+    outcome
+}
+
+/// Where the writes of a connection have arrived. A wait that times out is no error, and only reports too few copies.
+#[derive(Clone, Copy)]
+struct Copies {
+    is_on_primary: bool,
+    replicas: u64,
+}
+
+fn wait_command(options: &Options, timeout_ms: u128) -> Option<Cmd> {
+    let mut wait = match options.replicas {
+        _ if options.needs_fsync => redis::cmd("WAITAOF").arg(1).clone(),
+        0 => return None,
+        _ => redis::cmd("WAIT"),
+    };
+    wait.arg(options.replicas).arg(timeout_ms.to_string());
+    Some(wait)
+}
+
+fn copies(link: &Link, waited: Value) -> Result<Copies, SendError> {
+    if !link.options.needs_fsync {
+        return Ok(Copies { is_on_primary: true, replicas: reply(&link.node, waited)? });
+    }
+    let (is_on_primary, replicas) = reply(&link.node, waited)?;
+    Ok(Copies { is_on_primary, replicas })
+}
+
+fn require_durable(link: &Link, waited: Value) -> Result<(), SendError> {
+    let copies = copies(link, waited)?;
+    if !copies.is_on_primary {
+        let what = format!("{} did not sync its append-only file in time", link.node);
+        return Err(SendError::new(ErrorKind::Unreachable, what).hint("check its disk, and set appendfsync to always"));
+    }
+    require_replicas(link, copies)
+}
+
+fn require_replicas(link: &Link, Copies { replicas, .. }: Copies) -> Result<(), SendError> {
+    let needed = link.options.replicas;
+    if replicas >= needed {
+        return Ok(());
+    }
+    let what = format!("{replicas} replicas of {} acknowledge writes, but sink.redis.replicas is {needed}", link.node);
+    Err(SendError::new(ErrorKind::Unreachable, what).hint("check that they are connected, and have appendonly yes"))
+}

@@ -1,0 +1,149 @@
+//! What is particular to Redis.
+
+use std::fs;
+
+use walpost_testkit::destinations::{Nodes, Redis, Server as _};
+use walpost_testkit::proxy::Proxy;
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{Certificates, Scratch};
+
+use super::{MODES, Shop, TOPIC, contract};
+use crate::rig::{LIMIT, eventually};
+
+const SECTION: &str = "sink.redis";
+
+fn shop_and_server(settings: &str) -> (Shop, Redis) {
+    let server = Redis::start(Nodes::One, settings).unwrap();
+    (Shop::open("wal", &server, server.port()), server)
+}
+
+fn setting(server: &Redis, name: &str) -> String {
+    server.query::<Vec<String>>(0, &format!("CONFIG GET {name}")).unwrap().remove(1)
+}
+
+fn shows(server: &Redis, command: &str, text: &str) -> bool {
+    server.query::<String>(0, command).unwrap().contains(text)
+}
+
+#[test]
+fn crash_stores_nothing_twice() {
+    let (mut shop, server) = shop_and_server("stream-idmp-maxsize 10000\nstream-idmp-duration 3600");
+    shop.publish_twice(&server, 1200);
+}
+
+#[test]
+fn duplicate_of_an_entry_that_the_replica_lacks_does_not_count_as_delivered() {
+    let mut server = Redis::start(Nodes::Replicated, "").unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    shop.rig.configure(|config| server.configure(config, &server.ports()).set(SECTION, "timeout_ms", "1500"));
+    let replication = Proxy::to_port(server.port()).unwrap();
+    server.query::<()>(1, &format!("REPLICAOF 127.0.0.1 {}", replication.port())).unwrap();
+    shop.write(1, "1");
+    shop.catch_up().assert_success();
+
+    replication.stall();
+    shop.write(5, "1");
+    let relay = shop.rig.start();
+    relay.wait_for_log("0 replicas", LIMIT).unwrap();
+    eventually("a retry", || shows(&server, "INFO commandstats", "xsetid"));
+    server.kill().unwrap();
+    server.start_again().unwrap();
+    shop.expect(&server, 6);
+}
+
+#[test]
+fn check_and_run_report_settings_that_lose_events_and_full_memory_only_delays() {
+    let (mut shop, server) = shop_and_server("appendonly no");
+    shop.write(10, "n % 2");
+    shop.catch_up().assert_said(6, &["appendonly yes"]);
+    assert!(server.take(TOPIC).unwrap().is_empty());
+
+    shop.set(SECTION, "fsync", "false");
+    server.run(&format!("SET {TOPIC} text")).unwrap();
+    assert!(shop.call("check").output.says("error: … that key is a string"));
+    shop.rig.start().wait_for_log("[destination_route_closed] … WRONGTYPE", LIMIT).unwrap();
+    server.run(&format!("DEL {TOPIC}")).unwrap();
+
+    server.run("CONFIG SET maxmemory 1").unwrap();
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_failed] … OOM", LIMIT).unwrap();
+    server.run("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru").unwrap();
+    shop.expect(&server, 10);
+    relay.wait_for_log("evicts whole streams", LIMIT).unwrap();
+    server.run(&format!("EXPIRE {TOPIC} 1000")).unwrap();
+    shop.call("check").assert_said(0, &["a restart of Redis can lose", "evicts", "it expires"]);
+
+    let other = Redis::start(Nodes::One, "").unwrap();
+    shop.rig.configure(|config| server.configure(config, &[other.port(), server.port()]));
+    shop.set(SECTION, "fsync", "false");
+    assert!(shop.call("check").output.says("error: … are primaries"));
+    other.run(&format!("REPLICAOF 127.0.0.1 {}", server.port())).unwrap();
+    shop.call("check").assert_said(0, &["a failover to its replica can lose"]);
+}
+
+#[test]
+#[ignore = "slow: forms a cluster"]
+fn follows_a_stream_to_another_node_of_a_cluster() {
+    let cluster = "cluster-enabled yes\ncluster-port FREE_PORT";
+    let (mut shop, first) = shop_and_server(cluster);
+    let second = Redis::start(Nodes::One, cluster).unwrap();
+    second.create_topic(TOPIC).unwrap();
+    second.run("CLUSTER ADDSLOTSRANGE 0 16383").unwrap();
+    first.run(&format!("CLUSTER MEET 127.0.0.1 {} {}", second.port(), setting(&second, "cluster-port"))).unwrap();
+    eventually("the cluster", || shows(&first, "CLUSTER INFO", "cluster_state:ok"));
+    shop.write(50, "n % 5");
+    let relay = shop.rig.start();
+    shop.expect(&second, 50);
+
+    let slot: u16 = first.query(0, &format!("CLUSTER KEYSLOT {TOPIC}")).unwrap();
+    let [first_id, second_id] = [&first, &second].map(|node| node.query::<String>(0, "CLUSTER MYID").unwrap());
+    first.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {second_id}")).unwrap();
+    second.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {first_id}")).unwrap();
+    second.run(&format!("MIGRATE 127.0.0.1 {} {TOPIC} 0 10000", first.port())).unwrap();
+    shop.write(50, "n % 5");
+    relay.wait_for_log("[destination_failed] … ASK", LIMIT).unwrap();
+    for node in [&first, &second] {
+        node.run(&format!("CLUSTER SETSLOT {slot} NODE {first_id}")).unwrap();
+    }
+    shop.expect(&first, 100);
+    shop.call("reconcile --since 1h").assert_success();
+}
+
+#[test]
+fn uses_mutual_tls_and_a_rotated_password() {
+    let dir = Scratch::new("tls").unwrap();
+    let certificates = Certificates::make(dir.path()).unwrap();
+    let dir = dir.path().display();
+    let (mut shop, server) = shop_and_server(&format!(
+        "tls-port FREE_PORT\ntls-ca-cert-file {dir}/ca.crt\n\
+         tls-cert-file {dir}/server.crt\ntls-key-file {dir}/server.key"
+    ));
+    let password = format!("{dir}/password");
+    fs::write(&password, "one\n").unwrap();
+    shop.set(SECTION, "url", &format!("'rediss://walpost@127.0.0.1:{}'", setting(&server, "tls-port")));
+    shop.set(SECTION, "password", &format!("'${{file:{password}}}'"));
+    shop.write(3, "n");
+    shop.catch_up().assert_said(6, &["certificate verify failed"]);
+    shop.use_certificates(SECTION, &certificates);
+    shop.catch_up().assert_said(6, &["WRONGPASS"]);
+
+    server.run("ACL SETUSER walpost resetpass >one").unwrap();
+    let _relay = shop.rig.start();
+    shop.expect(&server, 3);
+    server.run("ACL SETUSER walpost resetpass >t,w/o@").unwrap();
+    server.run("CLIENT KILL USER walpost").unwrap();
+    shop.write(3, "n");
+    fs::write(&password, "t,w/o@\n").unwrap();
+    shop.expect(&server, 6);
+}
+
+#[test]
+#[ignore = "slow: reconciles many times"]
+fn reconciles() {
+    for mode in MODES {
+        let server = Redis::start(Nodes::One, "").unwrap();
+        server.create_topic("typo").unwrap();
+        let trim = || server.run(&format!("XTRIM {TOPIC} MAXLEN 1")).unwrap();
+        contract::reconciles(mode, &server, || server.run("FLUSHALL").unwrap(), trim);
+    }
+}
