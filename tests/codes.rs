@@ -51,6 +51,7 @@ const PRODUCT: &[&str] = &[
     "crates/rabbitmq/src",
     "crates/nats/src",
     "crates/redis/src",
+    "crates/aws/src",
     "crates/webhook/src",
     "crates/walpost",
     "crates/inbox",

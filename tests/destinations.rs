@@ -1,5 +1,6 @@
 //! The destinations other than Kafka.
 
+mod aws;
 mod contract;
 mod nats;
 mod rabbitmq;

@@ -17,12 +17,15 @@ const ALL: &[SinkType] = &[
     SinkType::Other(&walpost_rabbitmq::KIND),
     SinkType::Other(&walpost_nats::KIND),
     SinkType::Other(&walpost_redis::KIND),
+    SinkType::Other(&walpost_aws::SQS),
+    SinkType::Other(&walpost_aws::SNS),
     SinkType::Stdout,
     SinkType::Null,
 ];
 
 /// The same list for the reference page. A test compares the two.
-pub(crate) const NAMES: &str = r#"`"kafka"`, `"webhook"`, `"rabbitmq"`, `"nats"`, `"redis"`, `"stdout"` or `"null"`"#;
+pub(crate) const NAMES: &str =
+    r#"`"kafka"`, `"webhook"`, `"rabbitmq"`, `"nats"`, `"redis"`, `"sqs"`, `"sns"`, `"stdout"` or `"null"`"#;
 
 impl SinkType {
     pub(crate) fn word(self) -> &'static str {

@@ -41,6 +41,8 @@ contract!(webhook);
 contract! { #[ignore = "slow: starts two brokers"] rabbitmq }
 contract! { #[ignore = "slow: waits for several retries"] nats }
 contract! { #[ignore = "slow: waits for several retries"] redis }
+contract! { #[ignore = "slow: starts two JVMs"] sqs }
+contract! { #[ignore = "slow: starts moto twice"] sns }
 
 fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
     for mode in MODES {

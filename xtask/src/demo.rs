@@ -46,6 +46,10 @@ pub(crate) enum Sink {
     Nats,
     /// Redis Streams. Needs micromamba.
     Redis,
+    /// ElasticMQ, which stands in for Amazon SQS.
+    Sqs,
+    /// moto, which stands in for Amazon SNS.
+    Sns,
 }
 
 impl Sink {

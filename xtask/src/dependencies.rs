@@ -56,7 +56,7 @@ mod tests {
             names.dedup();
             names
         };
-        let destinations = ["nats", "rabbitmq", "redis", "webhook"];
+        let destinations = ["aws", "nats", "rabbitmq", "redis", "webhook"];
         let libraries = ["core", "events", "http", "kafka", "postgres", "shell", "sink"];
         let mut all: Vec<_> = libraries.iter().chain(&destinations).map(|name| format!("walpost-{name}")).collect();
         all.sort();

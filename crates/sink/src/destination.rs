@@ -125,8 +125,8 @@ impl SendError {
 }
 
 /// Classifies a failure to connect.
-impl From<walpost_http::Error> for SendError {
-    fn from(error: walpost_http::Error) -> Self {
+impl From<&walpost_http::Error> for SendError {
+    fn from(error: &walpost_http::Error) -> Self {
         use walpost_http::Error::{Handshake, TlsFile, Untrusted};
         let (kind, hint) = match error {
             TlsFile { .. } => (ErrorKind::Denied, "correct the file, which must be in PEM format"),

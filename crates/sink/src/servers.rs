@@ -110,7 +110,8 @@ impl Servers {
     /// # Errors
     /// The node is unreachable or untrusted.
     pub async fn dial(&self, node: &Node) -> Result<Box<dyn Stream>, SendError> {
-        Ok(Dialer::new(self.tls.as_ref())?.connect(&node.host, node.port).await?)
+        let connecting = async { Dialer::new(self.tls.as_ref())?.connect(&node.host, node.port).await };
+        connecting.await.map_err(|error| SendError::from(&error))
     }
 
     /// Returns the first connection that opens. Each call starts with the node after the last one, because a node that

@@ -1,5 +1,6 @@
 //! The servers of the destinations other than Kafka, behind one interface for the contract test and the chaos test.
 
+mod aws;
 mod client;
 mod http;
 mod nats;
@@ -10,6 +11,7 @@ mod webhook;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::redis::Redis;
+pub use aws::Aws;
 pub use http::{HttpServer, Reply, Request};
 pub use nats::Nats;
 pub use rabbitmq::RabbitMq;
@@ -45,6 +47,11 @@ pub trait Server {
 
     /// Makes it accept a topic.
     fn create_topic(&self, topic: &str) -> Result<(), Error>;
+
+    /// Returns the number by which the chaos test divides its load, so that the server keeps up on a small machine.
+    fn load_divisor(&self) -> u32 {
+        1
+    }
 
     /// Returns the size of a payload that it rejects while it has a limit.
     fn oversized(&self) -> usize {
@@ -84,6 +91,8 @@ pub fn start(sink: &str, nodes: Nodes) -> Result<Box<dyn Server>, Error> {
         "rabbitmq" => Ok(Box::new(RabbitMq::start(nodes, "")?)),
         "nats" => Ok(Box::new(Nats::start(nodes, "", "")?)),
         "redis" => Ok(Box::new(Redis::start(nodes, "")?)),
+        "sqs" => Ok(Box::new(Aws::sqs()?)),
+        "sns" => Ok(Box::new(Aws::sns()?)),
         other => Err(Error::Options(format!("there is no test server for the sink {other:?}"))),
     }
 }

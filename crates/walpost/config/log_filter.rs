@@ -27,7 +27,7 @@ pub fn check(filter: &str) -> Result<(), String> {
 }
 
 /// The libraries whose errors walpost logs itself.
-const SILENCED: &str = "pgwire_replication=off,async_nats=off";
+const SILENCED: &str = "pgwire_replication=off,async_nats=off,aws_=off";
 
 /// Builds the filter. A bare level applies to walpost, and limits its dependencies to warnings and errors. It also
 /// silences some of them.

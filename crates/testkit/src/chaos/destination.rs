@@ -85,7 +85,7 @@ impl Run {
     fn inject(&mut self, step: Step<Fault>) -> Result<(), Error> {
         let relay = usize::from(step.dice.is_multiple_of(2));
         for shop in &mut self.shops {
-            shop.burst()?;
+            shop.burst(&*self.server)?;
             match step.fault {
                 Fault::RelayKill | Fault::RelayStop => shop.restart(relay, step.fault == Fault::RelayStop)?,
                 Fault::RelayFreeze => shop.relays[relay].sigstop()?,

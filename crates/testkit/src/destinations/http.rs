@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::Ipv4Addr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
@@ -21,7 +22,7 @@ use crate::servers::ports;
 /// A request with its whole body.
 pub type Request = hyper::Request<Bytes>;
 
-type Handler = Arc<dyn Fn(&Request) -> Reply + Send + Sync>;
+type Handler = Arc<dyn Fn(Request) -> Pin<Box<dyn Future<Output = Response<String>> + Send>> + Send + Sync>;
 
 /// How to answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +49,11 @@ impl HttpServer {
     ///
     /// Fails if it cannot listen.
     pub fn start(handler: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Result<Self, Error> {
-        let mut server = Self { port: ports::free()?, handler: Arc::new(handler), running: None };
+        Self::serve(Arc::new(move |request| Box::pin(response(handler(&request)))))
+    }
+
+    pub(super) fn serve(handler: Handler) -> Result<Self, Error> {
+        let mut server = Self { port: ports::free()?, handler, running: None };
         server.start_again()?;
         Ok(server)
     }
@@ -112,8 +117,12 @@ async fn accept(listener: TcpListener, handler: Handler) {
 async fn answer(request: hyper::Request<Incoming>, handler: Handler) -> hyper::Result<Response<String>> {
     let (head, body) = request.into_parts();
     let request = Request::from_parts(head, body.collect().await?.to_bytes());
+    Ok(handler(request).await)
+}
+
+async fn response(reply: Reply) -> Response<String> {
     let mut response = Response::default();
-    *response.status_mut() = match handler(&request) {
+    *response.status_mut() = match reply {
         Reply::Status(status) => StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
         Reply::RetryAfter(seconds) => {
             response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
@@ -121,5 +130,5 @@ async fn answer(request: hyper::Request<Incoming>, handler: Handler) -> hyper::R
         }
         Reply::Never => std::future::pending().await,
     };
-    Ok(response)
+    response
 }

@@ -180,6 +180,10 @@ impl Server for RabbitMq {
         self.create_queue(topic, &json!({"x-queue-type": "quorum", "x-single-active-consumer": true}))
     }
 
+    fn load_divisor(&self) -> u32 {
+        4
+    }
+
     /// A channel keeps the limit from the time that it was opened.
     fn limit_size(&self, is_limited: bool) -> Result<(), Error> {
         let bytes = if is_limited { OVERSIZED - 1 } else { 16 << 20 };

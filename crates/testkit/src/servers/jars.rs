@@ -72,6 +72,18 @@ pub(super) const DEBEZIUM_SERVER: Jars = Jars {
     artifacts: &["io.debezium:debezium-server-dist:3.6.1.Final:tar.gz"],
 };
 
+/// A stand-in for SQS.
+const ELASTICMQ: Jars = Jars {
+    name: "elasticmq",
+    version: "1.6.14",
+    size: "40 MB",
+    artifacts: &["org.elasticmq:elasticmq-server_2.13:1.6.14"],
+};
+
+/// RabbitMQ's load tool.
+const PERF_TEST: Jars =
+    Jars { name: "perf-test", version: "2.22.1", size: "10 MB", artifacts: &["com.rabbitmq:perf-test:2.22.1"] };
+
 /// Checkstyle, in a version that runs on Java 17.
 pub(super) const CHECKSTYLE: Jars = Jars {
     name: "checkstyle",
@@ -97,6 +109,24 @@ pub fn services_folder() -> PathBuf {
     let dir = std::env::var_os("WALPOST_SERVICES").map_or_else(default, PathBuf::from);
     // Resolve `../..` to keep messages readable. This fails if the directory does not exist yet.
     dir.canonicalize().unwrap_or(dir)
+}
+
+/// Returns the class path of ElasticMQ.
+///
+/// # Errors
+///
+/// Fails if it cannot be installed.
+pub fn elasticmq_class_path() -> Result<String> {
+    ELASTICMQ.installed_class_path()
+}
+
+/// Returns the class path of RabbitMQ's load tool.
+///
+/// # Errors
+///
+/// Fails if it cannot be installed.
+pub fn perf_test_class_path() -> Result<String> {
+    PERF_TEST.installed_class_path()
 }
 
 /// A Java program and its Maven artifacts, including its logging backend.
@@ -134,6 +164,15 @@ impl Jars {
         let mut paths: Vec<String> = entries.flatten().map(|entry| entry.path().display().to_string()).collect();
         paths.sort();
         Ok(paths.join(":"))
+    }
+
+    fn installed_class_path(&self) -> Result<String> {
+        super::install(&[super::Need::Java])?;
+        let _lock = super::install::lock()?;
+        if !self.are_downloaded() {
+            self.fetch()?;
+        }
+        self.class_path()
     }
 
     /// Downloads the jars into a temporary directory, then renames it into place.

@@ -79,6 +79,9 @@ impl Tool {
     pub const REDIS: Self = Self::new(Source::Conda("8.8.0"), "redis-server");
     /// The load tool of Redis.
     pub const REDIS_BENCHMARK: Self = Self { program: "redis-benchmark", ..Self::REDIS };
+    /// A stand-in for SNS. Its extra `server` would also install what all other services of AWS need.
+    pub const MOTO: Self =
+        Self { program: "moto_server", also: &["flask", "flask-cors"], ..Self::new(Source::PyPi("5.2.7"), "moto") };
     pub(super) const GO: Self = Self { program: "go", ..Self::new(Source::Conda("1.26.3"), "go-nocgo") };
     pub(super) const JAVA_21: Self = Self { program: "java", ..Self::new(Source::Conda("21.0.10"), "openjdk") };
     pub(super) const NODE: Self = Self { program: "node", ..Self::new(Source::Conda("26.10.0"), "nodejs") };

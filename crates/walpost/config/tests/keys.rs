@@ -41,7 +41,11 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
 }
 
 /// The keys of a destination that are valid only together.
-const PAIRED_KEYS: &[&[&str]] = &[&["certificate_file", "key_file"], &["username", "password"]];
+const PAIRED_KEYS: &[&[&str]] = &[
+    &["certificate_file", "key_file"],
+    &["username", "password"],
+    &["access_key_id", "secret_access_key", "session_token"],
+];
 
 /// Returns a valid configuration that sets `key` to `value`.
 fn sample(section: &Section, key: &Key, value: &str) -> String {

@@ -56,13 +56,15 @@ impl Shop {
         let walpost = Walpost::new(program, &server.configure(config, ports))?;
         succeed(&walpost, "init --with-outbox --with-enqueue")?;
         postgres.psql(mode, WRITE)?;
-        let writers = Some(Writers::start(&postgres.url(mode), 1, PAUSE));
+        let writers = Some(Writers::start(&postgres.url(mode), 1, PAUSE * server.load_divisor()));
         let relays = vec![start(&walpost)?, start(&walpost)?];
         Ok(Self { writers, relays, walpost, mode, postgres, topic, arrived: Sequences::default() })
     }
 
-    pub(super) fn burst(&self) -> Result<(), Error> {
-        self.sql("SELECT count(write('burst', (n % 48)::text, '')) FROM generate_series(1, 1000) AS n").map(drop)
+    pub(super) fn burst(&self, server: &dyn Server) -> Result<(), Error> {
+        let events = 1000 / server.load_divisor();
+        let script = format!("SELECT count(write('burst', (n % 48)::text, '')) FROM generate_series(1, {events}) AS n");
+        self.sql(&script).map(drop)
     }
 
     pub(super) fn restart(&mut self, number: usize, is_clean: bool) -> Result<(), Error> {

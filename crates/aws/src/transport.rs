@@ -1,0 +1,125 @@
+//! Connects to either service, and checks its queues or topics.
+
+mod batches;
+mod classify;
+mod entry;
+mod http;
+mod options;
+mod sdk;
+mod sns;
+mod sqs;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use batches::Batches;
+use entry::Entry;
+use options::{Options, Service};
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::util::options::OptionError;
+use walpost_http::{Client, Uri};
+use walpost_sink::{
+    CONNECT_TIMEOUT, Connection, Destination, ErrorKind, Message, Pending, SendError, Values, closed_route,
+    is_loopback, unsafe_setting, untested,
+};
+
+/// Each open request has its own socket, and up to ten messages.
+const CONCURRENCY: usize = 320;
+
+pub(crate) fn build_sqs(values: &Values) -> Result<Arc<dyn Destination>, OptionError> {
+    Ok(Arc::new(Options::new(Service::Sqs, values)?))
+}
+
+pub(crate) fn build_sns(values: &Values) -> Result<Arc<dyn Destination>, OptionError> {
+    Ok(Arc::new(Options::new(Service::Sns, values)?))
+}
+
+/// The outcome of each entry of a batch, by its index as text.
+type Outcomes = HashMap<String, Result<(), SendError>>;
+
+/// The calls that differ between the services. A target is a queue's URL or a topic's ARN.
+trait Api: Send + Sync {
+    fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes>;
+
+    fn check(&self, target: String) -> Pending<Option<Finding>>;
+}
+
+impl Destination for Options {
+    fn address(&self) -> String {
+        self.target.to_string()
+    }
+
+    fn concurrency(&self) -> usize {
+        CONCURRENCY
+    }
+
+    fn validate(&self, message: &Message) -> Result<(), SendError> {
+        Entry::new(message, self.is_fifo).map(drop)
+    }
+
+    fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
+        Box::pin(async move {
+            let endpoint = sdk::endpoint(&self)?;
+            let client = Arc::new(Client::new(&endpoint, &self.tls).map_err(|error| SendError::from(&error))?);
+            probe(&client).await?;
+            let config = sdk::configure(&self, &endpoint, Arc::clone(&client)).await?;
+            let api: Arc<dyn Api> = match self.service {
+                Service::Sqs => Arc::new(aws_sdk_sqs::Client::new(&config)),
+                Service::Sns => Arc::new(aws_sdk_sns::Client::new(&config)),
+            };
+            let batches = Batches::start(Arc::clone(&api));
+            Ok(Arc::new(Aws { options: self, endpoint, client, api, batches }) as Arc<dyn Connection>)
+        })
+    }
+}
+
+struct Aws {
+    options: Arc<Options>,
+    endpoint: Uri,
+    client: Arc<Client>,
+    api: Arc<dyn Api>,
+    batches: Batches,
+}
+
+impl Connection for Aws {
+    fn send(self: Arc<Self>, message: Message) -> Pending<()> {
+        Box::pin(async move {
+            let entry = Entry::new(&message, self.options.is_fifo)?;
+            self.batches.send(self.options.target_of(&message.record.topic), entry).await
+        })
+    }
+
+    fn probe(self: Arc<Self>) -> Pending<()> {
+        Box::pin(async move { probe(&self.client).await })
+    }
+
+    fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async move {
+            let options = &*self.options;
+            let mut findings = vec![untested("sink", "only an event can test the permission to send", "")];
+            if !options.is_fifo {
+                let warning = "it is not FIFO, so consumers can receive a key's events out of order";
+                findings.push(unsafe_setting(&options.address(), warning, "use one whose name ends with .fifo"));
+            }
+            if self.endpoint.scheme_str() == Some("http") && !self.endpoint.host().is_some_and(is_loopback) {
+                findings.push(unsafe_setting("sink", "events travel unencrypted", "use https"));
+            }
+            let mut targets: BTreeSet<String> = topics.iter().map(|topic| options.target_of(topic)).collect();
+            targets.extend(options.target.fixed().map(str::to_owned));
+            for target in targets {
+                findings.extend(self.api.check(target).await.or_else(missing_target)?);
+            }
+            Ok(findings)
+        })
+    }
+}
+
+fn missing_target(error: SendError) -> Result<Option<Finding>, SendError> {
+    let SendError { kind: ErrorKind::RouteClosed, message } = error else { return Err(error) };
+    Ok(Some(closed_route("sink", &message.what, &message.hint.unwrap_or_default())))
+}
+
+/// Makes no request, because AWS bills each one.
+async fn probe(client: &Client) -> Result<(), SendError> {
+    client.probe(CONNECT_TIMEOUT).await.map_err(|error| SendError::from(&error))
+}

@@ -1,0 +1,65 @@
+//! The calls to SNS.
+
+use aws_sdk_sns::Client;
+use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
+use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
+use walpost_core::diagnostics::finding::Finding;
+use walpost_sink::{Pending, SendError, unsafe_setting};
+
+use super::entry::{ATTRIBUTE_TYPE, Entry};
+use super::{Api, Outcomes, classify};
+
+impl Api for Client {
+    fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes> {
+        let mut request = self.publish_batch().topic_arn(&target);
+        Box::pin(async move {
+            for (index, entry) in entries.into_iter().enumerate() {
+                let entry = convert(index, entry).map_err(|error| SendError::unfit(&error.to_string()))?;
+                request = request.publish_batch_request_entries(entry);
+            }
+            let answer = request.send().await.map_err(|error| classify::request(&target, &error))?;
+            let stored = answer.successful().iter().filter_map(|stored| stored.id.clone());
+            let mut outcomes: Outcomes = stored.map(|id| (id, Ok(()))).collect();
+            for failed in answer.failed() {
+                let error = classify::answer(&target, failed.code(), failed.message(), failed.sender_fault());
+                outcomes.insert(failed.id.clone(), Err(error));
+            }
+            Ok(outcomes)
+        })
+    }
+
+    fn check(&self, target: String) -> Pending<Option<Finding>> {
+        let request = self.list_subscriptions_by_topic().topic_arn(&target);
+        Box::pin(async move {
+            let answer = match request.send().await {
+                Ok(answer) => answer,
+                Err(error) if error.code().is_some_and(classify::is_forbidden) => {
+                    return Ok(Some(unsafe_setting(
+                        &target,
+                        "walpost may not check it",
+                        "allow sns:ListSubscriptionsByTopic",
+                    )));
+                }
+                Err(error) => return Err(classify::request(&target, &error)),
+            };
+            // A pending subscription has a word in place of its ARN.
+            let mut arns = answer.subscriptions().iter().filter_map(|subscription| subscription.subscription_arn());
+            let is_unheard = answer.next_token.is_none() && !arns.any(|arn| arn.starts_with("arn:"));
+            let warning = "it has no confirmed subscription, so it delivers its events to nobody";
+            Ok(is_unheard.then(|| unsafe_setting(&target, warning, "subscribe a queue before the relay runs")))
+        })
+    }
+}
+
+fn convert(index: usize, entry: Entry) -> Result<PublishBatchRequestEntry, BuildError> {
+    let mut builder = PublishBatchRequestEntry::builder()
+        .id(index.to_string())
+        .message(entry.body)
+        .set_message_group_id(entry.group)
+        .set_message_deduplication_id(entry.deduplication_id);
+    for (name, value) in entry.attributes {
+        let value = MessageAttributeValue::builder().data_type(ATTRIBUTE_TYPE).string_value(value).build()?;
+        builder = builder.message_attributes(name, value);
+    }
+    builder.build()
+}

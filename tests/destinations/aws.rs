@@ -1,0 +1,80 @@
+//! What is particular to SQS and SNS.
+
+use std::fs;
+
+use serde_json::json;
+use walpost_testkit::destinations::{Aws, Server as _};
+use walpost_testkit::relay::Says as _;
+
+use super::{Shop, TOPIC};
+use crate::rig::LIMIT;
+
+#[test]
+#[ignore = "slow: starts a JVM"]
+fn queue_discards_duplicates_and_takes_any_payload_and_headers() {
+    let server = Aws::sqs().unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    shop.publish_twice(&server, 20);
+
+    let many = "(SELECT jsonb_object_agg('h' || n, 'v') FROM generate_series(1, 20) AS n)";
+    shop.write_with_headers("repeat('k', 200)", &format!(r#"{many} || '{{"a b": "\u0001", "empty": ""}}'"#));
+    shop.rig.sql(r#"SELECT walpost.enqueue('order', repeat('k', 200), 'E', '"\uffff"')"#);
+    shop.rig.sql("SELECT walpost.enqueue('order', 'big', 'E', to_jsonb(repeat('y', 1100000)))");
+    shop.catch_up().assert_success();
+    let records = server.take(TOPIC).unwrap();
+    assert_eq!(["h1", "h9", "a b", "empty"].map(|name| records[0].header(name).unwrap()), ["v", "v", "\u{1}", ""]);
+    assert_eq!([records[1].header("walpost-encoding").unwrap(), &records[1].value_text()], ["base64", "Iu+/vyI="]);
+    assert!(shop.has_dead_letter("AWS takes at most"));
+}
+
+#[test]
+#[ignore = "slow: starts moto"]
+fn check_and_run_report_targets_that_lose_or_reorder_events() {
+    let server = Aws::sns().unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    shop.write(1, "n");
+    assert!(!shop.call("check").output.contains("destination_unsafe"));
+    shop.set("sink.sns", "topic_arn", "'arn:aws:sns:us-east-1:123456789012:plain'");
+    server.call_sns("Action=CreateTopic&Name=plain").unwrap();
+    shop.call("check").assert_said(0, &["not FIFO", "no confirmed subscription"]);
+    shop.rig.start().wait_for_log("no confirmed subscription", LIMIT).unwrap();
+
+    shop.rig.configure(|config| config.sink("sqs"));
+    let queue = format!("'{}/123456789012/brief'", server.url());
+    shop.set("sink.sqs", "queue_url", &queue);
+    shop.set("sink.sqs", "endpoint", &format!("'{}'", server.url()));
+    for (key, value) in [("region", "'us-east-1'"), ("access_key_id", "'test'"), ("secret_access_key", "'test'")] {
+        shop.set("sink.sqs", key, value);
+    }
+    assert!(shop.call("check").output.says("error: [destination_route_closed] … brief"));
+    let brief = json!({"QueueName": "brief", "Attributes": {"MessageRetentionPeriod": "60"}});
+    server.call_sqs("CreateQueue", &brief).unwrap();
+    shop.call("check").assert_said(0, &["within 60 seconds"]);
+}
+
+#[test]
+#[ignore = "slow: starts moto"]
+fn default_chain_exchanges_a_web_identity_token() {
+    let server = Aws::sns().unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    for key in ["access_key_id", "secret_access_key"] {
+        shop.rig.configure(|config| config.unset("sink.sns", key));
+    }
+    let token = shop.rig.walpost.folder().join("token");
+    fs::write(&token, "token").unwrap();
+    for (name, value) in [
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_ENDPOINT_URL_STS", &server.url()),
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("AWS_CONFIG_FILE", "/dev/null"),
+        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
+    ] {
+        shop.rig.walpost.set_variable(name, value);
+    }
+    shop.write(3, "n");
+    shop.catch_up().assert_said(6, &["cannot load AWS credentials"]);
+    shop.rig.walpost.set_variable("AWS_WEB_IDENTITY_TOKEN_FILE", token.to_str().unwrap());
+    shop.rig.walpost.set_variable("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/relay");
+    shop.catch_up().assert_success();
+    shop.expect(&server, 3);
+}
