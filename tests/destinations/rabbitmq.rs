@@ -43,7 +43,7 @@ fn rows_that_would_close_the_channel_or_the_connection_harm_no_others() {
 #[ignore = "slow: starts a broker"]
 fn full_queue_and_an_alarm_only_delay_events() {
     let (mut shop, broker) = shop_and_broker("");
-    broker.manage(&format!("DELETE queues/%2F/{TOPIC}"), &json!({})).unwrap();
+    broker.delete_queue(TOPIC).unwrap();
     let small = json!({"x-queue-type": "quorum", "x-max-length": 10, "x-overflow": "reject-publish"});
     broker.create_queue(TOPIC, &small).unwrap();
     shop.set(SECTION, "timeout_ms", "3000");

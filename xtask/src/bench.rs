@@ -17,17 +17,17 @@ const TARGET_DIRECTORY: &str = "target/optimized";
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     install(&[Need::Build])?;
     if !options.iter().any(|option| option.starts_with("--walpost") || option.starts_with("--render")) {
-        build("walpost")?;
+        build("walpost", "all-destinations")?;
     }
-    build("walpost-bench")?;
+    build("walpost-bench", "")?;
     let program = workspace().join(TARGET_DIRECTORY).join("dist/walpost-bench");
     let status = interrupt::run(Command::new(program).args(options))?;
     if status.success() { Ok(()) } else { bail!("the benchmark failed: {status}") }
 }
 
 /// Builds one package. Building both in one command would unify the features of their shared dependencies.
-fn build(package: &str) -> Result<()> {
+fn build(package: &str, features: &str) -> Result<()> {
     say!("==> Building {package} for release");
-    let build = ["build", "--quiet", "--locked", "--profile", "dist", "--package", package];
+    let build = ["build", "--quiet", "--locked", "--profile", "dist", "--package", package, "--features", features];
     run_cargo(&build, &[("CARGO_TARGET_DIR", TARGET_DIRECTORY)])
 }

@@ -15,7 +15,7 @@ Benchmark options:
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
-                     encrypt, wrk, webhook, debezium-server
+                     encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, debezium-server
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload

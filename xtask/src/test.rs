@@ -4,6 +4,7 @@
 //! `--full` adds them. The output ends with that of `cargo test`, so that tools find the test counts there.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread;
 
 use anyhow::{Context as _, Result, anyhow};
@@ -62,6 +63,7 @@ const WITH_FEATURES: &[&str] = &[
     "security::rotation::",
     "sslmode",
     "oauth::",
+    "nats::logs_in",
     "settings::security::",
     "debezium::import::",
 ];
@@ -144,16 +146,23 @@ fn run_suite(steps: &mut Steps, is_full: bool) -> Result<()> {
     if is_full {
         steps.step("optional features", || test_features(&kafka))?;
     }
-    let selection = if is_full { WITH_SLOW.to_vec() } else { skip_unavailable_linters() };
+    let selection = if is_full { WITH_SLOW.to_vec() } else { skip_unavailable_tools() };
     test_halves(&kafka, &selection).and(steps.ensure_passed())
 }
 
-/// Returns the arguments that skip the linters of an example whose toolchain cannot be installed. CI skips nothing.
-fn skip_unavailable_linters() -> Vec<&'static str> {
+/// Returns the arguments that skip the tests whose toolchain or server cannot be installed. CI skips nothing.
+fn skip_unavailable_tools() -> Vec<&'static str> {
     let mut arguments = Vec::new();
-    for (language, tests) in [(Language::Go, "languages::go_"), (Language::TypeScript, "languages::typescript_")] {
-        if std::env::var_os("CI").is_none() && !language.is_available() {
-            say!("warning: the {language:?} example is not linted; install micromamba, which provides its toolchain");
+    let has_micromamba = Command::new("micromamba").arg("--version").output().is_ok();
+    for (is_available, tests) in [
+        (Language::Go.is_available(), "languages::go_"),
+        (Language::TypeScript.is_available(), "languages::typescript_"),
+        (Language::Go.is_available(), "::nats::"),
+        (has_micromamba, "::rabbitmq::"),
+        (has_micromamba, "::redis::"),
+    ] {
+        if std::env::var_os("CI").is_none() && !is_available {
+            say!("warning: skipping the tests that match {tests}; install micromamba, which provides their tools");
             arguments.extend(["--skip", tests]);
         }
     }

@@ -63,6 +63,14 @@ pub(crate) enum Contestant {
     Wrk,
     /// walpost posting signed webhooks.
     Webhook,
+    /// A broker's own load tool.
+    LoadTool,
+    /// walpost publishing to a quorum queue.
+    Rabbitmq,
+    /// walpost publishing to JetStream.
+    Nats,
+    /// walpost appending to a Redis stream.
+    Redis,
     /// Debezium Server with its HTTP sink.
     DebeziumServer,
 }
@@ -120,6 +128,10 @@ impl fmt::Display for Contestant {
             Self::DebeziumServer => "Debezium Server",
             Self::Wrk => "wrk",
             Self::Webhook => "walpost, webhook",
+            Self::LoadTool => "load tool",
+            Self::Rabbitmq => "walpost, RabbitMQ",
+            Self::Nats => "walpost, NATS",
+            Self::Redis => "walpost, Redis",
         })
     }
 }

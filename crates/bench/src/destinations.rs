@@ -1,15 +1,18 @@
 //! Measures the destinations other than Kafka, each against its own load tool, the null sink and a direct publisher.
 
+mod brokers;
 mod webhook;
 
-use std::fmt;
-use std::time::Duration;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use std::{fmt, thread};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize};
+use walpost_testkit::delay::Delay;
+use walpost_testkit::destinations::{Nats, Nodes, RabbitMq, Redis};
 use walpost_testkit::failure::succeed;
 use walpost_testkit::relay::{Config, Walpost, toml_string};
-use webhook::Receiver;
 
 use crate::contestant::Contestant;
 use crate::meter::{Meter, peak_mb_of};
@@ -17,8 +20,9 @@ use crate::outbox::{self, Backlog, Outbox, PUBLICATION, TABLE};
 use crate::report::{Measurements, Metric};
 use crate::running::Running;
 use crate::steady::latency;
-use crate::steady::traffic::Traffic;
+use crate::steady::traffic::{Publisher, Traffic};
 use crate::testbed::Testbed;
+use crate::topics::Arrival;
 use crate::workload::{Pace, Plan, Rows, Shape, Task, Workload, scaled};
 use crate::{TIMEOUT, drain, peer};
 
@@ -28,35 +32,115 @@ pub(crate) const ROUND_TRIPS: [u32; 2] = [0, 5];
 /// Debezium Server posts one event at a time, so a whole backlog would take many minutes.
 const PEER_TIME: Duration = Duration::from_secs(30);
 
+/// How often to count the events of Debezium Server.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The stand-ins for AWS say nothing about its speed, so SQS and SNS are missing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Sink {
+    #[default]
+    Webhook,
+    Rabbitmq,
+    Nats,
+    Redis,
+}
+
+impl Sink {
+    pub(crate) fn relay(self) -> Contestant {
+        match self {
+            Self::Webhook => Contestant::Webhook,
+            Self::Rabbitmq => Contestant::Rabbitmq,
+            Self::Nats => Contestant::Nats,
+            Self::Redis => Contestant::Redis,
+        }
+    }
+
+    pub(crate) fn load_tool(self) -> Contestant {
+        if self == Self::Webhook { Contestant::Wrk } else { Contestant::LoadTool }
+    }
+}
+
 /// One row of the results.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Case {
-    Drain { rows: Rows, round_trip_ms: u32 },
-    Latency { pace: Pace, round_trip_ms: u32 },
+    Drain {
+        #[serde(default)]
+        sink: Sink,
+        rows: Rows,
+        round_trip_ms: u32,
+    },
+    Latency {
+        #[serde(default)]
+        sink: Sink,
+        pace: Pace,
+        round_trip_ms: u32,
+    },
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Drain { rows: Rows { keys: 1, .. }, round_trip_ms } => write!(f, "one key, {round_trip_ms} ms"),
-            Self::Drain { rows, round_trip_ms } => write!(f, "{rows}, {round_trip_ms} ms"),
-            Self::Latency { pace, round_trip_ms } => write!(f, "{pace}, {round_trip_ms} ms"),
-        }
+        let (Self::Drain { sink, round_trip_ms, .. } | Self::Latency { sink, round_trip_ms, .. }) = self;
+        let load = match self {
+            Self::Drain { rows: Rows { keys: 1, .. }, .. } => "one key".to_owned(),
+            Self::Drain { rows, .. } => rows.to_string(),
+            Self::Latency { pace, .. } => pace.to_string(),
+        };
+        write!(f, "{}: {load}, {round_trip_ms} ms", format!("{sink:?}").to_lowercase())
     }
 }
 
-/// Returns a backlog with many keys, one with a single key, and steady writes, for each round trip.
+/// Returns a backlog with many keys, one with a single key, and steady writes, for each sink and round trip.
 pub(crate) fn plans(round_trips: &[u32], scale: f64) -> Vec<Plan> {
-    let plan = |case| Plan { task: Task::Destination(case), ..Workload::Destinations.plan(scale) };
     let mut plans = Vec::new();
-    for &round_trip_ms in round_trips {
-        let one_key = Rows { events: scaled(40_000 / (1 + 8 * round_trip_ms), scale), keys: 1, sent: 0 };
-        plans.extend([Rows::many_keys(scale), one_key].map(|rows| plan(Case::Drain { rows, round_trip_ms })));
-        let steady = plan(Case::Latency { pace: Pace::new(500, 6).scaled(scale), round_trip_ms });
-        plans.push(Plan { contestants: vec![Contestant::Producer, Contestant::Webhook], ..steady });
+    let mut add = |case, contestants| {
+        plans.push(Plan { task: Task::Destination(case), contestants, ..Workload::Destinations.plan(scale) });
+    };
+    for sink in [Sink::Webhook, Sink::Rabbitmq, Sink::Nats, Sink::Redis] {
+        for &round_trip_ms in round_trips {
+            // Without atomic batches, each event of a key takes a round trip.
+            let events = match sink {
+                Sink::Webhook => 40_000 / (1 + 8 * round_trip_ms),
+                Sink::Rabbitmq => 4000 / (1 + round_trip_ms),
+                Sink::Nats | Sink::Redis => 100_000,
+            };
+            for rows in [Rows::many_keys(scale), Rows { events: scaled(events, scale), keys: 1, sent: 0 }] {
+                let contestants = vec![Contestant::Null, sink.load_tool(), sink.relay(), Contestant::DebeziumServer];
+                add(Case::Drain { sink, rows, round_trip_ms }, contestants);
+            }
+            let pace = Pace::new(500, 6).scaled(scale);
+            add(Case::Latency { sink, pace, round_trip_ms }, vec![Contestant::Producer, sink.relay()]);
+        }
     }
     plans
+}
+
+/// An event's number, and its arrival.
+type Numbered = (Option<usize>, Arrival);
+
+/// A running destination. Its clients connect to `port`, which may be that of a proxy.
+trait Receiver {
+    fn own_port(&self) -> u16;
+
+    fn relay_config(&self, config: Config, port: u16) -> Config;
+
+    /// Returns the properties under `debezium.sink.`.
+    fn debezium_properties(&self, port: u16) -> Vec<(&'static str, String)>;
+
+    /// Removes all events.
+    fn clear(&self) -> Result<()>;
+
+    /// Returns the number of events, without reading them.
+    fn count(&self) -> Result<u64>;
+
+    /// Returns the next events. It waits briefly for the first.
+    fn receive(&self) -> Result<Vec<Numbered>>;
+
+    /// Returns the load tool's messages per second, with as many open ones as the relay can have for these keys.
+    fn load(&self, port: u16, keys: u32) -> Result<f64>;
+
+    fn direct_publisher(&self, port: u16) -> Result<Publisher>;
 }
 
 /// A case with its backlog, if it has one.
@@ -64,6 +148,9 @@ pub(crate) struct Prepared<'a> {
     testbed: &'a Testbed,
     case: Case,
     backlog: Option<Backlog>,
+    /// `None` for a round trip of zero.
+    delay: Option<Delay>,
+    receiver: Box<dyn Receiver>,
 }
 
 impl<'a> Prepared<'a> {
@@ -74,32 +161,47 @@ impl<'a> Prepared<'a> {
             let row = format!("'order0', 'order-' || n % {}, 'OrderPlaced', {payload}", rows.keys);
             backlog = Some(Outbox::create(testbed)?.load_rows(Shape::fifties(rows.events), &row)?);
         }
-        Ok(Self { testbed, case, backlog })
+        let (Case::Drain { sink, round_trip_ms, .. } | Case::Latency { sink, round_trip_ms, .. }) = case;
+        let receiver: Box<dyn Receiver> = match sink {
+            Sink::Webhook => Box::new(webhook::Endpoint::start()?),
+            Sink::Rabbitmq => Box::new(RabbitMq::start(Nodes::One, "")?),
+            Sink::Nats => Box::new(Nats::start(Nodes::One, "", "")?),
+            Sink::Redis => Box::new(Redis::start(Nodes::One, "auto-aof-rewrite-percentage 0")?),
+        };
+        let delay = (round_trip_ms > 0).then(Delay::start).transpose()?;
+        if let Some(delay) = &delay {
+            delay.set_upstream(receiver.own_port());
+            delay.set_round_trip(Duration::from_millis(round_trip_ms.into()));
+        }
+        Ok(Self { testbed, case, backlog, delay, receiver })
+    }
+
+    fn port(&self) -> u16 {
+        self.delay.as_ref().map_or(self.receiver.own_port(), |delay| delay.address().port())
     }
 
     pub(crate) fn turn(&self, contestant: Contestant) -> Result<Measurements> {
-        let (Case::Drain { round_trip_ms, .. } | Case::Latency { round_trip_ms, .. }) = self.case;
-        let receiver = Receiver::start(Duration::from_millis(round_trip_ms.into()))?;
+        self.receiver.clear()?;
         let backlog = || self.backlog.as_ref().context("this case has no backlog");
         self.testbed.wait_until_idle()?;
         match (self.case, contestant) {
-            (Case::Latency { pace, .. }, _) => self.latency(&receiver, pace, contestant),
-            (Case::Drain { rows, .. }, Contestant::Wrk) => {
-                Ok(Measurements::default().with(Metric::EventsPerSecond, receiver.load(rows.keys)?))
+            (Case::Latency { pace, .. }, _) => self.latency(pace, contestant),
+            (Case::Drain { rows, .. }, Contestant::Wrk | Contestant::LoadTool) => {
+                Ok(Measurements::default().with(Metric::EventsPerSecond, self.receiver.load(self.port(), rows.keys)?))
             }
-            (_, Contestant::DebeziumServer) => debezium_server(&receiver, backlog()?),
+            (_, Contestant::DebeziumServer) => self.debezium_server(backlog()?),
             (_, Contestant::Null) => drain::whole(self.testbed, backlog()?, contestant, None),
-            _ => self.drain(&receiver, backlog()?),
+            _ => self.drain(backlog()?),
         }
     }
 
-    fn drain(&self, receiver: &Receiver, backlog: &Backlog) -> Result<Measurements> {
-        let walpost = self.relay(receiver, &backlog.outbox)?;
+    fn drain(&self, backlog: &Backlog) -> Result<Measurements> {
+        let walpost = self.relay(&backlog.outbox)?;
         let mut meter = Meter::start(self.testbed)?;
         let running = Running::Relays(vec![walpost.begin(&["run", "--until", &backlog.end])?]);
         meter.watch(&running, TIMEOUT)?;
         let (reading, log) = meter.stop(running)?;
-        receiver.arrivals(backlog.shape.events)?;
+        self.arrivals(backlog.shape.events)?;
         let events = f64::from(backlog.shape.events);
         let duration = reading.wall.saturating_sub(log.first_event()?).max(drain::TIMESTAMP_RESOLUTION);
         Ok(Measurements::default()
@@ -108,48 +210,78 @@ impl<'a> Prepared<'a> {
             .with(Metric::PeakMb, reading.peak_mb))
     }
 
-    fn latency(&self, receiver: &Receiver, pace: Pace, contestant: Contestant) -> Result<Measurements> {
+    fn latency(&self, pace: Pace, contestant: Contestant) -> Result<Measurements> {
         let outbox = Outbox::create(self.testbed)?;
-        let walpost = self.relay(receiver, &outbox)?;
-        let publisher = (contestant == Contestant::Producer).then(|| receiver.publisher()).transpose()?;
+        let walpost = self.relay(&outbox)?;
+        let publisher =
+            (contestant == Contestant::Producer).then(|| self.receiver.direct_publisher(self.port())).transpose()?;
         let relay = publisher.is_none().then(|| walpost.start()).transpose()?;
         let warm_up = pace.events / 4;
         let events = warm_up + pace.events;
         let traffic = Traffic::of_one_topic(outbox.database.url(), Pace { events, ..pace }, publisher);
-        let mut written = traffic.write()?;
+        let (written, arrivals) = thread::scope(|scope| {
+            let writer = scope.spawn(|| traffic.write());
+            let arrivals = self.arrivals(events);
+            (writer.join(), arrivals)
+        });
+        let mut written = written.map_err(|_| anyhow!("the writer panicked"))??;
         written.retain(|written| written.number >= warm_up);
-        let measurements = latency::measure(&written, &receiver.arrivals(events)?);
+        let measurements = latency::measure(&written, &arrivals?);
         Ok(measurements.with(Metric::PeakMb, relay.and_then(|relay| peak_mb_of(relay.pid()))))
     }
 
-    fn relay(&self, receiver: &Receiver, outbox: &Outbox) -> Result<Walpost> {
-        let slot = new_slot(receiver, outbox)?;
+    fn relay(&self, outbox: &Outbox) -> Result<Walpost> {
+        let slot = new_slot(outbox)?;
         let config = Config::new(&outbox.database.url(), &slot)
             .set("source", "publication", &toml_string(PUBLICATION))
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[]);
-        let walpost = Walpost::new(&self.testbed.walpost, &receiver.configure(config))?;
+        let walpost = Walpost::new(&self.testbed.walpost, &self.receiver.relay_config(config, self.port()))?;
         succeed(&walpost, "init")?;
         Ok(walpost)
     }
-}
 
-/// Measures the second half of the events that arrive in time, because the JVM warms up during the first.
-fn debezium_server(receiver: &Receiver, backlog: &Backlog) -> Result<Measurements> {
-    let slot = new_slot(receiver, &backlog.outbox)?;
-    let server = peer::start_server(&backlog.outbox.database, &slot, receiver.debezium_properties())?;
-    let mut times = vec![receiver.next_arrival()?];
-    while times.len() < backlog.shape.events as usize && times[0].elapsed() < PEER_TIME {
-        times.push(receiver.next_arrival()?);
+    /// Returns the arrival of each event, by its number. Fails unless each has arrived exactly once.
+    fn arrivals(&self, events: u32) -> Result<Vec<Arrival>> {
+        let since = Instant::now();
+        let mut received = Vec::new();
+        while received.len() < events as usize {
+            ensure!(since.elapsed() < TIMEOUT, "some events did not arrive");
+            received.extend(self.receiver.receive()?);
+        }
+        received.extend(self.receiver.receive()?);
+        received.sort_by_key(|(number, _)| *number);
+        let numbers = received.iter().map(|(number, _)| *number);
+        ensure!(numbers.eq((0..events as usize).map(Some)), "an event is missing or has arrived twice");
+        Ok(received.into_iter().map(|(_, arrival)| arrival).collect())
     }
-    let second_half = &times[times.len() / 2..];
-    let intervals = second_half.len() - 1;
-    let rate = intervals as f64 / (second_half[intervals] - second_half[0]).as_secs_f64();
-    Ok(Measurements::default().with(Metric::EventsPerSecond, rate).with(Metric::PeakMb, peak_mb_of(server.pid())))
+
+    /// Measures the second half of the events that arrive in time, because the JVM warms up during the first.
+    fn debezium_server(&self, backlog: &Backlog) -> Result<Measurements> {
+        let properties = self.receiver.debezium_properties(self.port()).into_iter();
+        let properties = properties.map(|(name, value)| (format!("debezium.sink.{name}"), value)).collect();
+        let server = peer::start_server(&backlog.outbox.database, &new_slot(&backlog.outbox)?, properties)?;
+        let mut samples = vec![(Instant::now(), 0)];
+        let mut deadline = Instant::now() + TIMEOUT;
+        let mut total = 0;
+        while total < u64::from(backlog.shape.events) && Instant::now() < deadline {
+            thread::sleep(SAMPLE_INTERVAL);
+            total = self.receiver.count()?;
+            samples.push((Instant::now(), total));
+            if total > 0 {
+                deadline = deadline.min(Instant::now() + PEER_TIME);
+            }
+        }
+        ensure!(total > 0, "no event arrived");
+        let (halfway_at, half) = samples[samples.partition_point(|(_, count)| *count <= total / 2) - 1];
+        let rate = (total - half) as f64 / halfway_at.elapsed().as_secs_f64();
+        Ok(Measurements::default().with(Metric::EventsPerSecond, rate).with(Metric::PeakMb, peak_mb_of(server.pid())))
+    }
 }
 
-fn new_slot(receiver: &Receiver, outbox: &Outbox) -> Result<String> {
-    let slot = format!("to_{}", receiver.port());
+fn new_slot(outbox: &Outbox) -> Result<String> {
+    static SLOTS: AtomicU32 = AtomicU32::new(0);
+    let slot = format!("destination_{}", SLOTS.fetch_add(1, Ordering::Relaxed));
     outbox.create_slot(&slot)?;
     Ok(slot)
 }

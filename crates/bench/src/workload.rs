@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
-use crate::destinations::Case;
+use crate::destinations::{Case, Sink};
 use crate::network::Network;
 use crate::options::value_name;
 use crate::report::number;
@@ -180,7 +180,7 @@ impl Workload {
             }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
-            Self::Destinations => Task::Destination(Case::Drain { rows, round_trip_ms: 0 }),
+            Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
             Self::PollDrain => Task::Poll(rows),
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
             Self::PollSentRows => Task::Poll(Rows { sent: scaled(10_000_000, scale), ..rows }),

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: walpost
-description: Publishes a PostgreSQL transactional outbox to Kafka or webhooks
+description: Publishes a PostgreSQL transactional outbox to Kafka and other destinations
 type: application
 version: 0.1.1
 appVersion: "0.1.1"

@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 
 use super::page::{cell, table};
 use super::{Contest, Metric};
-use crate::contestant::Contestant::{self, DebeziumServer, Null, Producer, Webhook, Wrk};
-use crate::destinations::Case;
+use crate::contestant::Contestant::{self, DebeziumServer, Null, Producer};
+use crate::destinations::{Case, Sink};
 use crate::workload::Task;
 
-type Column = (&'static str, Contestant, Metric);
+type Column = (&'static str, fn(Sink) -> Contestant, Metric);
 
 const DRAIN: &[Column] = &[
-    ("wrk requests/s", Wrk, Metric::EventsPerSecond),
-    ("null sink events/s", Null, Metric::EventsPerSecond),
-    ("Debezium Server events/s", DebeziumServer, Metric::EventsPerSecond),
-    ("webhook events/s", Webhook, Metric::EventsPerSecond),
-    ("CPU µs", Webhook, Metric::CpuUs),
-    ("peak MB", Webhook, Metric::PeakMb),
+    ("load tool messages/s", Sink::load_tool, Metric::EventsPerSecond),
+    ("null sink events/s", |_| Null, Metric::EventsPerSecond),
+    ("Debezium Server events/s", |_| DebeziumServer, Metric::EventsPerSecond),
+    ("walpost events/s", Sink::relay, Metric::EventsPerSecond),
+    ("CPU µs", Sink::relay, Metric::CpuUs),
+    ("peak MB", Sink::relay, Metric::PeakMb),
 ];
 
 const LATENCY: &[Column] = &[
-    ("direct publisher p50 ms", Producer, Metric::P50Ms),
-    ("p99", Producer, Metric::P99Ms),
-    ("webhook p50", Webhook, Metric::P50Ms),
-    ("p99", Webhook, Metric::P99Ms),
+    ("direct publisher p50 ms", |_| Producer, Metric::P50Ms),
+    ("p99", |_| Producer, Metric::P99Ms),
+    ("walpost p50", Sink::relay, Metric::P50Ms),
+    ("p99", Sink::relay, Metric::P99Ms),
 ];
 
 /// The results, and the run that measured them.
@@ -50,19 +50,30 @@ impl fmt::Display for Destinations {
     }
 }
 
+fn sink_of(contest: &Contest) -> Sink {
+    match contest.task {
+        Task::Destination(Case::Drain { sink, .. } | Case::Latency { sink, .. }) => sink,
+        _ => Sink::default(),
+    }
+}
+
 fn headings(columns: &[Column]) -> Vec<&'static str> {
     ["`destinations` and round trip"].into_iter().chain(columns.iter().map(|(heading, ..)| *heading)).collect()
 }
 
 fn row(contest: &Contest, columns: &[Column]) -> Vec<String> {
-    let cells =
-        columns.iter().map(|(_, contestant, metric)| cell(contest.spread(*contestant, *metric), metric.decimals()));
+    let sink = sink_of(contest);
+    let cells = columns
+        .iter()
+        .map(|(_, contestant, metric)| cell(contest.spread(contestant(sink), *metric), metric.decimals()));
     [contest.task.to_string()].into_iter().chain(cells).collect()
 }
 
 /// Returns the ratios to the ceiling, which is the slower of the load tool and the null sink, and to the peer.
 fn ratios(contest: &Contest) -> Vec<String> {
-    let ratio = |other| contest.ratio(Webhook, other, Metric::EventsPerSecond);
-    let to_ceiling = [Wrk, Null].into_iter().filter_map(ratio).max_by(|one, other| one.median.total_cmp(&other.median));
+    let sink = sink_of(contest);
+    let ratio = |other| contest.ratio(sink.relay(), other, Metric::EventsPerSecond);
+    let to_ceiling =
+        [sink.load_tool(), Null].into_iter().filter_map(ratio).max_by(|one, other| one.median.total_cmp(&other.median));
     vec![cell(to_ceiling, 2), cell(ratio(DebeziumServer), 1)]
 }

@@ -136,6 +136,25 @@ impl RabbitMq {
         self.manage(&format!("POST bindings/%2F/e/events/q/{name}"), &json!({"routing_key": name}))
     }
 
+    /// Deletes a queue.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker refuses.
+    pub fn delete_queue(&self, name: &str) -> Result<(), Error> {
+        lock(&self.consumers).remove(name);
+        self.manage(&format!("DELETE queues/%2F/{name}"), &json!({}))
+    }
+
+    /// Returns the number of messages in a queue without a consumer.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the broker refuses.
+    pub fn queue_length(&self, name: &str) -> Result<u32, Error> {
+        consumer::queue_length(self.port(), name)
+    }
+
     /// Returns the port that replaces `TLS_PORT` in the settings.
     #[must_use]
     pub fn tls_port(&self) -> u16 {

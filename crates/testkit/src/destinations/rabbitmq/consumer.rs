@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use amqprs::channel::{BasicAckArguments, BasicConsumeArguments, BasicPublishArguments, Channel, ConsumerMessage};
+use amqprs::channel::{
+    BasicAckArguments, BasicConsumeArguments, BasicPublishArguments, Channel, ConsumerMessage, QueueDeclareArguments,
+};
 use amqprs::connection::{Connection, OpenConnectionArguments};
 use amqprs::{BasicProperties, FieldValue};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -68,6 +70,13 @@ impl Consumer {
             Ok(messages.into_iter().map(record).collect())
         })
     }
+}
+
+pub(super) fn queue_length(port: u16, queue: &str) -> Result<u32, Error> {
+    let client = Client::open(port)?;
+    let arguments = QueueDeclareArguments::new(queue).passive(true).finish();
+    let declared = call(async { Ok(client.channel()?.queue_declare(arguments).await?) })?;
+    Ok(declared.map_or(0, |(_, messages, _)| messages))
 }
 
 pub(super) fn publisher(port: u16) -> Result<Publisher, Error> {

@@ -165,7 +165,7 @@ fn config_check_rejects_import_that_cannot_replace_connector() {
         "kind: KafkaConnect\nspec:\n  tls: {{}}\n---\nconnector.class: PostgresConnector\n{}",
         lines(|name, value| format!("{name}: {value}"))
     );
-    for text in connectors.into_iter().chain([server() + "debezium.sink.type=nats-jetstream", strimzi]) {
+    for text in connectors.into_iter().chain([server() + "debezium.sink.type=pulsar", strimzi]) {
         let imported = import(&text);
         assert!(!imported.undecided.is_empty(), "{}", imported.toml);
         assert_valid(&imported);
@@ -184,6 +184,36 @@ fn http_sink_becomes_a_webhook_once_its_differences_are_confirmed() {
         assert!(config::parse_any(&imported.toml, false, &environment).is_err());
         let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
         assert_eq!(settings.sink_place(), "webhook https://example.com");
+    }
+}
+
+#[test]
+fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
+    for (sink, options, place, line) in [
+        (
+            "rabbitmq",
+            "connection.host=h connection.port=7 connection.virtual.host=/ connection.password=hunter2 routingKey=r",
+            r#"rabbitmq amqp://h:7/%2F (exchange "{topic}")"#,
+            r#"routing_key = "r""#,
+        ),
+        ("nats-jetstream", "url=a,nats://b:7 auth.seed=hunter2", "nats nats://a:4222,b:7", "${NATS_CREDENTIALS}"),
+        (
+            "redis",
+            "address=h:7 db.index=3 ssl.enabled=true password=hunter2 wait.enabled=true",
+            r#"redis rediss://h:7/3 (stream "{topic}")"#,
+            "replicas = ",
+        ),
+        ("sqs", "queue.url=https://h/1/q region=r credentials.profile=p", "sqs https://h/1/q", r#"profile = "p""#),
+        ("sns", "topic.arn.prefix=arn:aws:sns:r:1: region=r", "sns arn:aws:sns:r:1:{topic}", "docs/aws.md"),
+    ] {
+        let options: String = options.split(' ').map(|option| format!("debezium.sink.{sink}.{option}\n")).collect();
+        let imported = import(&format!("{}debezium.sink.type={sink}\n{options}", server()));
+        let toml = &imported.toml;
+        assert!(imported.undecided.len() == 1 && toml.contains(line) && !toml.contains("hunter2"), "{toml}");
+        let secrets = ["RABBITMQ_PASSWORD", "NATS_CREDENTIALS", "REDIS_PASSWORD"];
+        let environment = secrets.iter().fold(environment(), |environment, name| environment.with_variable(name, "x"));
+        let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
+        assert_eq!(settings.sink_place(), place);
     }
 }
 
