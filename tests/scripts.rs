@@ -1,8 +1,9 @@
 //! Lints the code that clippy cannot see, and checks the types of the status page's script.
 
 use std::fs;
+use std::process::Command;
 
-use walpost_testkit::servers::{Scratch, Tool};
+use walpost_testkit::servers::{Need, Scratch, Tool, install};
 
 const SCRIPT: &str = include_str!("../crates/walpost/telemetry/page/script.js");
 const DENO_OPTIONS: &str =
@@ -33,4 +34,13 @@ fn scripts_pass_their_linters_and_type_checks() {
         let [stdout, stderr] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
         assert!(output.status.success(), "{arguments:?}:\n{stdout}{stderr}");
     }
+}
+
+#[test]
+fn redis_script_passes_luacheck() {
+    install(&[Need::Luacheck]).unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/redis/src/transport/append.lua");
+    let arguments = [script, "--std", "lua51", "--read-globals", "redis", "KEYS", "ARGV"];
+    let output = Command::new("luacheck").args(arguments).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }

@@ -55,7 +55,7 @@ const HELP: &str = "\
 Commands:
 {subcommands}{after-help}";
 
-/// Publishes a PostgreSQL transactional outbox to Kafka or webhooks, from the write-ahead log or by polling.
+/// Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling.
 #[derive(Debug, Parser)]
 #[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES, help_template = HELP)]
 pub struct Cli {

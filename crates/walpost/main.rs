@@ -1,4 +1,4 @@
-//! Publishes a PostgreSQL transactional outbox to Kafka or webhooks.
+//! Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks.
 
 fn main() -> ! {
     walpost::allocator::share_one_arena();

@@ -34,6 +34,11 @@ fn check_and_run_report_targets_that_lose_or_reorder_events() {
     let mut shop = Shop::open("wal", &server, server.port());
     shop.write(1, "n");
     assert!(!shop.call("check").output.contains("destination_unsafe"));
+    let ends = "TopicArn=arn:aws:sns:ACCOUNT:outbox-event-order.fifo&Endpoint=arn:aws:sqs:ACCOUNT:standard";
+    let ends = ends.replace("ACCOUNT", "us-east-1:123456789012");
+    server.call_sqs("CreateQueue", &json!({"QueueName": "standard"})).unwrap();
+    server.call_sns(&format!("Action=Subscribe&Protocol=sqs&{ends}")).unwrap();
+    shop.call("check").assert_said(0, &["standard does not keep the order"]);
     shop.set("sink.sns", "topic_arn", "'arn:aws:sns:us-east-1:123456789012:plain'");
     server.call_sns("Action=CreateTopic&Name=plain").unwrap();
     shop.call("check").assert_said(0, &["not FIFO", "no confirmed subscription"]);

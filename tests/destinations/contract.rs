@@ -167,7 +167,8 @@ pub(super) fn reconciles(mode: &str, server: &dyn Server, lose: impl Fn(), trim:
     let mut shop = Shop::open(mode, server, server.port());
     shop.rig.configure(|config| config.outbox_key("cloudevents", "{ source = '/shop' }"));
     shop.write(1100, "'é ' || n % 3");
-    shop.rig.sql(r#"SELECT walpost.enqueue('order', 'k', 'E', '1', '{"z": " a ", "b": null}', numbered => true)"#);
+    let headers = r#"{"z": " a ", "b": null, "ce-own": "%41 é"}"#;
+    shop.rig.sql(&format!("SELECT walpost.enqueue('order', 'k', 'E', '1', '{headers}', numbered => true)"));
     let _relay = shop.rig.start();
     shop.expect(server, 1101);
     let is_matching = || {
@@ -186,7 +187,10 @@ pub(super) fn reconciles(mode: &str, server: &dyn Server, lose: impl Fn(), trim:
 
     trim();
     let output = shop.call("reconcile --since 1h --publish-missing").output;
-    assert!(output.says("deleted its older records") && output.says("nothing to publish"), "{output}");
+    assert!(output.says("deleted records") && output.says("nothing to publish"), "{output}");
+    // The destination still remembers the deduplication IDs of the removed events.
+    shop.call("reconcile --since 1h --ignore value --publish-missing --include-unverifiable --yes").assert_success();
+    shop.call("reconcile --since 1h --ignore value").assert_said(0, &["matching … 1101"]);
 }
 
 fn survives_chaos(sink: &str) {

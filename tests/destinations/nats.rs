@@ -8,7 +8,7 @@ use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Certificates, Scratch};
 
 use super::{MODES, Shop, TOPIC, contract};
-use crate::rig::LIMIT;
+use crate::rig::{LIMIT, eventually};
 
 const SECTION: &str = "sink.nats";
 
@@ -52,19 +52,26 @@ fn bad_rows_and_a_denied_subject_become_dead_letters() {
 #[test]
 fn check_and_run_report_streams_that_lose_events_and_a_full_one_only_delays() {
     let (mut shop, server) = shop_and_server("", "");
-    server.create_stream(TOPIC, json!({"max_msgs": 20, "discard": "new", "allow_atomic": true})).unwrap();
+    server
+        .create_stream(TOPIC, json!({"max_msgs": 20, "max_bytes": 50_000, "discard": "new", "allow_atomic": true}))
+        .unwrap();
     shop.write(30, "1");
     let relay = shop.rig.start();
     relay.wait_for_log("[destination_failed] … maximum messages", LIMIT).unwrap();
     shop.expect(&server, 20);
+    shop.call("check").assert_said(5, &["it is full"]);
     server.manage("PURGE", TOPIC, &json!({})).unwrap();
     shop.expect(&server, 30);
+    shop.rig.sql("SELECT walpost.enqueue('order', 'big', 'E', to_jsonb(repeat('x', 60000)))");
+    eventually("the dead letter", || shop.has_dead_letter("[destination_rejected]"));
 
     shop.rig.sql("SELECT walpost.enqueue('lossy', 'k', 'E', '1')");
     assert!(shop.call("check").output.says("error: … outbox.event.lossy: no stream"));
-    let lossy = json!({"storage": "memory", "retention": "interest", "max_msgs": 5, "max_msgs_per_subject": 1});
+    let mut lossy = json!({"storage": "memory", "retention": "interest", "max_msgs": 5, "max_msgs_per_subject": 1});
+    lossy["max_age"] = json!(3_600_000_000_000_u64);
     server.create_stream("outbox.event.lossy", lossy).unwrap();
-    shop.call("check").assert_said(0, &["in memory", "one replica", "no consumer", "drops its oldest", "the newest"]);
+    shop.call("check")
+        .assert_said(0, &["in memory", "one replica", "no consumer", "drops its oldest", "the newest", "a day"]);
     relay.wait_for_log("no consumer matches", LIMIT).unwrap();
     shop.call("reconcile --since 1h").assert_said(6, &["removes consumed messages"]);
 }

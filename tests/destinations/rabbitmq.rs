@@ -25,16 +25,19 @@ fn rows_that_would_close_the_channel_or_the_connection_harm_no_others() {
     shop.write(100, "n");
     shop.rig.sql("SELECT walpost.enqueue('denied', 'k', 'E', '1')");
     shop.write_with_headers("'copy'", r#"'{"BCC": "other"}'"#);
+    broker.create_queue("outbox.event.*", &json!({"x-queue-type": "stream"})).unwrap();
+    shop.write_with_headers("'encoded'", r#"'{"x-amqp-1.0-properties": "text"}'"#);
+    shop.rig.sql("SELECT walpost.enqueue('order', '1', 'amqp-1.0', '1', numbered => true)");
     shop.write_with_headers("'name'", "jsonb_build_object(repeat('n', 256), 'v')");
     shop.write_with_headers("'frame'", "jsonb_build_object('h', repeat('v', 140000))");
     shop.rig.sql("SELECT walpost.enqueue('order', 'big', 'E', to_jsonb(repeat('x', 300000)), numbered => true)");
     shop.write(100, "n + 100");
     shop.catch_up().assert_success();
-    let first = shop.expect(&broker, 201).remove(0);
+    let first = shop.expect(&broker, 202).remove(0);
     let properties = ["message_id", "type", "content_type", "delivery_mode"];
     let expected = [first.id().unwrap(), "Changed", "application/json", "2"];
     assert_eq!(properties.map(|name| first.header(&format!("amqp.{name}")).unwrap()), expected);
-    for reason in ["[destination_route_closed] … ACCESS_REFUSED", "BCC", "255 bytes", "frame_max"] {
+    for reason in ["[destination_route_closed] … ACCESS_REFUSED", "BCC", "x-amqp", "255 bytes", "frame_max"] {
         assert!(shop.has_dead_letter(reason), "{reason}");
     }
 }
@@ -76,6 +79,17 @@ fn check_and_run_report_queues_that_lose_events() {
     shop.call("check").assert_said(0, &["rest … classic", "rest … drops its oldest"]);
     eventually("the policy to show", || shop.call("check").output.says("order … message-ttl"));
     shop.rig.start().wait_for_log("drops its oldest", LIMIT).unwrap();
+
+    for (name, arguments, is_lossy) in [
+        ("a", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-overflow": "reject-publish-dlx"}), true),
+        ("b", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "missing"}), true),
+        ("c", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.fanout"}), false),
+        ("d", json!({"x-queue-type": "stream", "x-max-age": "5m"}), true),
+    ] {
+        broker.create_queue(name, &arguments).unwrap();
+        shop.set(SECTION, "routing_key", &format!("'{name}'"));
+        assert_eq!(shop.call("check").output.says("[destination_unsafe] … events"), is_lossy, "{arguments}");
+    }
 
     shop.set(SECTION, "exchange", "'missing'");
     assert!(shop.call("check").output.says("error: … missing … does not exist"));

@@ -118,7 +118,7 @@ const SHARED_KEYS: &[Key] = &[
         name: "session_token",
         value: ValueType::Secret,
         is_required: false,
-        samples: [r#""${file:/run/secrets/http-token}""#, r#""other""#],
+        samples: [r#""${file:/run/secrets/session-token}""#, r#""other""#],
         doc: &["The session token of that key, if it is temporary."],
     },
     TIMEOUT_KEY,

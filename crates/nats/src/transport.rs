@@ -20,8 +20,12 @@ use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, R
 
 const CONCURRENCY: usize = 1000;
 
+/// Any usable stream has room for a message of this size.
+const SMALL_BYTES: u64 = 4096;
+
 // JetStream's error codes, from `errors.json` in the server's source.
 const MESSAGE_TOO_LARGE: u32 = 10054;
+const STORE_FAILED: u32 = 10077;
 const HEADERS_TOO_LARGE: u32 = 10097;
 const STREAM_SEALED: u32 = 10109;
 
@@ -99,6 +103,7 @@ impl JetStream {
             Some(ApiError { err_code, description }) => {
                 let kind = match err_code {
                     MESSAGE_TOO_LARGE | HEADERS_TOO_LARGE => ErrorKind::Rejected,
+                    STORE_FAILED if Box::pin(self.never_fits(message, &ack.stream)).await => ErrorKind::Rejected,
                     STREAM_SEALED => ErrorKind::RouteClosed,
                     _ => ErrorKind::Temporary,
                 };
@@ -106,6 +111,16 @@ impl JetStream {
                 Err(refusal(kind, subject, &description).hint(hint))
             }
         }
+    }
+
+    /// A message that is larger than its whole stream gets the same error as any other in a full one.
+    async fn never_fits(&self, message: &Message, stream: &str) -> bool {
+        let bytes = message.record.weight() as u64;
+        if bytes <= SMALL_BYTES {
+            return false;
+        }
+        let info = self.session.stream_info(stream).await.unwrap_or_default();
+        info["config"]["max_bytes"].as_u64().is_some_and(|limit| (1..bytes).contains(&limit))
     }
 
     async fn explain(&self, subject: &str, cause: Unanswered) -> SendError {

@@ -11,6 +11,7 @@ mod login;
 mod management;
 mod message;
 mod options;
+mod queue;
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};

@@ -20,6 +20,9 @@ const MAX_TOPICS: usize = 200;
 /// The most warnings that are remembered, so that they are not repeated.
 const MAX_WARNINGS: usize = 1000;
 
+/// A destination that keeps its messages for less than a day gets a warning.
+pub const SHORT_RETENTION_SECONDS: u64 = 86_400;
+
 /// Returns the warning about a setting that can lose, reorder or expose events.
 #[must_use]
 pub fn unsafe_setting(subject: &str, message: &str, remedy: &str) -> Finding {
@@ -36,6 +39,12 @@ pub fn untested(subject: &str, message: &str, remedy: &str) -> Finding {
 #[must_use]
 pub fn closed_route(subject: &str, message: &str, remedy: &str) -> Finding {
     Finding::error(subject, format!("{} {message}", codes::DESTINATION_ROUTE_CLOSED), remedy)
+}
+
+/// Returns the error about a destination that takes no messages in its current state.
+#[must_use]
+pub fn blocked(subject: &str, message: &str, remedy: &str) -> Finding {
+    Finding::error(subject, format!("{} {message}", codes::DESTINATION_FAILED), remedy)
 }
 
 #[derive(Default)]

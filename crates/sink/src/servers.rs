@@ -166,7 +166,10 @@ impl Node {
         limit: Duration,
         operation: impl Future<Output = Result<T, SendError>>,
     ) -> Result<T, SendError> {
-        let late = |_| SendError::new(ErrorKind::Unreachable, format!("{self} did not answer within {limit:?}"));
+        let late = |_| {
+            SendError::new(ErrorKind::Unreachable, format!("{self} did not answer within {limit:?}"))
+                .hint("check the server and the network, and whether that port uses TLS")
+        };
         tokio::time::timeout(limit, operation).await.map_err(late)?
     }
 }

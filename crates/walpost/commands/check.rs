@@ -86,7 +86,10 @@ pub(super) async fn log_findings(settings: &Settings) {
             tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
         }
     }
-    sink_findings(settings, BTreeSet::new()).await.into_iter().for_each(log_finding);
+    let mut findings = sink_findings(settings, BTreeSet::new()).await;
+    // The relay's own events test that.
+    findings.retain(|finding| !codes::DESTINATION_UNTESTED.is_code_of(&finding.sentence));
+    findings.into_iter().for_each(log_finding);
 }
 
 /// Logs a finding. PostgreSQL's default of unlimited WAL retention is a valid choice, so a relay only notes it at each

@@ -157,14 +157,15 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
         Some(is_agreed) => publish::missing(&sql, &settings, (&tables, missing), options.since, is_agreed).await?,
         None => 0,
     };
-    Ok(conclude(&report, published))
+    Ok(conclude(&report, published, poll::requeuing(&settings).is_some()))
 }
 
 /// Prints how many differences are left after publishing, and returns the exit code.
-fn conclude(report: &Report, published: u64) -> Exit {
+fn conclude(report: &Report, published: u64, is_requeued: bool) -> Exit {
     let left = report.total().saturating_sub(published);
     match left {
         0 if report.is_empty() => say!("the tables have no rows in that period, so nothing was compared"),
+        0 if is_requeued && published > 0 => say!("to confirm that they arrive, run this comparison again"),
         0 => say!("the topics match the tables"),
         _ => say!("found {}", counted(left, "difference")),
     }
@@ -298,7 +299,8 @@ impl<'a> Collector<'a> {
                 let Ok(Message::Insert(insert)) = Message::parse(&insert) else { continue };
                 let cell = |index: &usize| insert.new.cells.get(*index).copied().unwrap_or(Cell::Null);
                 let polled = polled.as_ref().map(|columns| columns.read(&insert.new.cells));
-                let key = polled.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
+                let requeued = polled.filter(|_| poll::requeuing(self.settings).is_some());
+                let key = requeued.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
                 let event_id = id.as_ref().map(cell).and_then(|id| id_source.scalar(id.bytes()?));
                 let label = compare::label(&event_id.unwrap_or_default());
                 let entry = match routed {

@@ -27,6 +27,7 @@ pub(crate) enum Kind {
     Unknown,
     Extra,
     Altered,
+    #[cfg_attr(not(feature = "kafka"), allow(dead_code, reason = "only `walpost shadow` reports it"))]
     Reordered,
     Unpublishable,
 }

@@ -105,6 +105,8 @@ impl<'a> TomlReader<'a> {
             return format!("[config_unknown_key] unknown key; did you mean `{suggestion}`?");
         }
         let elsewhere = self.known.iter().filter(|(section, key)| !section.is_empty() && *key == name);
+        // A relay has only one sink, so the section of another cannot be the right place.
+        let elsewhere = elsewhere.filter(|(other, _)| !(section.starts_with("sink.") && other.starts_with("[sink.")));
         // A section that is not nested is the more likely one.
         if let Some((section, key)) = elsewhere.min_by_key(|(section, _)| section.contains('.')) {
             return format!("[config_unknown_key] unknown key in this section; move `{key}` under {section}");
@@ -159,6 +161,7 @@ fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
             _ => None,
         },
         ("sink", "url" | "token") => Some("move it under the section of the sink's type, such as [sink.webhook]"),
+        ("sink.sns", "region") => Some("remove it, because `topic_arn` has the region"),
         _ if name.starts_with(DECIDE_PREFIX) => Some("resolve the DECIDE comment above it, and delete this line"),
         (_, "name") => Some("move `name` to the top of the file, before the first section"),
         ("source", "host" | "hostname" | "port" | "user" | "username" | "database" | "dbname") => {

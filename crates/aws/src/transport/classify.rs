@@ -41,7 +41,7 @@ pub(super) fn answer(target: &str, code: &str, text: Option<&str>, is_sender_fau
         | "HTTP 403" => (ErrorKind::Denied, "check the credentials, the region and the clock"),
         "ExpiredToken" | "RequestExpired" => (ErrorKind::Unreachable, "renew the credentials, and check the clock"),
         "NonExistentQueue" | "QueueDoesNotExist" | "NotFound" => {
-            (ErrorKind::RouteClosed, "create it, or correct its name")
+            (ErrorKind::RouteClosed, "create it, or correct its name and region")
         }
         code if is_forbidden(code) => (ErrorKind::RouteClosed, "allow sqs:SendMessage or sns:Publish on it"),
         _ if !is_sender_fault => (ErrorKind::Temporary, "see the service's health"),

@@ -2,6 +2,7 @@
 
 use aws_sdk_sns::Client;
 use aws_sdk_sns::error::{BuildError, ProvideErrorMetadata as _};
+use aws_sdk_sns::operation::list_subscriptions_by_topic::ListSubscriptionsByTopicOutput;
 use aws_sdk_sns::types::{MessageAttributeValue, PublishBatchRequestEntry};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_sink::{Pending, SendError, unsafe_setting};
@@ -42,13 +43,21 @@ impl Api for Client {
                 }
                 Err(error) => return Err(classify::request(&target, &error)),
             };
-            // A pending subscription has a word in place of its ARN.
-            let mut arns = answer.subscriptions().iter().filter_map(|subscription| subscription.subscription_arn());
-            let is_unheard = answer.next_token.is_none() && !arns.any(|arn| arn.starts_with("arn:"));
-            let warning = "it has no confirmed subscription, so it delivers its events to nobody";
-            Ok(is_unheard.then(|| unsafe_setting(&target, warning, "subscribe a queue before the relay runs")))
+            Ok(risk(&target, &answer))
         })
     }
+}
+
+fn risk(target: &str, listed: &ListSubscriptionsByTopicOutput) -> Option<Finding> {
+    // A pending subscription has a word in place of its ARN.
+    let mut arns = listed.subscriptions().iter().filter_map(|subscription| subscription.subscription_arn());
+    if listed.next_token.is_none() && !arns.any(|arn| arn.starts_with("arn:")) {
+        let warning = "it has no confirmed subscription, so it delivers its events to nobody";
+        return Some(unsafe_setting(target, warning, "subscribe a queue before the relay runs"));
+    }
+    let mut endpoints = listed.subscriptions().iter().filter_map(|subscription| subscription.endpoint());
+    let standard = endpoints.find(|endpoint| target.ends_with(".fifo") && !endpoint.ends_with(".fifo"))?;
+    Some(unsafe_setting(target, &format!("its subscriber {standard} does not keep the order"), "use a FIFO queue"))
 }
 
 fn convert(index: usize, entry: Entry) -> Result<PublishBatchRequestEntry, BuildError> {

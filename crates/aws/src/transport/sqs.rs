@@ -4,13 +4,10 @@ use aws_sdk_sqs::Client;
 use aws_sdk_sqs::error::{BuildError, ProvideErrorMetadata as _};
 use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName, SendMessageBatchRequestEntry};
 use walpost_core::diagnostics::finding::Finding;
-use walpost_sink::{Pending, SendError, unsafe_setting};
+use walpost_sink::{Pending, SHORT_RETENTION_SECONDS, SendError, unsafe_setting};
 
 use super::entry::{ATTRIBUTE_TYPE, Entry};
 use super::{Api, Outcomes, classify};
-
-/// A day. The default is four.
-const SHORT_RETENTION_SECONDS: u64 = 86_400;
 
 impl Api for Client {
     fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes> {

@@ -1,10 +1,11 @@
 //! Finds the subjects without a stream, and the streams that lose acknowledged messages.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_sink::{ErrorKind, SendError, closed_route, unsafe_setting, untested};
+use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::JetStream;
 use super::message::is_subject;
@@ -43,7 +44,11 @@ async fn check_streams(session: &Session, topics: &[String], findings: &mut Vec<
     }
     for name in streams {
         let subject = format!("stream {name}");
-        let config = &session.api(&format!("STREAM.INFO.{name}"), &json!({})).await?["config"];
+        let info = session.stream_info(&name).await?;
+        let config = &info["config"];
+        if config["discard"] == "new" && is_full(config, &info["state"]) {
+            findings.push(blocked(&subject, "it is full", "raise its limits, or remove the events that were consumed"));
+        }
         if config["no_ack"] == true || config["sealed"] == true {
             findings.push(closed_route(
                 &subject,
@@ -54,6 +59,13 @@ async fn check_streams(session: &Session, topics: &[String], findings: &mut Vec<
         findings.extend(risks(config).into_iter().map(|(warning, remedy)| unsafe_setting(&subject, warning, remedy)));
     }
     Ok(())
+}
+
+/// Returns whether another message of the average size would exceed a limit.
+fn is_full(config: &Value, state: &Value) -> bool {
+    let [messages, bytes] = ["messages", "bytes"].map(|name| state[name].as_u64().unwrap_or_default());
+    let exceeds = |name: &str, total: u64| config[name].as_u64().is_some_and(|limit| (1..total).contains(&limit));
+    exceeds("max_msgs", messages + 1) || exceeds("max_bytes", bytes + bytes / messages.max(1))
 }
 
 /// Returns how a stream can lose acknowledged messages, with the remedy.
@@ -78,6 +90,10 @@ fn risks(config: &Value) -> Vec<(&'static str, &'static str)> {
     }
     if is_limited("max_msgs_per_subject") && config["discard_new_per_subject"] != true {
         risks.push(("it keeps only the newest events of each topic", "remove max_msgs_per_subject"));
+    }
+    let max_age = Duration::from_nanos(config["max_age"].as_u64().unwrap_or_default());
+    if !max_age.is_zero() && max_age.as_secs() < SHORT_RETENTION_SECONDS {
+        risks.push(("it drops its events within a day, even unread ones", "raise max_age"));
     }
     risks
 }

@@ -20,8 +20,11 @@ impl Outgoing {
         }
         let mut headers = HeaderMap::new();
         for (name, value) in message.distinct_headers()? {
-            let (name, value) = header(name, value).map_err(|problem| SendError::unfit_header(name, problem))?;
-            headers.insert(name, value);
+            let (renamed, value) = header(name, value).map_err(|problem| SendError::unfit_header(name, problem))?;
+            if name.starts_with("ce_") && headers.get(renamed.clone()).is_some() {
+                return Err(SendError::unfit_header(name, "would replace the header with the prefix ce-"));
+            }
+            headers.insert(renamed, value);
         }
         headers.insert(NATS_MESSAGE_ID, message.deduplication_id());
         if let Some(key) = &record.key {
@@ -43,8 +46,8 @@ fn header(name: &str, value: &[u8]) -> Result<(HeaderName, HeaderValue), &'stati
     if is_for_server(name) {
         return Err("is reserved for the server");
     }
-    // The record follows CloudEvents' Kafka binding.
-    let (name, value) = match name.strip_prefix("ce_") {
+    // The record follows CloudEvents' Kafka binding, unless the application has written the attributes itself.
+    let (name, value) = match name.strip_prefix("ce_").or(name.strip_prefix("ce-")) {
         Some(attribute) => (format!("ce-{attribute}").parse().ok(), percent_encoded(value).parse()),
         None => {
             let text = str::from_utf8(value).map_err(|_| "is not UTF-8")?;
@@ -65,10 +68,10 @@ pub(super) fn restore(message: &async_nats::Message) -> Stored {
         let name: &str = name.as_ref();
         let value = values.last().map_or("", HeaderValue::as_str);
         let decoded = || percent_decode_str(value).collect::<Bytes>();
-        match (name, name.strip_prefix("ce-")) {
-            (KEY_HEADER, _) => stored.key = Some(decoded()),
-            (TOMBSTONE_HEADER, _) => stored.value = None,
-            (_, Some(attribute)) => stored.headers.push((format!("ce_{attribute}"), decoded())),
+        match name {
+            KEY_HEADER => stored.key = Some(decoded()),
+            TOMBSTONE_HEADER => stored.value = None,
+            _ if name.starts_with("ce-") => stored.headers.push((name.to_owned(), decoded())),
             _ if is_for_server(name) => {}
             _ => stored.headers.push((name.to_owned(), value.to_owned().into())),
         }

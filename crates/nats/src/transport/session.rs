@@ -104,7 +104,7 @@ impl Session {
     }
 
     /// Calls the JetStream API. A missing permission is a closed route.
-    pub(super) async fn api(&self, operation: &str, arguments: &Value) -> Result<Value, SendError> {
+    async fn api(&self, operation: &str, arguments: &Value) -> Result<Value, SendError> {
         let subject = format!("$JS.API.{operation}");
         let request = Outgoing { payload: arguments.to_string().into(), ..Outgoing::default() };
         let answer = self.request(&subject, request).await.map_err(|cause| self.error(&subject, cause))?;
@@ -120,6 +120,10 @@ impl Session {
     /// Returns the name of the stream that stores a subject.
     pub(super) async fn stream_of(&self, subject: &str) -> Result<Option<String>, SendError> {
         Ok(self.api("STREAM.NAMES", &json!({ "subject": subject })).await?["streams"][0].as_str().map(str::to_owned))
+    }
+
+    pub(super) async fn stream_info(&self, name: &str) -> Result<Value, SendError> {
+        self.api(&format!("STREAM.INFO.{name}"), &json!({})).await
     }
 
     pub(super) fn error(&self, subject: &str, cause: Unanswered) -> SendError {

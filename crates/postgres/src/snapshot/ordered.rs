@@ -187,8 +187,16 @@ impl Ordered {
         after: Cursor,
     ) -> Result<Self, Error> {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        begin(&session, table, None).await?;
-        let serial = serial_column(&session, table).await?.map(|serial| serial.name);
+        let serial;
+        if session.local_settings().is_empty() {
+            begin(&session, table, None).await?;
+            serial = serial_column(&session, table).await?;
+        } else {
+            // The stateless session of poll mode runs each query in a transaction of its own.
+            serial = serial_column(&session, table).await?;
+            begin(&session, table, None).await?;
+        }
+        let serial = serial.map(|serial| serial.name);
         let copy = selection.copy(table, &after.last_key, serial.as_deref());
         let reader = TableReader::start(session, table, &copy).await?;
         Ok(Self { reader, key_fields: selection.order_by.len(), after })

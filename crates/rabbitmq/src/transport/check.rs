@@ -15,6 +15,7 @@ use super::channels::{Answer, Request};
 use super::frames::Encoded;
 use super::management::Management;
 use super::options::{AMQPS, Options};
+use super::queue::Queue;
 use super::{Broker, NOT_FOUND};
 
 const MANAGEMENT_KEY: &str = "sink.rabbitmq.management_url";
@@ -73,8 +74,8 @@ async fn check_routes(
     routes: &BTreeSet<Route>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), String> {
-    let mut topology = Topology { management: Management::new(options, url)?, exchanges: BTreeMap::new() };
-    let mut queues = BTreeSet::new();
+    let mut topology = Topology { management: Management::open(options, url).await?, exchanges: BTreeMap::new() };
+    let mut queues = BTreeMap::new();
     for (exchange, routing_key) in routes {
         let reached = topology.queues(exchange, routing_key.as_deref()).await?;
         if reached.is_empty() {
@@ -83,14 +84,22 @@ async fn check_routes(
             let remedy = "bind a queue, or give the exchange an alternate exchange";
             findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
         }
-        queues.extend(reached);
+        queues.extend(reached.into_iter().map(|queue| (queue, routing_key.as_deref())));
     }
     for (name, _) in topology.exchanges.iter().filter(|(_, exchange)| exchange.settings["durable"] == false) {
         let warning = "a restart of the broker can remove it with its bindings";
         findings.push(unsafe_setting(&format!("exchange {name:?}"), warning, "make it durable"));
     }
-    for name in queues {
-        for (warning, remedy) in risks(&topology.management.get("queues", &name, "").await?) {
+    for (name, routing_key) in queues {
+        let queue = Queue(topology.management.get("queues", &name, "").await?);
+        let keeps_dead_letters = match queue.text("dead-letter-exchange") {
+            Some(exchange) => {
+                let routing_key = queue.text("dead-letter-routing-key").or(routing_key);
+                topology.queues(exchange, routing_key).await?.iter().any(|other| *other != name)
+            }
+            None => false,
+        };
+        for (warning, remedy) in queue.risks(keeps_dead_letters) {
             findings.push(unsafe_setting(&format!("queue {name:?}"), warning, remedy));
         }
     }
@@ -176,30 +185,6 @@ fn matches_topic(pattern: &str, key: &str) -> bool {
         };
     }
     consumed.contains(&words.len())
-}
-
-/// Returns how a queue can lose confirmed messages, with the remedy.
-fn risks(queue: &Value) -> Vec<(&'static str, &'static str)> {
-    let setting =
-        |name: &str| queue["arguments"].get(format!("x-{name}")).or(queue["effective_policy_definition"].get(name));
-    let has = |name: &str| setting(name).is_some();
-    let mut risks = Vec::new();
-    if queue["durable"] == false || queue["auto_delete"] == true || queue["exclusive"] == true || has("expires") {
-        risks.push(("it is temporary, and its events disappear with it", "use a quorum queue that does not expire"));
-    } else if queue["type"] == "classic" {
-        risks.push(("a classic queue can lose confirmed events when its node fails", "use a quorum queue"));
-    }
-    if queue["type"] == "stream" || has("dead-letter-exchange") {
-        return risks;
-    }
-    let rejects = setting("overflow").is_some_and(|overflow| overflow != "drop-head");
-    if (has("max-length") || has("max-length-bytes")) && !rejects {
-        risks.push(("it drops its oldest events when it is full", "set its overflow to reject-publish"));
-    }
-    if has("message-ttl") {
-        risks.push(("it drops events that outlive its message-ttl", "give it a dead-letter exchange"));
-    }
-    risks
 }
 
 #[cfg(test)]

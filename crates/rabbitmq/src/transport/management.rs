@@ -19,16 +19,21 @@ pub(super) struct Management<'a> {
 }
 
 impl<'a> Management<'a> {
-    pub(super) fn new(options: &'a Options, url: &'a Uri) -> Result<Self, String> {
+    /// Fails unless the URL leads to the API, because a wrong path would make every object look missing.
+    pub(super) async fn open(options: &'a Options, url: &'a Uri) -> Result<Self, String> {
         let client = Client::new(url, &options.servers.tls.clone().unwrap_or_default());
-        Ok(Self { options, url, client: client.map_err(|error| error.to_string())? })
+        let management = Self { options, url, client: client.map_err(|error| error.to_string())? };
+        if management.get("exchanges", "amq.default", "").await?.is_null() {
+            return Err("it does not show the virtual host".to_owned());
+        }
+        Ok(management)
     }
 
     /// Returns `/api/COLLECTION/VHOST/NAME`, followed by `suffix`. An object that does not exist is null.
     pub(super) async fn get(&self, collection: &str, name: &str, suffix: &str) -> Result<Value, String> {
         let servers = &self.options.servers;
         let [host, name] = [virtual_host(servers), name].map(|part| utf8_percent_encode(part, NON_ALPHANUMERIC));
-        let prefix = self.url.path().trim_end_matches('/');
+        let prefix = self.url.path().trim_end_matches('/').trim_end_matches("/api");
         let request = Request::get(format!("{prefix}/api/{collection}/{host}/{name}{suffix}"))
             .header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(credentials(servers).join(":"))))
             .body(Bytes::new())

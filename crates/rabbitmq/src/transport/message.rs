@@ -20,6 +20,10 @@ pub(super) const DEDUPLICATION_HEADER: &str = "walpost-deduplication-id";
 /// With these, a row could send its event to other queues, or make the broker take it for a dead-letter cycle.
 const BROKER_HEADERS: [&str; 3] = ["CC", "BCC", "x-death"];
 
+/// A stream takes these for the encoded parts of an AMQP 1.0 message, and closes the connection if they are not.
+const AMQP_1_HEADER_PREFIX: &str = "x-amqp-1.0-";
+const AMQP_1_TYPE: &str = "amqp-1.0";
+
 const BASIC_CLASS: u16 = 60;
 const PERSISTENT: u8 = 2;
 
@@ -71,7 +75,9 @@ fn properties(options: &Options, message: &Message, id: &str) -> Result<AMQPProp
     if let Some(id) = property("id") {
         properties = properties.with_message_id(id);
     }
-    if let Some(kind) = ["event_type", "eventType", "type", "ce_type"].into_iter().find_map(property) {
+    if let Some(kind) = ["event_type", "eventType", "type", "ce_type"].into_iter().find_map(property)
+        && kind.as_str() != AMQP_1_TYPE
+    {
         properties = properties.with_type(kind);
     }
     Ok(properties)
@@ -80,11 +86,14 @@ fn properties(options: &Options, message: &Message, id: &str) -> Result<AMQPProp
 fn table(record: &Record, headers: &BTreeMap<&str, &Bytes>, id: &str) -> Result<FieldTable, SendError> {
     let mut table = FieldTable::default();
     for (&name, value) in headers {
-        if BROKER_HEADERS.contains(&name) || name == DEDUPLICATION_HEADER {
+        if BROKER_HEADERS.contains(&name) || name.starts_with(AMQP_1_HEADER_PREFIX) || name == DEDUPLICATION_HEADER {
             return Err(SendError::unfit_header(name, "is reserved for the broker or the relay"));
         }
         // The record follows CloudEvents' Kafka binding, whose prefix differs from that of the AMQP binding.
         let renamed = name.strip_prefix("ce_").map_or_else(|| name.to_owned(), |rest| format!("cloudEvents_{rest}"));
+        if table.contains_key(&renamed) {
+            return Err(SendError::unfit_header(name, "would replace a CloudEvents attribute"));
+        }
         let too_long = |_| SendError::unfit("the name of a header has more than 255 bytes");
         table.insert(ShortString::try_new(renamed).map_err(too_long)?, field(value));
     }

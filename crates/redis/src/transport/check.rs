@@ -2,16 +2,18 @@
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
-use walpost_sink::{ErrorKind, SendError, closed_route, unsafe_setting, untested};
+use walpost_sink::{ErrorKind, SendError, blocked, closed_route, unsafe_setting};
 
 use super::Streams;
 use super::link::Link;
 use super::options::REDISS;
 
+/// A script that may write is refused whenever a write would be. This one only tests the permissions for its key.
+const DRY_RUN: &str = "#!lua\nreturn not KEYS[1] or redis.acl_check_cmd('XADD', KEYS[1], '*', 'name', 'value')";
+
 pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let options = &*streams.options;
     let mut findings = Vec::from_iter(options.servers.exposure(REDISS));
-    findings.push(untested("sink.redis", "only an event can test the permission to write", ""));
     if !options.needs_fsync {
         let remedy = "turn it on, unless the service has a durable log of its own";
         findings.push(unsafe_setting("sink.redis.fsync", "a restart of Redis can lose acknowledged events", remedy));
@@ -34,6 +36,7 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
             Ok(info) => findings.extend(check_info(link, &subject, &info)),
             Err(failure) => findings.push(unchecked(&subject, failure.into())?),
         }
+        link.query::<()>(redis::cmd("EVAL").arg(DRY_RUN).arg(0)).await?;
         findings.extend(check_fsync(link, &subject).await);
     }
     Ok(findings)
@@ -55,6 +58,9 @@ async fn check_key(streams: &Streams, topic: &str, name: &str, subject: &str) ->
             &format!("that key is a {kind}"),
             "rename it, or set sink.redis.stream",
         )));
+    }
+    if !streams.query::<bool>(topic, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name)).await? {
+        return Ok(Some(closed_route(subject, "the user may not run XADD", "allow the commands in docs/redis.md")));
     }
     let expires = streams.query::<i64>(topic, redis::cmd("TTL").arg(name)).await? >= 0;
     Ok(expires.then(|| unsafe_setting(subject, "it expires with all its events", "run PERSIST on it")))
@@ -79,7 +85,7 @@ fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
 async fn check_fsync(link: &Link, subject: &str) -> Option<Finding> {
     let remedy = "set appendfsync to always";
     match link.setting("appendfsync").await.filter(|_| link.options.needs_fsync)?.as_str() {
-        "no" => Some(Finding::error(subject, format!("{} it never syncs its file", codes::DESTINATION_FAILED), remedy)),
+        "no" => Some(blocked(subject, "it never syncs its file", remedy)),
         "everysec" => {
             let note = format!("{} each batch of events waits up to a second for fsync", codes::DESTINATION_SLOW);
             Some(Finding::note(subject, note, remedy))

@@ -45,6 +45,7 @@ fn server_error(node: &Node, code: &str, details: &str) -> Failure {
     }
     // The error for an unknown command repeats its arguments, which may be a password or a payload.
     let details = details.split(", with args").next().unwrap_or_default();
+    let details = details.rsplit_once(" script: ").map_or(details, |(cause, _)| cause).trim_end_matches('.');
     let (kind, hint) = match code {
         "WRONGTYPE" => (ErrorKind::RouteClosed, "rename that key, or set sink.redis.stream"),
         "NOPERM" if !details.contains("' command") => (ErrorKind::RouteClosed, "add the stream to the user's keys"),

@@ -61,11 +61,11 @@ impl Writer {
         receiver.await.map_err(|_| lost(&self.link.node, &"it was closed"))?
     }
 
-    /// The server would close the connection, which looks like an outage.
+    /// The server would close the connection or report a lack of memory, which looks like an outage.
     async fn check_size(&self, bytes: usize) -> Result<(), SendError> {
-        for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+        for name in ["proto-max-bulk-len", "client-query-buffer-limit", "maxmemory"] {
             let limit = self.link.setting(name).await.and_then(|text| text.parse().ok()).unwrap_or(DEFAULT_VALUE_LIMIT);
-            if bytes > limit {
+            if (1..bytes).contains(&limit) {
                 let what = format!("the record has about {bytes} bytes, but Redis takes {limit}");
                 return Err(SendError::new(ErrorKind::Rejected, what).hint(format!("raise its {name}")));
             }

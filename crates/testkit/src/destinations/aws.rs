@@ -144,7 +144,7 @@ impl Server for Aws {
     }
 
     fn load_divisor(&self) -> u32 {
-        if self.sink == "sqs" { 4 } else { 16 }
+        if self.sink == "sqs" { 12 } else { 60 }
     }
 
     fn limit_size(&self, is_limited: bool) -> Result<(), Error> {

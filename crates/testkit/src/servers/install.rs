@@ -48,6 +48,8 @@ pub enum Need {
     Valgrind,
     /// The load tool for HTTP.
     Wrk,
+    /// The linter for Lua.
+    Luacheck,
     /// The PgBouncer connection pooler.
     PgBouncer,
     /// namastack outbox, and a JDK to compile an application for it.
@@ -217,6 +219,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(python.is_ok_and(|status| status.success()), "python3-venv");
             }
             Need::Chromium => require(is_program("chromium"), "chromium"),
+            Need::Luacheck => require(is_program("luacheck"), "lua-check"),
             Need::Wrk => require(is_program("wrk"), "wrk"),
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::PgBouncer => {

@@ -65,6 +65,7 @@ pub(super) fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
     draft.section("[sink]", "");
     draft.key("type", kind.name);
     draft.section(kind.header, "");
+    draft.comment("The commented keys are optional. Their values are examples, not defaults.");
     for key in kind.keys() {
         let example = format!("{} = {}", key.name, key.samples[0]);
         if key.is_required {

@@ -6,6 +6,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::poll::{Options, Statuses};
 
 use crate::commands::counted;
+use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
@@ -63,6 +64,12 @@ pub(super) async fn check(polled: Polled<'_>, sql: &sql::Session) -> Result<(), 
         return Err(CommandError::with_message(Exit::Usage, message).into());
     }
     polled.open(sql, None).await.map(drop)
+}
+
+/// Returns the table if its missing rows are to be made pending again. Such a row would keep its deduplication ID, so
+/// for a destination that may discard it, the command publishes it itself.
+pub(super) fn requeuing(settings: &Settings) -> Option<Polled<'_>> {
+    Polled::of(settings).filter(|_| settings.destination().is_none())
 }
 
 /// Makes the missing rows pending, so that a relay publishes them. Returns their number.

@@ -20,7 +20,6 @@ use crate::backends::sink::SelectedSink;
 use crate::commands::counted;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
 use crate::operations::tables::Readable;
 use crate::progress;
@@ -53,7 +52,7 @@ pub(super) async fn missing(
         say!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
     }
-    if let Some(polled) = Polled::of(settings) {
+    if let Some(polled) = super::poll::requeuing(settings) {
         return super::poll::requeue(polled, sql, &missing.remove(&0).unwrap_or_default()).await;
     }
     log::start(settings.log());

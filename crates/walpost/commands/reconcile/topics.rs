@@ -96,7 +96,10 @@ impl Topics {
             Self::Other(reader) => {
                 let (sender, mut records) = mpsc::channel::<Stored>(READ_AHEAD);
                 let visit_all = async {
-                    while let Some(record) = records.recv().await {
+                    while let Some(mut record) = records.recv().await {
+                        for (name, _) in &mut record.headers {
+                            *name = neutral_name(name);
+                        }
                         let headers = record.headers.iter().map(|(name, value)| (name.as_str(), Some(&value[..])));
                         let headers = &compare::unordered(headers);
                         let fingerprint = Fingerprint::stored(topic, &record, headers);
@@ -119,13 +122,16 @@ impl Topics {
         for (number, topic) in topics {
             let (until, cause) = match self.removals(topic).await? {
                 Removals::None => continue,
-                Removals::Before(time) => (time.saturating_add(margin_ms), "the broker has deleted its older records"),
+                Removals::Before(time) => {
+                    (time.saturating_add(margin_ms), "the broker has deleted records of that time")
+                }
                 Removals::Any(cause) => (i64::MAX, cause),
             };
             unverifiable.until.insert(*number, until);
             unverifiable.notes.push(format!(
                 "[reconcile_unverifiable] an event that is not in {topic} may still have been published: {cause}; \
-                 --publish-missing leaves such events out, because an old event could replace a newer one"
+                 --publish-missing leaves such events out, because an old event could replace a newer one; to publish \
+                 them, add --include-unverifiable"
             ));
         }
         Ok(unverifiable)
@@ -157,9 +163,16 @@ pub(super) fn as_stored(settings: &Settings, record: Record) -> Record {
     if settings.destination().is_none() {
         return record;
     }
-    let headers = compare::unordered(compare::headers_of(&record)).into_iter();
+    let names: Vec<String> = record.headers.iter().map(|header| neutral_name(&header.name)).collect();
+    let values = record.headers.iter().map(|header| header.value.as_deref());
+    let headers = compare::unordered(names.iter().map(String::as_str).zip(values)).into_iter();
     let headers = headers.map(|(name, value)| Header { name: name.into(), value: value.map(Bytes::copy_from_slice) });
     Record { headers: headers.collect(), ..record }
+}
+
+/// The bindings of CloudEvents have different prefixes.
+fn neutral_name(header: &str) -> String {
+    header.strip_prefix("ce-").map_or_else(|| header.to_owned(), |attribute| format!("ce_{attribute}"))
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it is an argument of map_err")]

@@ -104,3 +104,14 @@ pub(super) fn build(kind: &Kind, values: &Values) -> Result<Arc<dyn walpost_sink
 pub(super) fn is_blank(value: &str) -> bool {
     value.split(',').all(|item| item.trim().is_empty())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_feature_is_named() {
+        let error = build(&Kind { build: None, ..walpost_nats::KIND }, &Values::default()).err().unwrap();
+        assert!(error.reason.ends_with("add --features nats"), "{error}");
+    }
+}

@@ -91,7 +91,7 @@ fn every_key_changes_the_settings() {
     let env = env.with_file("/run/secrets/keys/2026-12.key", &"01".repeat(32));
     let env = env.with_file("/run/secrets/keys/2027-01.key", &"02".repeat(32));
     let env = env.with_file("/run/secrets/webhook", &"A".repeat(32)).with_file("/run/secrets/sink", "secret");
-    let env = env.with_file("/k", "PEM").with_file("/c", "PEM");
+    let env = env.with_file("/k", "PEM").with_file("/c", "PEM").with_file("/run/secrets/session-token", "token");
     for section in raw::manual() {
         for key in &section.keys {
             let [one, other] = key.samples.map(|value| {

@@ -37,7 +37,7 @@ pub(super) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
     for (option, supported) in debezium.only {
         let name = full_name(option);
         if let Some(value) = options.take(&name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
-            draft.block(&name, &value, &format!("walpost supports only {supported}; see the keys of {}.", kind.header));
+            draft.block(&name, &value, &format!("walpost supports only {supported}; see docs/destinations.md."));
         }
     }
     options.take(TYPE);
@@ -52,6 +52,10 @@ fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
         ValueType::Url | ValueType::Urls => value.contains(['@', '?']),
         _ => false,
     };
+    let is_numeric = matches!(key.value, ValueType::Number { .. } | ValueType::Millis { .. });
+    if let Some(Ok(number)) = value.filter(|_| is_numeric).map(str::parse::<u32>) {
+        return draft.raw(key.name, &number.to_string());
+    }
     let translated = match value.filter(|value| !is_secret(value)) {
         Some(value) => draft.translate(value),
         None => {

@@ -1,0 +1,52 @@
+//! The settings with which a queue loses confirmed messages.
+
+use serde_json::Value;
+use walpost_sink::SHORT_RETENTION_SECONDS;
+
+/// A queue, as the management API describes it.
+pub(super) struct Queue(pub(super) Value);
+
+impl Queue {
+    fn setting(&self, name: &str) -> Option<&Value> {
+        self.0["arguments"].get(format!("x-{name}")).or(self.0["effective_policy_definition"].get(name))
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        self.setting(name)?.as_str()
+    }
+
+    /// Returns each warning with its remedy. `keeps_dead_letters` says whether what it drops reaches another queue.
+    pub(super) fn risks(&self, keeps_dead_letters: bool) -> Vec<(&'static str, &'static str)> {
+        let queue = &self.0;
+        let has = |name: &str| self.setting(name).is_some();
+        if queue["type"] == "stream" {
+            let is_brief = self.text("max-age").and_then(seconds).is_some_and(|age| age < SHORT_RETENTION_SECONDS);
+            let risk = ("it can drop unread events within a day", "limit the stream only by a longer max-age");
+            return Vec::from_iter((is_brief || has("max-length-bytes")).then_some(risk));
+        }
+        let mut risks = Vec::new();
+        if queue["durable"] == false || queue["auto_delete"] == true || queue["exclusive"] == true || has("expires") {
+            risks.push(("it is temporary, and its events disappear with it", "use a quorum queue that never expires"));
+        } else if queue["type"] == "classic" {
+            risks.push(("a classic queue can lose confirmed events when its node fails", "use a quorum queue"));
+        }
+        // A quorum queue treats reject-publish-dlx as drop-head.
+        let rejects = match self.text("overflow") {
+            Some("reject-publish-dlx") => queue["type"] == "classic",
+            overflow => overflow == Some("reject-publish"),
+        };
+        if (has("max-length") || has("max-length-bytes")) && !rejects && !keeps_dead_letters {
+            risks.push(("it drops its oldest events when it is full", "set its overflow to reject-publish"));
+        }
+        if has("message-ttl") && !keeps_dead_letters {
+            risks.push(("it drops events that outlive its message-ttl", "give it a dead-letter exchange with a queue"));
+        }
+        risks
+    }
+}
+
+/// Parses a `max-age`, unless its unit is a day or more.
+fn seconds(age: &str) -> Option<u64> {
+    let in_unit = |(unit, factor)| age.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(factor);
+    [('s', 1), ('m', 60), ('h', 3600)].into_iter().find_map(in_unit)
+}
