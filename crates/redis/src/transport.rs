@@ -21,7 +21,7 @@ use walpost_core::util::options::OptionError;
 use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Reader, SendError, Values, lock};
 use writer::Writer;
 
-/// All open messages share one wait for `fsync`.
+/// The messages of a batch share one wait for `fsync`.
 const CONCURRENCY: usize = 4000;
 
 const MAX_REDIRECTS: usize = 4;

@@ -1,9 +1,9 @@
-//! Appends all waiting entries of one server in one round trip, and waits until they are durable.
+//! Appends the waiting entries of one server in batches, and waits until each is durable.
 
 use std::sync::Arc;
 
 use redis::{Cmd, Value};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinSet;
 use walpost_sink::{ErrorKind, Message, SendError};
 
@@ -18,7 +18,11 @@ const SCRIPT: &str = include_str!("append.lua");
 pub(super) const SCRIPT_ENTRIES: usize = 500;
 const SCRIPT_BYTES: usize = 256 << 10;
 
-/// A round trip ends with the run that reaches this size.
+/// The relay prepares one batch while the server runs the other. They have different keys, so they need no order.
+const OPEN_BATCHES: usize = 2;
+
+/// A batch ends with the run that reaches one of these.
+const BATCH_RUNS: usize = super::CONCURRENCY / OPEN_BATCHES;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// The lowest value of `proto-max-bulk-len`, and its default.
@@ -29,7 +33,7 @@ pub(super) struct Writer {
     pub(super) link: Arc<Link>,
     /// The sink's concurrency bounds it.
     queue: mpsc::UnboundedSender<Job>,
-    _task: JoinSet<()>,
+    _tasks: JoinSet<()>,
 }
 
 struct Job {
@@ -46,7 +50,9 @@ impl Writer {
         }
         let link = Arc::new(link);
         let (queue, jobs) = mpsc::unbounded_channel();
-        Ok(Self { _task: JoinSet::from_iter([write_all(Arc::clone(&link), jobs)]), link, queue })
+        let jobs = Arc::new(Mutex::new(jobs));
+        let tasks = (0..OPEN_BATCHES).map(|_| write_all(Arc::clone(&link), Arc::clone(&jobs))).collect();
+        Ok(Self { _tasks: tasks, link, queue })
     }
 
     pub(super) async fn append(self: Arc<Self>, run: Arc<[Message]>) -> Result<(), Failure> {
@@ -80,10 +86,10 @@ impl Job {
     }
 }
 
-async fn write_all(link: Arc<Link>, mut queue: mpsc::UnboundedReceiver<Job>) {
+async fn write_all(link: Arc<Link>, queue: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>) {
     let mut broken: Option<SendError> = None;
-    while let Some(first) = queue.recv().await {
-        let scripts = into_scripts(take_batch(first, &mut queue));
+    while let Some(jobs) = next_batch(&queue).await {
+        let scripts = into_scripts(jobs);
         let written = match &broken {
             Some(error) => Err(error.clone()),
             None => write(&link, &scripts).await,
@@ -98,17 +104,20 @@ async fn write_all(link: Arc<Link>, mut queue: mpsc::UnboundedReceiver<Job>) {
     }
 }
 
-fn take_batch(first: Job, queue: &mut mpsc::UnboundedReceiver<Job>) -> Vec<Job> {
+async fn next_batch(queue: &Mutex<mpsc::UnboundedReceiver<Job>>) -> Option<Vec<Job>> {
+    let mut queue = queue.lock().await;
+    let first = queue.recv().await?;
     let mut bytes = first.bytes;
     let mut jobs = vec![first];
     while bytes < BATCH_BYTES
+        && jobs.len() < BATCH_RUNS
         && let Ok(job) = queue.try_recv()
     {
         bytes += job.bytes;
         jobs.push(job);
     }
     jobs.retain(|job| !job.outcome.is_closed());
-    jobs
+    Some(jobs)
 }
 
 /// Divides the jobs into scripts, each for one topic.

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use walpost_core::dlq::{OnBadRow, OnClosedRoute, Policy};
-use walpost_core::position::NO_TIMELINE;
+use walpost_core::position::{NO_TIMELINE, SystemIdentifier};
 use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::session::{self, Cause, Session};
-use walpost_postgres::admin::inspect;
+use walpost_core::wal::startup::ServerState;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::reads::wall_time;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
@@ -84,8 +84,16 @@ async fn publish(
     let Time::Column(column) = &readable.table.time else { return Ok(0) };
     let (connection, clock, seed) = (settings.source().connection(), Clock::start(), seed());
     let position = place_of(walpost_postgres::admin::repair::now(sql).await?);
-    let template =
-        factory::checkpoint_at(settings, position, None, None, &inspect::server_state(sql, connection).await?);
+    // The checkpoint is never stored. Asking for the server's history would need a replication connection.
+    let server = ServerState {
+        system: SystemIdentifier(0),
+        timeline: NO_TIMELINE,
+        history: None,
+        flushed: position,
+        in_recovery: false,
+        database: String::new(),
+    };
+    let template = factory::checkpoint_at(settings, position, None, None, &server);
     let bar = progress::start("publishing", Some(rows.len() as u64));
     let selection = Selection::since(column, wall_time(sql, since, readable.zone.as_deref()).await?);
     let start = Cursor::new(position, Vec::new(), 0);
