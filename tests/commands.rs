@@ -1,7 +1,8 @@
 //! Everyday operator tasks: `init`, `check`, `checkpoint`, and starting and stopping the relay.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, PipeReader, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -549,6 +550,13 @@ impl Drop for Redirected {
     }
 }
 
+/// Returns once writes fail. A process that another test is starting holds a copy of the read end until it calls exec.
+fn close_pipe(reader: PipeReader) {
+    let mut writer = File::options().write(true).open(format!("/proc/self/fd/{}", reader.as_raw_fd())).unwrap();
+    drop(reader);
+    while writer.write_all(b"\n").is_ok() {}
+}
+
 #[test]
 fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
     let mut rig = Rig::ready("unread", &["public.outbox"]);
@@ -558,7 +566,7 @@ fn closed_stdout_exits_with_8_and_next_run_publishes_unread_rows() {
     rig.insert("key", 0, 1);
     let mut reader = BufReader::new(reader);
     reader.read_line(&mut String::new()).unwrap();
-    drop(reader);
+    close_pipe(reader.into_inner());
     rig.insert("key", 1, 1);
     let (code, log) = relay.wait();
     assert_eq!(code, Some(8), "{log}");

@@ -127,8 +127,10 @@ async fn lines_queued_during_flush_share_one_flush() {
 
 #[tokio::test]
 async fn closed_pipe_fails_pending_and_later_records() {
-    let (reader, writer) = io::pipe().unwrap();
+    let (reader, mut writer) = io::pipe().unwrap();
     drop(reader);
+    // A process that another test is starting holds a copy of the read end until it calls exec.
+    while writer.write_all(b"\n").is_ok() {}
     let mut sink = Stdout::into_writer(writer, 10, 1 << 20).unwrap();
     publish(&mut sink, 0..1);
     let [Delivery { ticket: Ticket(0), outcome: Err(failure) }] = &deliveries(&mut sink, 1).await[..] else {
