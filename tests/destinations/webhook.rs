@@ -80,6 +80,28 @@ fn unanswered_key_delays_no_other_and_duplicates_keep_their_webhook_id() {
 }
 
 #[test]
+fn unanswered_key_delays_no_other_of_its_bucket_and_keeps_its_order() {
+    let (mut shop, receiver) = shop_and_receiver("poll");
+    shop.set("sink.webhook", "timeout_ms", "600000");
+    receiver.fail_keys(&[("slow", Reply::Never)]);
+    shop.write(30, "'slow'");
+    let relay = shop.rig.start();
+    // Each round has keys in all buckets, and is written after the one before it was read.
+    for round in 1..=3 {
+        shop.write(5, "'slow'");
+        shop.write(200, "n");
+        shop.expect(&receiver, round * 200);
+    }
+    let sent = "SELECT count(*) FROM outbox WHERE status = 'sent'";
+    eventually("the marks", || shop.rig.value(sent) == "600");
+    relay.kill9().unwrap();
+    receiver.fail_keys(&[]);
+    let _relay = shop.rig.start();
+    shop.expect(&receiver, 645);
+    assert_eq!(shop.arrived.duplicates, 0);
+}
+
+#[test]
 fn row_that_keeps_getting_500_among_successes_becomes_a_dead_letter() {
     for (mode, section, key) in [("wal", "retry", "row_max_attempts"), ("poll", "poll", "max_attempts")] {
         let (mut shop, receiver) = shop_and_receiver(mode);

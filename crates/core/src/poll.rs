@@ -22,6 +22,7 @@ mod poller;
 mod publisher;
 #[cfg(test)]
 mod simulation;
+mod slow_keys;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -29,6 +29,28 @@ impl Entry {
     }
 }
 
+/// Identifies the rows that must be published from one batch: all rows of a key, or one row without a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum OrderKey {
+    Key(i64),
+    Row(i64),
+}
+
+impl OrderKey {
+    pub(super) fn of(row: &Row) -> Self {
+        row.key.map_or(Self::Row(row.id), Self::Key)
+    }
+}
+
+/// A batch whose slow rows no longer keep its bucket from being read.
+#[derive(Debug)]
+pub(super) struct Detached {
+    /// When it last handed over its outcomes.
+    pub(super) at: Moment,
+    /// The keys that were unfinished then. Reads must leave out their rows.
+    pub(super) keys: BTreeSet<OrderKey>,
+}
+
 #[derive(Debug)]
 pub(super) struct Batch {
     /// The ticket of the first entry. The others follow without gaps.
@@ -46,6 +68,7 @@ pub(super) struct Batch {
     pub(super) outcomes: Outcomes,
     /// When the sink accepted its first record.
     pub(super) started_at: Option<Moment>,
+    pub(super) detached: Option<Detached>,
 }
 
 impl Batch {
@@ -60,6 +83,7 @@ impl Batch {
             is_abandoned: false,
             unblocks: false,
             started_at: None,
+            detached: None,
             outcomes: Outcomes { bucket, token, ..Outcomes::default() },
         }
     }
@@ -110,6 +134,16 @@ impl Batch {
         self.blocked_keys.extend(self.entries[index].row.key.filter(|_| blocks_key));
         self.outcomes.failed.push(failed);
         self.finish(index);
+    }
+
+    /// Returns the outcomes so far, and keeps only the unfinished rows.
+    pub(super) fn detach(&mut self, now: Moment) -> Outcomes {
+        let unfinished = || self.entries.iter().filter(|entry| entry.state != State::Finished);
+        let keys = unfinished().map(|entry| OrderKey::of(&entry.row)).collect();
+        self.bytes = unfinished().filter_map(Entry::record).map(Record::weight).sum();
+        self.detached = Some(Detached { at: now, keys });
+        let empty = Outcomes { bucket: self.outcomes.bucket, token: self.outcomes.token, ..Outcomes::default() };
+        std::mem::replace(&mut self.outcomes, empty)
     }
 
     fn finish(&mut self, index: usize) {

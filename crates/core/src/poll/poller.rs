@@ -5,9 +5,10 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::batch::{Batch, OrderKey};
 use super::leases::{Leases, valid_until};
 use super::publisher::{Fatal, Publisher};
-use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings};
+use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_keys};
 use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
 use crate::port::{Delivery, Refusal, Ticket, Window};
@@ -25,6 +26,9 @@ const BACKLOG_WAIT: Duration = Duration::from_millis(25);
 /// The size of the first read. It doubles from there, because the size of the rows is not known yet.
 const FIRST_READ_ROWS: usize = 16;
 
+/// If a read finds more rows than this, and only those of slow keys, its bucket is read again only once a second.
+const CHEAP_READ_ROWS: usize = 16;
+
 /// A write takes no further bucket beyond this many rows, so that the first buckets can be read again meanwhile.
 const WRITE_ROWS: usize = 2000;
 
@@ -40,13 +44,16 @@ const SWEEP_PAUSE_FACTOR: u32 = 20;
 const RETRY_CEILING: Duration = Duration::from_secs(5);
 
 /// A bucket that must not be read, because the outcomes of its last read are not stored yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Busy {
     token: i64,
     /// When the claim on its rows stops being valid, if the rows were claimed.
     claimed_until: Option<Moment>,
     has_more: bool,
     unblocks: bool,
+    /// The keys that detached batches had when the read was requested. One may finish while the read runs, and the
+    /// read would not see that key's outcomes.
+    slow_keys: BTreeSet<OrderKey>,
 }
 
 /// The outstanding request of the connection that writes.
@@ -195,7 +202,10 @@ impl Poller {
         // An instance that cannot store outcomes lets its leases expire, so that another one can take over.
         let can_write = self.unwritten_since.is_none_or(|since| now.since(since) < self.settings.lease / 2);
         if self.is_sink_reachable && can_write {
-            let is_idle = |bucket| !self.busy.contains_key(&bucket);
+            let is_idle = |bucket| {
+                let mut open = self.publisher.batches.iter().map(|batch| &batch.outcomes).chain(&self.unwritten);
+                !self.busy.contains_key(&bucket) && open.all(|outcomes| outcomes.bucket != bucket)
+            };
             if let Some(released) = self.leases.request(now, is_idle) {
                 return Some(Request::Lease(released));
             }
@@ -222,9 +232,15 @@ impl Poller {
         self.backlogged.extend(result.iter().filter(|rows| rows.has_more).map(|rows| rows.bucket));
         self.resize_reads(&result);
         let mut empty = buckets;
-        for Rows { bucket, claim, rows, bytes, has_more } in result {
-            let Some(busy) = self.busy.get_mut(&bucket).filter(|_| has_more || !rows.is_empty()) else { continue };
+        for mut found in result {
+            let must_wait = self.leave_out_slow_keys(&mut found);
+            let Rows { bucket, claim, rows, bytes, has_more } = found;
+            let is_used = must_wait || has_more || !rows.is_empty();
+            let Some(busy) = self.busy.get_mut(&bucket).filter(|_| is_used) else { continue };
             empty.retain(|other| *other != bucket);
+            if must_wait {
+                continue;
+            }
             (busy.has_more, busy.token) = (has_more, claim.unwrap_or(busy.token));
             busy.claimed_until = claim.map(|_| valid_until(requested_at, self.settings.lease));
             self.publisher.push((bucket, busy.token), rows, bytes);
@@ -274,7 +290,7 @@ impl Poller {
     /// Returns whether the poller has stopped reading, and has stored the outcomes of all rows.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.is_stopping() && self.busy.is_empty()
+        self.is_stopping() && self.busy.is_empty() && self.publisher.batches.is_empty() && self.unwritten.is_empty()
     }
 
     /// Returns whether the poller has stopped reading, on request or because of a [fatal error](Self::fatal).
@@ -295,7 +311,8 @@ impl Poller {
         let timers = [self.next_read_at, self.next_write_at, self.next_sweep_at];
         let optional = self.leases.deadlines().into_iter().chain([self.publisher.deadline(), self.offer_at]);
         let claims = self.busy.values().map(|busy| busy.claimed_until);
-        let deadlines = optional.chain(claims).flatten().chain(timers);
+        let slow_batches = self.publisher.batches.iter().filter(|_| self.detaches()).map(slow_keys::detach_at);
+        let deadlines = optional.chain(claims).chain(slow_batches).flatten().chain(timers);
         deadlines.filter(|at| *at > now).fold(now.after(SWEEP_INTERVAL), Moment::min)
     }
 
@@ -318,28 +335,64 @@ impl Poller {
     }
 
     fn abandon_expired(&mut self, now: Moment) {
-        for (bucket, busy) in &self.busy {
-            let is_leased = || self.leases.token(*bucket, now) == Some(busy.token);
-            if !busy.claimed_until.map_or_else(is_leased, |until| now < until) {
-                self.publisher.abandon(*bucket, now);
-            }
-        }
+        let has_expired = |bucket, token| match self.busy.get(&bucket).and_then(|busy| busy.claimed_until) {
+            Some(until) => now >= until,
+            None => self.leases.token(bucket, now) != Some(token),
+        };
+        self.publisher.abandon(has_expired, now);
+    }
+
+    /// Returns whether slow batches are detached. Rows that are claimed and then left out would wait for their claim.
+    fn detaches(&self) -> bool {
+        self.settings.isolates_keys && self.settings.is_ordered
+    }
+
+    fn has_unwritten(&self, bucket: u8) -> bool {
+        self.unwritten.iter().any(|outcomes| outcomes.bucket == bucket)
+    }
+
+    /// Removes the rows of slow keys from a read, and those beyond the bucket's share of the limits. Returns whether
+    /// the bucket should stay busy until a detached batch frees it, because another read would be wasted too.
+    fn leave_out_slow_keys(&self, found: &mut Rows) -> bool {
+        let Some(busy) = self.busy.get(&found.bucket).filter(|busy| !busy.slow_keys.is_empty()) else { return false };
+        let is_costly = found.has_more || found.rows.len() > CHEAP_READ_ROWS;
+        let detached = slow_keys::detached(&self.publisher.batches, found.bucket);
+        let slow_rows: usize = detached.map(|batch| batch.unfinished).sum();
+        found.rows.retain(|row| !busy.slow_keys.contains(&OrderKey::of(row)));
+        found.rows.truncate(bucket_share(self.settings.limits.records).saturating_sub(slow_rows));
+        let records = found.rows.iter().filter_map(|row| row.record.as_ref()?.as_ref().ok());
+        found.bytes = records.map(Record::weight).sum();
+        found.rows.is_empty() && is_costly && slow_rows > 0
     }
 
     fn collect_finished(&mut self, now: Moment) {
         while let Some(batch) = self.publisher.take_finished() {
             let bucket = batch.outcomes.bucket;
-            self.busy.entry(bucket).and_modify(|busy| busy.unblocks = batch.unblocks);
-            match batch.outcomes.len() {
-                0 => self.free(bucket, now),
-                _ => self.unwritten.push_back(batch.outcomes),
+            self.busy.entry(bucket).and_modify(|busy| busy.unblocks |= batch.unblocks);
+            self.store(batch.outcomes, now);
+        }
+        if self.detaches() {
+            for outcomes in slow_keys::detach_due(&mut self.publisher.batches, now) {
+                self.store(outcomes, now);
             }
         }
     }
 
-    /// Lets a bucket be read again.
+    fn store(&mut self, outcomes: Outcomes, now: Moment) {
+        match outcomes.len() {
+            0 => self.free(outcomes.bucket, now),
+            _ => self.unwritten.push_back(outcomes),
+        }
+    }
+
+    /// Lets a bucket be read again, unless its last read has not ended or other outcomes are still to be stored.
     fn free(&mut self, bucket: u8, now: Moment) {
-        let Some(Busy { has_more, unblocks, .. }) = self.busy.remove(&bucket) else { return };
+        let is_being_read = self.reading.as_ref().is_some_and(|(_, buckets)| buckets.contains(&bucket));
+        let is_attached = |batch: &Batch| batch.outcomes.bucket == bucket && batch.detached.is_none();
+        if is_being_read || self.publisher.batches.iter().any(is_attached) || self.has_unwritten(bucket) {
+            return;
+        }
+        let Busy { has_more, unblocks, .. } = self.busy.remove(&bucket).unwrap_or_default();
         self.active_at = now;
         if self.read_backoff.tries() == 0 {
             self.next_read_at = self.next_read_at.min(if has_more { now } else { self.read_at.after(SHORT_WAIT) });
@@ -361,9 +414,11 @@ impl Poller {
             return None;
         }
         let mut rows = 0;
+        // The result names the fenced buckets, so a write has only one token for each.
+        let mut buckets = BTreeSet::new();
         let has_room = |outcomes: &&Outcomes| {
             rows += outcomes.len();
-            rows - outcomes.len() < WRITE_ROWS
+            rows - outcomes.len() < WRITE_ROWS && buckets.insert(outcomes.bucket)
         };
         let outcomes: Vec<Outcomes> = self.unwritten.iter().take_while(has_room).cloned().collect();
         self.writing = Some(Writing::Outcomes(outcomes.len()));
@@ -380,12 +435,14 @@ impl Poller {
             true => self.leases.readable(now).collect(),
             false => (0..BUCKETS).map(|bucket| (bucket, 0)).collect(),
         };
-        buckets.retain(|(bucket, _)| !self.busy.contains_key(bucket));
+        buckets.retain(|(bucket, _)| !self.busy.contains_key(bucket) && !self.has_unwritten(*bucket));
         if buckets.is_empty() {
             return None;
         }
-        let busy = |token| Busy { token, claimed_until: None, has_more: false, unblocks: false };
-        self.busy.extend(buckets.iter().map(|(bucket, token)| (*bucket, busy(*token))));
+        for &(bucket, token) in &buckets {
+            let slow_keys = slow_keys::keys(&self.publisher.batches, bucket);
+            self.busy.insert(bucket, Busy { token, slow_keys, ..Busy::default() });
+        }
         // Every bucket that the instance still holds is busy now.
         self.backlogged.retain(|bucket| self.busy.contains_key(bucket));
         let buckets: Vec<u8> = buckets.into_iter().map(|(bucket, _)| bucket).collect();
@@ -396,16 +453,15 @@ impl Poller {
     }
 
     fn bucket_limit(&self) -> Window {
-        let share = |limit: usize| (limit / usize::from(BUCKETS)).max(1);
         let Settings { limits, batch_rows, batch_growth, rate_limit, .. } = self.settings;
         let growth = usize::from(BUCKETS).checked_div(self.backlogged.len()).unwrap_or(1).min(batch_growth).max(1);
         let rate_share = |rate: Option<NonZeroU64>| {
             let rate = rate.and_then(|rate| usize::try_from(rate.get()).ok());
-            rate.map_or(usize::MAX, |rate| share(rate.saturating_mul(RATE_LIMITED_SECONDS * growth)))
+            rate.map_or(usize::MAX, |rate| bucket_share(rate.saturating_mul(RATE_LIMITED_SECONDS * growth)))
         };
         let by_rate = Window { records: rate_share(rate_limit.events), bytes: rate_share(rate_limit.bytes) };
-        let records = share(limits.records).min(batch_rows.saturating_mul(growth));
-        Window { records, bytes: share(limits.bytes) }.within(by_rate)
+        let records = bucket_share(limits.records).min(batch_rows.saturating_mul(growth));
+        Window { records, bytes: bucket_share(limits.bytes) }.within(by_rate)
     }
 
     /// Asks for as many rows next time as fit the byte limit, because the server sends the excess rows in vain.
@@ -418,6 +474,10 @@ impl Poller {
             self.read_rows = fitting.min(self.read_rows * 2).min(limit.records);
         }
     }
+}
+
+fn bucket_share(limit: usize) -> usize {
+    (limit / usize::from(BUCKETS)).max(1)
 }
 
 #[cfg(test)]
@@ -452,6 +512,7 @@ mod tests {
         let full = |bucket| Rows { has_more: true, ..Rows::new(bucket) };
         poller.next_read(now);
         poller.read(Some((0..BUCKETS).map(full).collect()), now);
+        poller.publisher.batches.clear();
         poller.free(0, now);
         poller.next_read(now);
         (1..BUCKETS).for_each(|bucket| poller.free(bucket, now));

@@ -11,7 +11,7 @@
 //! - Any other failure is an outage. It delays the next attempt, and counts against no row.
 //!
 //! A sink that isolates keys needs neither a reset nor a bisection, and delays a retry itself. A row that keeps failing
-//! there waits in the table, because its bucket is not read again until every row of the batch has an outcome.
+//! there waits in the table, so that the later rows of its key are parked instead of filling every read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -125,12 +125,16 @@ impl Publisher {
         self.batches.push(batch);
     }
 
-    /// Stops publishing the rows of a bucket, and withdraws those in flight.
-    pub(super) fn abandon(&mut self, bucket: u8, now: Moment) {
-        let is_active = |batch: &&mut Batch| batch.outcomes.bucket == bucket && !batch.is_abandoned;
-        let Some(batch) = self.batches.iter_mut().find(is_active) else { return };
-        batch.is_abandoned = true;
-        if batch.entries.iter().any(|entry| entry.state == State::InFlight) {
+    /// Stops publishing the batches whose bucket and token have expired, and withdraws their rows in flight.
+    pub(super) fn abandon(&mut self, has_expired: impl Fn(u8, i64) -> bool, now: Moment) {
+        let mut must_reset = false;
+        for batch in &mut self.batches {
+            if !batch.is_abandoned && has_expired(batch.outcomes.bucket, batch.outcomes.token) {
+                batch.is_abandoned = true;
+                must_reset |= batch.entries.iter().any(|entry| entry.state == State::InFlight);
+            }
+        }
+        if must_reset {
             self.require_reset(now);
         }
     }

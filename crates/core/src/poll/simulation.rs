@@ -20,7 +20,7 @@ use crate::port::Window;
 use crate::time::Moment;
 use crate::util::random::Random;
 
-const SEEDS: u64 = 550;
+const SEEDS: u64 = 650;
 /// From this seed on, the sink isolates keys.
 const ISOLATING_SEEDS: u64 = 400;
 const FAULTY_STEPS: u32 = 1500;
@@ -155,6 +155,7 @@ fn pollers_lose_nothing_and_keep_each_key_in_order() {
         "graceful stop",
         "late statement",
         "parked row",
+        "read beside a slow key",
         "replayed row",
         "retried row",
         "unreachable sink",

@@ -14,6 +14,8 @@ pub(super) struct Broker {
     pub(super) delivered: BTreeSet<i64>,
     is_flaky_topic_closed: bool,
     pub(super) is_down: bool,
+    /// The key whose records get no answer, if the sink isolates keys.
+    slow_key: Option<i64>,
 }
 
 impl Broker {
@@ -24,6 +26,10 @@ impl Broker {
         let broker = &mut world.broker;
         broker.is_flaky_topic_closed = closes || (broker.is_flaky_topic_closed && !opens);
         broker.is_down = fails || (broker.is_down && !recovers);
+        if world.settings.isolates_keys && world.random.one_in(200) {
+            let newest_key = world.table.rows.last().map(|row| row.key);
+            world.broker.slow_key = newest_key.filter(|_| world.fault(2));
+        }
     }
 
     fn append(world: &mut World, record: &Record) {
@@ -59,8 +65,22 @@ impl Client {
         }
     }
 
-    /// Sends the first records of one partition as a batch, and returns some reports in any order.
+    /// Returns whether a record of one of these buckets is unanswered.
+    pub(super) fn has_record_of(&self, buckets: &[u8], world: &World) -> bool {
+        self.queue.iter().any(|(_, record)| buckets.contains(&world.table.row_of(record).bucket()))
+    }
+
+    /// Sends some records of other keys than the slow one, and returns some reports.
     pub(super) fn step(&mut self, world: &mut World) -> Vec<Delivery> {
+        let is_slow = |(_, record): &mut (_, Record)| Some(world.table.row_of(record).key) == world.broker.slow_key;
+        let mut unanswered: Vec<_> = self.queue.extract_if(.., is_slow).collect();
+        let reports = self.send_some(world);
+        self.queue.append(&mut unanswered);
+        reports
+    }
+
+    /// Sends the first records of one partition as a batch, and returns some reports in any order.
+    fn send_some(&mut self, world: &mut World) -> Vec<Delivery> {
         if !self.is_shut && !self.queue.is_empty() && !world.broker.is_down {
             let (_, chosen) = self.queue[world.random.index(self.queue.len())].clone();
             let is_same =

@@ -79,6 +79,12 @@ impl Instance {
             poller.publish(now, |ticket, record| self.client.publish(ticket, record));
         }
         while let Some(request) = poller.next_request(now) {
+            if let Request::Read(read) = &request
+                && world.settings.is_ordered
+                && self.client.has_record_of(&read.buckets, world)
+            {
+                world.note("read beside a slow key");
+            }
             if world.fault(40) {
                 // The connection breaks. The server may still execute the statement, even after the retry.
                 self.responses.push((world.soon(300), failure(&request)));

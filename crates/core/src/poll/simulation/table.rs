@@ -66,6 +66,10 @@ impl TableRow {
         self.state == State::Dropped
     }
 
+    pub(super) fn bucket(&self) -> u8 {
+        u8::try_from(self.key).unwrap() % BUCKETS
+    }
+
     fn record(&self, id: i64) -> Result<Record, RowError> {
         if self.defect == Some(Defect::Unroutable) {
             return Err(RowError::new("unroutable"));
@@ -106,6 +110,10 @@ impl Table {
 
     pub(super) fn row(&self, id: i64) -> &TableRow {
         &self.rows[usize::try_from(id).unwrap()]
+    }
+
+    pub(super) fn row_of(&self, record: &Record) -> &TableRow {
+        self.row(record.identity.ordinal.cast_signed())
     }
 
     pub(super) fn is_drained(&self) -> bool {
@@ -166,7 +174,7 @@ impl Table {
         self.last_claim += 1;
         for (index, row) in self.rows.iter_mut().enumerate() {
             let is_due = row.state == State::Ready || matches!(row.state, State::Timed(at) if at <= now);
-            let bucket = u8::try_from(row.key).unwrap() % BUCKETS;
+            let bucket = row.bucket();
             let Some(rows) = result.get_mut(&bucket).filter(|rows| is_due && row.commits_at <= now && !rows.has_more)
             else {
                 continue;
