@@ -3,7 +3,7 @@
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{generate, polled, streamed, values};
-use crate::rig::Rig;
+use crate::rig::{LIMIT, Rig, eventually};
 
 /// Creates an outbox with these further columns, and a row for each of their values. The payloads count from 1.
 fn create(rig: &Rig, columns: &str, rows: &[&str]) {
@@ -184,4 +184,25 @@ fn scheduled_cancelled_and_falsely_marked_rows_need_a_decision() {
         create(&rig, &format!("processed_at timestamptz, {column} timestamptz"), &[row]);
         generate(&rig, &["--poll"]).assert_decisions(&rig, decisions);
     }
+}
+
+#[test]
+fn added_columns_work_for_a_row_that_fails() {
+    let rig = Rig::empty("new_added");
+    rig.sql(
+        "CREATE TABLE outbox (id uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+                              topic text, aggregate_id text, payload text)",
+    );
+    let generated = generate(&rig, &["--poll"]);
+    generated.assert_has(&[r#"id = "walpost_id""#]);
+    generated.init(&rig);
+    rig.sql("INSERT INTO outbox (topic, aggregate_id, payload) VALUES ('a b', 'k', '1'), ('a b', 'k', '2')");
+    let relay = rig.start();
+    let blocking = "SELECT count(*) FROM outbox WHERE status = 'dead' OR next_attempt_at = 'infinity'";
+    eventually("a dead and a parked row", || rig.value(blocking) == "2");
+    rig.sql("UPDATE outbox SET topic = 't'");
+    rig.call(&["dlq", "replay", "--key", "k", "--yes"]).assert_success();
+    assert_eq!(values(&relay.wait_for_output(2, LIMIT).unwrap()), ["1", "2"]);
+    relay.stop(LIMIT).unwrap().assert_success();
+    rig.call(&["prune", "--older-than", "published", "--yes"]).assert_said(0, &["removed 2 rows"]);
 }

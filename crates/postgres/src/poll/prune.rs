@@ -73,7 +73,7 @@ impl Pruning<'_> {
         let after = self.ids.last().map(|last| format!(" AND {id} > {last}")).unwrap_or_default();
         let json = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
         let select = format!(
-            "SELECT {json} AS walpost_json, {id}::int8 AS walpost_id, {version} AS walpost_version
+            "SELECT {json} AS walpost_json, {id}::int8 AS walpost_row_id, {version} AS walpost_version
              FROM {table} AS walpost_row WHERE {}{after} ORDER BY {id} LIMIT {}",
             self.is_prunable,
             limit.min(self.fitting_rows)
@@ -103,7 +103,7 @@ impl Pruning<'_> {
         while let Some(row) = results.next().await? {
             if bytes < BATCH_BYTES {
                 bytes += field::<&str>(&row, "walpost_json")?.len();
-                self.ids.push(field(&row, "walpost_id")?);
+                self.ids.push(field(&row, "walpost_row_id")?);
                 self.versions.push(field(&row, "walpost_version")?);
                 rows.push(row);
             }

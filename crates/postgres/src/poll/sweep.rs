@@ -84,8 +84,8 @@ impl PolledTable {
         let parked =
             sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key AND {is_parked} {exclusion}"));
         let releasable = format!(
-            "SELECT walpost_id FROM head,
-                 LATERAL (SELECT {id} AS walpost_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
+            "SELECT walpost_row_id FROM head,
+                 LATERAL (SELECT {id} AS walpost_row_id {parked} LIMIT {RELEASED_ROWS} FOR UPDATE SKIP LOCKED) AS parked
              WHERE walpost_is_parked
                  AND EXISTS (SELECT FROM {table} WHERE {id} = walpost_first {exclusion} FOR UPDATE SKIP LOCKED)
              LIMIT {RELEASED_ROWS}"

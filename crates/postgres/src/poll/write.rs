@@ -174,8 +174,9 @@ impl PolledTable {
             let update = format!(
                 "UPDATE {table} SET {status} = {new_status}, {attempt_count} = walpost_attempts, \
                  {last_error} = walpost_reason, {next} = walpost_next{keep_due_time} \
-                 FROM (VALUES {failures}) AS walpost_failed (walpost_id, walpost_attempts, walpost_reason, walpost_next) \
-                 WHERE {id} = walpost_id AND"
+                 FROM (VALUES {failures}) \
+                 AS walpost_failed (walpost_row_id, walpost_attempts, walpost_reason, walpost_next) \
+                 WHERE {id} = walpost_row_id AND"
             );
             let rows = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|row| (row.id, row.version)).collect();
             changes += &self.change(change, &update, outcomes, skips_locked, rows);

@@ -120,8 +120,8 @@ impl<'a> Pruner<'a> {
         let Self { target, id, is_expired, is_included, is_confirmed, is_released, is_covered, .. } = self;
         let count = format!(
             "SELECT CASE WHEN NOT {is_included} THEN 0 WHEN NOT {is_covered} THEN 1 WHEN NOT {is_confirmed} THEN 2 \
-             WHEN walpost_id IS NOT NULL THEN 3 WHEN NOT {is_released} THEN 4 ELSE 5 END, count(*) \
-             FROM {target} LEFT JOIN unnest($1::text[]) AS walpost_id ON walpost_id = {id} \
+             WHEN walpost_open_id IS NOT NULL THEN 3 WHEN NOT {is_released} THEN 4 ELSE 5 END, count(*) \
+             FROM {target} LEFT JOIN unnest($1::text[]) AS walpost_open_id ON walpost_open_id = {id} \
              WHERE {is_expired} AND {} GROUP BY 1",
             self.within(partition)
         );
@@ -166,7 +166,7 @@ impl<'a> Pruner<'a> {
         let Self { target, id, .. } = self;
         let find = format!(
             "DECLARE expired NO SCROLL CURSOR WITH HOLD FOR SELECT o.ctid::text, {id} FROM {target} WHERE {} \
-             AND NOT EXISTS (SELECT FROM unnest($1::text[]) AS walpost_id WHERE walpost_id = {id})",
+             AND NOT EXISTS (SELECT FROM unnest($1::text[]) AS walpost_open_id WHERE walpost_open_id = {id})",
             self.is_prunable()
         );
         self.session.execute_batch("CLOSE ALL; SET cursor_tuple_fraction = 1").await?;

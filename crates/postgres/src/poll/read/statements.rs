@@ -48,17 +48,17 @@ impl Reader {
         let count = read.limit.records;
         let cells = self.cells(sql.due_time().as_deref());
         let fields = format!(
-            "{id} AS walpost_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
+            "{id} AS walpost_row_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
         );
         let blocker = sql.blocking_rows(&format!("{key} BETWEEN walpost_key AND walpost_key"));
         format!(
             "SELECT walpost_bucket,
                  CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
-                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_id END,
+                 THEN (SELECT {id} {blocker} LIMIT 1) < walpost_row_id END,
                  NULL, found.*
              FROM {wanted}, LATERAL (
                  (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
-                 ORDER BY walpost_id) AS found"
+                 ORDER BY walpost_row_id) AS found"
         )
     }
 
@@ -82,8 +82,8 @@ pub(super) fn claim(polled: &PolledTable, read: &Read, exclusion: &str) -> Updat
     let due = sql.due_rows_where(exclusion);
     let count = read.limit.records;
     let selection = format!(
-        "SELECT walpost_id FROM {wanted}, LATERAL (
-             SELECT * FROM (SELECT {id} AS walpost_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+        "SELECT walpost_row_id FROM {wanted}, LATERAL (
+             SELECT * FROM (SELECT {id} AS walpost_row_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
              UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
              LIMIT {count}) AS picked"
     );
@@ -109,8 +109,8 @@ pub(super) fn claim(polled: &PolledTable, read: &Read, exclusion: &str) -> Updat
 pub(super) fn promote(sql: &Sql, bucket: u8, exclusion: &str) -> Update {
     let Sql { table, is_open, columns: Columns { id, next_attempt_at, .. }, .. } = sql;
     let selection = format!(
-        "SELECT walpost_id FROM {}, LATERAL (
-             SELECT {id} AS walpost_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE SKIP LOCKED) AS due",
+        "SELECT walpost_row_id FROM {}, LATERAL (
+             SELECT {id} AS walpost_row_id {} LIMIT {PROMOTED_ROWS} FOR UPDATE SKIP LOCKED) AS due",
         buckets([bucket]),
         sql.due_rows_where(exclusion)
     );
