@@ -65,6 +65,12 @@ fn check_and_run_report_streams_that_lose_events_and_a_full_one_only_delays() {
     shop.rig.sql("SELECT walpost.enqueue('order', 'big', 'E', to_jsonb(repeat('x', 60000)))");
     eventually("the dead letter", || shop.has_dead_letter("[destination_rejected]"));
 
+    let one_each = json!({"max_msgs_per_subject": 1, "discard": "new", "discard_new_per_subject": true});
+    server.create_stream("outbox.event.single", one_each).unwrap();
+    shop.rig.sql("SELECT walpost.enqueue('single', 'k', 'E', '1')");
+    eventually("the full subject", || shop.call("check").output.says("subject outbox.event.single: it is full"));
+    server.create_topic("outbox.event.single").unwrap();
+
     shop.rig.sql("SELECT walpost.enqueue('lossy', 'k', 'E', '1')");
     assert!(shop.call("check").output.says("error: … outbox.event.lossy: no stream"));
     let mut lossy = json!({"storage": "memory", "retention": "interest", "max_msgs": 5, "max_msgs_per_subject": 1});

@@ -40,6 +40,12 @@ fn rows_that_would_close_the_channel_or_the_connection_harm_no_others() {
     for reason in ["[destination_route_closed] … ACCESS_REFUSED", "BCC", "x-amqp", "255 bytes", "frame_max"] {
         assert!(shop.has_dead_letter(reason), "{reason}");
     }
+
+    shop.set(SECTION, "routing_key", "'{key}'");
+    shop.set("log", "event_keys", "false");
+    shop.write(1, "'alice'");
+    let log = shop.catch_up().log;
+    assert!(log.contains("ACCESS_REFUSED") && !log.contains("alice"), "{log}");
 }
 
 #[test]
@@ -80,10 +86,24 @@ fn check_and_run_report_queues_that_lose_events() {
     eventually("the policy to show", || shop.call("check").output.says("order … message-ttl"));
     shop.rig.start().wait_for_log("drops its oldest", LIMIT).unwrap();
 
+    broker.create_queue("kept", &json!({"x-queue-type": "quorum"})).unwrap();
+    broker.manage("POST bindings/%2F/e/amq.match/q/kept", &json!({})).unwrap();
+    let policy = json!({"pattern": "^overridden$", "definition": {"overflow": "drop-head"}});
+    broker.manage("PUT policies/%2F/overflow", &policy).unwrap();
+    broker
+        .create_queue(
+            "overridden",
+            &json!({"x-queue-type": "quorum", "x-max-length": 3, "x-overflow": "reject-publish"}),
+        )
+        .unwrap();
+    shop.set(SECTION, "routing_key", "'overridden'");
+    eventually("the policy to show", || shop.call("check").output.says("overridden … drops its oldest"));
+
     for (name, arguments, is_lossy) in [
         ("a", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-overflow": "reject-publish-dlx"}), true),
         ("b", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "missing"}), true),
-        ("c", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.fanout"}), false),
+        ("c", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.match"}), false),
+        ("e", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.fanout"}), true),
         ("d", json!({"x-queue-type": "stream", "x-max-age": "5m"}), true),
     ] {
         broker.create_queue(name, &arguments).unwrap();

@@ -64,9 +64,11 @@ fn check_and_run_report_settings_that_lose_events_and_full_memory_only_delays() 
     shop.rig.start().wait_for_log("[destination_route_closed] … WRONGTYPE", LIMIT).unwrap();
     server.run(&format!("DEL {TOPIC}")).unwrap();
 
-    server.run("ACL SETUSER walpost -xadd").unwrap();
-    shop.call("check").assert_said(5, &["may not run XADD"]);
-    server.run("ACL SETUSER walpost +xadd").unwrap();
+    for command in ["XADD", "XLEN", "XINFO", "XSETID"] {
+        server.run(&format!("ACL SETUSER walpost -{command}")).unwrap();
+        shop.call("check").assert_said(5, &[&format!("may not run {command}")]);
+        server.run(&format!("ACL SETUSER walpost +{command}")).unwrap();
+    }
     server.run("CONFIG SET maxmemory 1").unwrap();
     shop.call("check").assert_said(5, &["OOM"]);
     let relay = shop.rig.start();

@@ -143,7 +143,9 @@ impl Broker {
                 if refused.len() < MAX_REFUSED_TOPICS {
                     refused.insert(Arc::clone(topic));
                 }
-                (kind, reply_text.into(), hint)
+                // The broker quotes a denied routing key.
+                let may_show_key = reply_code == ACCESS_REFUSED && self.options.routing_key.has_key();
+                (kind, if may_show_key { "ACCESS_REFUSED".to_owned() } else { reply_text.into() }, hint)
             }
         };
         Err(SendError::new(kind, format!("RabbitMQ did not take an event of the topic {topic}: {cause}")).hint(hint))

@@ -1,6 +1,6 @@
 //! Finds the subjects without a stream, and the streams that lose acknowledged messages.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -33,21 +33,30 @@ async fn check_streams(session: &Session, topics: &[String], findings: &mut Vec<
     if session.stream_of(">").await?.is_none() && topics.is_empty() {
         findings.push(closed_route("sink.nats", "the account has no stream", "create one for the outbox's topics"));
     }
-    let mut streams = BTreeSet::new();
+    let mut topics_by_stream: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for topic in topics.iter().filter(|topic| is_subject(topic)) {
-        let stream = session.stream_of(topic).await?;
-        if stream.is_none() {
+        if let Some(stream) = session.stream_of(topic).await? {
+            topics_by_stream.entry(stream).or_default().push(topic);
+        } else {
             let remedy = "create a stream for it, or add the subject to one";
             findings.push(closed_route(&format!("subject {topic}"), "no stream has it", remedy));
         }
-        streams.extend(stream);
     }
-    for name in streams {
+    for (name, topics) in topics_by_stream {
         let subject = format!("stream {name}");
         let info = session.stream_info(&name).await?;
         let config = &info["config"];
         if config["discard"] == "new" && is_full(config, &info["state"]) {
             findings.push(blocked(&subject, "it is full", "raise its limits, or remove the events that were consumed"));
+        }
+        if let Some(limit) =
+            config["max_msgs_per_subject"].as_u64().filter(|_| config["discard_new_per_subject"] == true)
+        {
+            for topic in topics {
+                if session.subject_messages(&name, topic).await? >= limit {
+                    findings.push(blocked(&format!("subject {topic}"), "it is full", "raise max_msgs_per_subject"));
+                }
+            }
         }
         if config["no_ack"] == true || config["sealed"] == true {
             findings.push(closed_route(

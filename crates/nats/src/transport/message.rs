@@ -16,7 +16,8 @@ impl Outgoing {
     pub(super) fn new(message: &Message) -> Result<Self, SendError> {
         let record = &*message.record;
         if !is_subject(&record.topic) {
-            return Err(SendError::unfit("a subject cannot start or end with a dot, or have two in a row"));
+            let problem = format!("its subject {} starts or ends with a dot, or has two in a row", record.topic);
+            return Err(SendError::unfit(&problem));
         }
         let mut headers = HeaderMap::new();
         for (name, value) in message.distinct_headers()? {

@@ -126,6 +126,12 @@ impl Session {
         self.api(&format!("STREAM.INFO.{name}"), &json!({})).await
     }
 
+    /// Returns how many messages of a subject its stream has.
+    pub(super) async fn subject_messages(&self, stream: &str, subject: &str) -> Result<u64, SendError> {
+        let info = self.api(&format!("STREAM.INFO.{stream}"), &json!({ "subjects_filter": subject })).await?;
+        Ok(info["state"]["subjects"][subject].as_u64().unwrap_or_default())
+    }
+
     pub(super) fn error(&self, subject: &str, cause: Unanswered) -> SendError {
         let node = &self.node;
         match cause {
@@ -162,16 +168,17 @@ impl Notices {
 }
 
 fn connect_error(node: &Node, error: &ConnectError) -> SendError {
-    let what = format!("cannot connect to {node}: {error}");
+    let mut what = format!("cannot connect to {node}: {error}");
     let (kind, hint) = match error.kind() {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
-            (ErrorKind::Denied, "check the credentials")
+            what = format!("{node} refused the login: {}", error.kind());
+            (ErrorKind::Denied, "set or correct the password, the token or the credentials")
         }
         // The client reports an untrusted certificate as an I/O error.
         kind if kind == ConnectErrorKind::Tls || what.contains("invalid peer certificate") => {
             (ErrorKind::Denied, "check the scheme, the host name and the TLS files")
         }
-        _ => (ErrorKind::Unreachable, "check that the server runs, and whether it needs a client certificate"),
+        _ => (ErrorKind::Unreachable, "check the URL, that the server runs, and any client certificate"),
     };
     SendError::new(kind, what).hint(hint)
 }

@@ -84,21 +84,27 @@ async fn check_routes(
             let remedy = "bind a queue, or give the exchange an alternate exchange";
             findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
         }
-        queues.extend(reached.into_iter().map(|queue| (queue, routing_key.as_deref())));
+        queues.extend(reached.into_iter().map(|queue| (queue, routing_key.clone())));
     }
     for (name, _) in topology.exchanges.iter().filter(|(_, exchange)| exchange.settings["durable"] == false) {
         let warning = "a restart of the broker can remove it with its bindings";
         findings.push(unsafe_setting(&format!("exchange {name:?}"), warning, "make it durable"));
     }
-    for (name, routing_key) in queues {
+    let mut checked = BTreeSet::new();
+    while let Some((name, routing_key)) = queues.pop_first() {
+        if !checked.insert(name.clone()) {
+            continue;
+        }
         let queue = Queue(topology.management.get("queues", &name, "").await?);
-        let keeps_dead_letters = match queue.text("dead-letter-exchange") {
-            Some(exchange) => {
-                let routing_key = queue.text("dead-letter-routing-key").or(routing_key);
-                topology.queues(exchange, routing_key).await?.iter().any(|other| *other != name)
-            }
-            None => false,
-        };
+        let mut keeps_dead_letters = false;
+        if let Some(exchange) = queue.text("dead-letter-exchange").filter(|_| queue.can_drop()) {
+            let routing_key = queue.text("dead-letter-routing-key").map(str::to_owned).or(routing_key);
+            let mut reached = topology.queues(exchange, routing_key.as_deref()).await?;
+            reached.remove(&name);
+            keeps_dead_letters = !reached.is_empty();
+            // Those queues can lose the events too.
+            queues.extend(reached.into_iter().map(|other| (other, routing_key.clone())));
+        }
         for (warning, remedy) in queue.risks(keeps_dead_letters) {
             findings.push(unsafe_setting(&format!("queue {name:?}"), warning, remedy));
         }

@@ -101,5 +101,6 @@ fn refusal(node: &Node, close: &Close) -> SendError {
         }
         _ => return lost(node, &close.reply_text),
     };
-    SendError::new(ErrorKind::Denied, format!("{node} refused the connection: {}", close.reply_text)).hint(hint)
+    let cause = close.reply_text.as_str().trim_end_matches('.');
+    SendError::new(ErrorKind::Denied, format!("{node} refused the login: {cause}")).hint(hint)
 }

@@ -8,11 +8,19 @@ pub(super) struct Queue(pub(super) Value);
 
 impl Queue {
     fn setting(&self, name: &str) -> Option<&Value> {
-        self.0["arguments"].get(format!("x-{name}")).or(self.0["effective_policy_definition"].get(name))
+        let argument = self.0["arguments"].get(format!("x-{name}"));
+        let policy = self.0["effective_policy_definition"].get(name);
+        // Only for a quorum queue's overflow does a policy take precedence over the argument.
+        if name == "overflow" && self.0["type"] == "quorum" { policy.or(argument) } else { argument.or(policy) }
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.setting(name)?.as_str()
+    }
+
+    /// Returns whether its limits can remove a message.
+    pub(super) fn can_drop(&self) -> bool {
+        self.risks(false) != self.risks(true)
     }
 
     /// Returns each warning with its remedy. `keeps_dead_letters` says whether what it drops reaches another queue.

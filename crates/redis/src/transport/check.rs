@@ -8,8 +8,7 @@ use super::Streams;
 use super::link::Link;
 use super::options::REDISS;
 
-/// A script that may write is refused whenever a write would be. This one only tests the permissions for its key.
-const DRY_RUN: &str = "#!lua\nreturn not KEYS[1] or redis.acl_check_cmd('XADD', KEYS[1], '*', 'name', 'value')";
+const DRY_RUN: &str = include_str!("dry_run.lua");
 
 pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let options = &*streams.options;
@@ -59,8 +58,10 @@ async fn check_key(streams: &Streams, topic: &str, name: &str, subject: &str) ->
             "rename it, or set sink.redis.stream",
         )));
     }
-    if !streams.query::<bool>(topic, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name)).await? {
-        return Ok(Some(closed_route(subject, "the user may not run XADD", "allow the commands in docs/redis.md")));
+    let denied: String = streams.query(topic, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name)).await?;
+    if !denied.is_empty() {
+        let problem = format!("the user may not run {denied}");
+        return Ok(Some(closed_route(subject, &problem, "allow the commands in docs/redis.md")));
     }
     let expires = streams.query::<i64>(topic, redis::cmd("TTL").arg(name)).await? >= 0;
     Ok(expires.then(|| unsafe_setting(subject, "it expires with all its events", "run PERSIST on it")))

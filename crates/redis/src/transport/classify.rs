@@ -56,8 +56,9 @@ fn server_error(node: &Node, code: &str, details: &str) -> Failure {
             ErrorKind::Denied,
             "use Redis 7.2 or later with appendonly yes, or accept the risk with sink.redis.fsync = false",
         ),
-        "ERR" if ["unknown command", "DB index", "SELECT"].iter().any(|start| details.starts_with(start)) => {
-            (ErrorKind::Denied, "use Redis 7.0 or later with scripting, and a database that it has")
+        "ERR" if details.starts_with("unknown command") => (ErrorKind::Denied, "use Redis 7.0 or later with scripting"),
+        "ERR" if details.starts_with("DB index") || details.starts_with("SELECT") => {
+            (ErrorKind::Denied, "correct or remove the database's number in the URL's path")
         }
         "READONLY" | "MASTERDOWN" | "CLUSTERDOWN" => (ErrorKind::Unreachable, "the relay looks for the new primary"),
         "OOM" => (ErrorKind::Temporary, "trim the entries that all consumers have read, or raise maxmemory"),

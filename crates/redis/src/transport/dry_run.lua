@@ -1,0 +1,21 @@
+#!lua
+-- Returns the commands of append.lua that the user may not run on the stream, if one is given. Redis takes this for a
+-- script that may write, and so refuses it whenever it would refuse a write.
+local stream = KEYS[1]
+if not stream then
+  return ''
+end
+
+local commands = {
+  { 'XADD', stream, '*', 'name', 'value' },
+  { 'XLEN', stream },
+  { 'XINFO', 'STREAM', stream },
+  { 'XSETID', stream, '0-1' },
+}
+local denied = {}
+for _, command in ipairs(commands) do
+  if not redis.acl_check_cmd(unpack(command)) then
+    table.insert(denied, command[1])
+  end
+end
+return table.concat(denied, ', ')
