@@ -102,6 +102,46 @@ fn unanswered_key_delays_no_other_of_its_bucket_and_keeps_its_order() {
 }
 
 #[test]
+fn polled_routes_that_share_a_topic_keep_the_order_of_a_key() {
+    let (mut shop, receiver) = shop_and_receiver("poll");
+    let router = r#"{ "route.topic.regex" = "(?<routedByValue>order).*" }"#;
+    shop.rig.configure(|config| config.outbox_key("router", router));
+    shop.rig.sql("DROP INDEX outbox_walpost_blocking");
+    shop.rig.init();
+    receiver.fail_keys(&[("k", Reply::Status(503))]);
+    shop.rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '1')");
+    let _relay = shop.rig.start();
+    eventually("a retrying row", || shop.rig.value("SELECT attempt_count > 0 FROM outbox") == "t");
+    shop.rig.sql("SELECT walpost.enqueue('orderline', 'k', 'E', '2')");
+    let parked = "SELECT count(*) FROM outbox WHERE next_attempt_at = 'infinity'";
+    eventually("a parked row", || shop.rig.value(parked) == "1");
+    shop.call("dlq erase --key k --yes").assert_said(0, &["[dlq_row_in_flight] … 1 retrying row"]);
+}
+
+#[test]
+fn polled_row_is_dead_only_after_its_own_refusals() {
+    let (mut shop, receiver) = shop_and_receiver("poll");
+    shop.set("poll", "max_attempts", "2");
+    receiver.fail_keys(&[("down", Reply::Status(503)), ("gone", Reply::Status(404))]);
+    shop.write(1, "'down'");
+    shop.write(1, "'gone'");
+    let _relay = shop.rig.start();
+    let row = |key: &str, column: &str| format!("SELECT {column} FROM outbox WHERE aggregate_id = '{key}'");
+    eventually("a refusal", || shop.rig.value(&row("gone", "attempt_count > 0")) == "t");
+    shop.write(20, "n");
+    shop.expect(&receiver, 20);
+    eventually("the dead row", || shop.rig.value(&row("gone", "status")) == "dead");
+    for _ in 0..2 {
+        let next_attempt = row("down", "coalesce(next_attempt_at::text, 'none')");
+        let before = shop.rig.value(&next_attempt);
+        eventually("another attempt", || shop.rig.value(&next_attempt) != before);
+    }
+    let failed = "SELECT string_agg(aggregate_id || ' ' || attempt_count, ', ' ORDER BY id) FROM outbox \
+                  WHERE status <> 'sent'";
+    assert_eq!(shop.rig.value(failed), "down 1, gone 2");
+}
+
+#[test]
 fn row_that_keeps_getting_500_among_successes_becomes_a_dead_letter() {
     for (mode, section, key) in [("wal", "retry", "row_max_attempts"), ("poll", "poll", "max_attempts")] {
         let (mut shop, receiver) = shop_and_receiver(mode);

@@ -188,6 +188,13 @@ impl Router {
         self.routes.only_topic().filter(|_| !uses_schema(&self.options)).map(|topic| &**topic)
     }
 
+    /// Unstable. Returns whether rows with different values in the route column are certain to have different topics.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_distinct_topics(&self) -> bool {
+        self.routes.has_distinct_topics()
+    }
+
     /// Returns whether the value converter turns a JSON payload into a JSON string, or wraps it with its schema.
     #[must_use]
     pub fn wraps_json(&self) -> bool {

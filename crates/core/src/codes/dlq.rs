@@ -65,6 +65,8 @@ section! {
         "`dlq erase` left dead letters that have, or may have, the key. Follow the hint, and run it again.";
     DLQ_ERASE_AMBIGUOUS = "dlq_erase_ambiguous":
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
+    DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
+        "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
     DLQ_TABLE_RENAMED = "dlq_table_renamed":
         "Open dead letters belong to a table name that no longer exists, so new rows can overtake them. Replay or \
          drop them.";

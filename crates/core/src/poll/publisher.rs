@@ -219,9 +219,7 @@ impl Publisher {
         if !is_certain && topic.probe.is_none() {
             return false;
         }
-        let is_last = row.attempts.saturating_add(1) >= self.settings.max_attempts
-            || self.settings.on_closed_route == OnClosedRoute::DeadLetter;
-        let is_final = is_certain && is_last && topic.is_confirmed;
+        let is_final = is_certain && is_last_attempt(row, &self.settings) && topic.is_confirmed;
         let reason = topic.reason.clone();
         self.fail(position, reason, is_final);
         true
@@ -310,9 +308,15 @@ impl Publisher {
     fn key_failed(&mut self, position @ (batch, index): Position, failure: Failure, now: Moment) {
         let batch = &mut self.batches[batch];
         batch.send_again(index);
-        let entry = &batch.entries[index];
+        let entry = &mut batch.entries[index];
+        let has_attempt_limit = self.settings.max_attempts < u32::MAX;
         match failure.class {
             Class::Row => self.reject(position, failure.reason),
+            // The answer may concern only this key, so it must make no other row dead.
+            Class::Route if has_attempt_limit || self.settings.on_closed_route == OnClosedRoute::DeadLetter => {
+                let is_final = is_last_attempt(&entry.row, &self.settings);
+                self.fail(position, failure.reason, is_final);
+            }
             Class::Route => self.close_topic(position, failure.reason, now),
             Class::Withdrawn => {
                 if let Some(record) = entry.record() {
@@ -322,6 +326,10 @@ impl Publisher {
             Class::Sink => {
                 let is_late = batch.started_at.is_some_and(|started_at| now.since(started_at) >= QUICK_RETRIES_FOR);
                 if is_late || entry.row.attempts > 0 {
+                    // An outage must not use up the limit. Only a first attempt counts, because it parks the key.
+                    if has_attempt_limit {
+                        entry.row.attempts = entry.row.attempts.saturating_sub(1);
+                    }
                     self.fail(position, failure.reason.clone(), false);
                 }
                 self.sink_failed(failure);
@@ -404,4 +412,9 @@ impl Publisher {
         let is_explained = std::mem::take(&mut self.is_explained);
         self.flow = Flow::Open(if is_explained { now } else { now.after(self.backoff.next_wait()) });
     }
+}
+
+/// Returns whether a row is dead if its topic refuses it now.
+fn is_last_attempt(row: &Row, settings: &Settings) -> bool {
+    row.attempts.saturating_add(1) >= settings.max_attempts || settings.on_closed_route == OnClosedRoute::DeadLetter
 }

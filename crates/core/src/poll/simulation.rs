@@ -49,7 +49,7 @@ impl World {
             limits: random.pick(&[Window::UNLIMITED, Window { records: 64, bytes: 4000 }]),
             rate_limit: RateLimit { events: NonZeroU64::new(random.pick(&[0, 0, 300])), bytes: None },
             lease: Duration::from_secs(random.pick(&[1, 4])),
-            max_attempts: random.pick(&[2, 20]),
+            max_attempts: random.pick(&[2, if seed >= ISOLATING_SEEDS { u32::MAX } else { 20 }]),
             on_bad_row: random.pick(&[OnBadRow::Park, OnBadRow::Park, OnBadRow::DeadLetter]),
             on_closed_route: random.pick(&[OnClosedRoute::Hold, OnClosedRoute::Hold, OnClosedRoute::DeadLetter]),
             retry_ceiling: Duration::from_secs(2),

@@ -104,6 +104,11 @@ impl Routes {
         self.only.as_ref()
     }
 
+    /// Returns whether each value is certain to have a topic of its own.
+    pub(super) fn has_distinct_topics(&self) -> bool {
+        self.is_default && self.rename.is_none() && self.only.is_none()
+    }
+
     /// Returns a warning if the replacement is invalid. `new` allows that when the pattern matches only some values.
     pub(super) fn warning(&self) -> Option<String> {
         let reason = self.replacement.as_ref().err()?;

@@ -169,6 +169,20 @@ impl PolledTable {
         Ok((row.number(0)?, row.number(1)?))
     }
 
+    /// Unstable. Counts the retrying rows that match a filter.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn count_retrying(&self, session: &Session, filter: &Filter) -> Result<u64, Error> {
+        let statement = format!(
+            "SELECT count(*) FROM (SELECT {} AS is_timed {}) AS selected WHERE is_timed",
+            self.sql.is_timed,
+            self.selected(filter)
+        );
+        session.text_row(&statement).await?.number(0)
+    }
+
     /// Returns the name and the text of each column of a row, or nothing if no row has this ID.
     ///
     /// # Errors

@@ -99,7 +99,12 @@ impl Sql {
         // An index expression must be immutable, and the text of an enum is not.
         let is_json = matches!(router.source(route), Source::Json(_));
         let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
-        let seed = match router.only_topic().is_none() && is_immutable {
+        // With a sink that isolates keys, an outage parks rows too, so routes that may share a topic must share a key.
+        let depends_on_route = match options.settings.isolates_keys {
+            true => router.has_distinct_topics(),
+            false => router.only_topic().is_none(),
+        };
+        let seed = match depends_on_route && is_immutable {
             // An unreadable route makes the key NULL, and the reader then rejects the row.
             true if is_json => format!("hashtext({})", value(route)),
             true => format!("hashtext(coalesce({}::text, ''))", value(route)),

@@ -18,7 +18,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
-use super::{PAGE, audit, printable};
+use super::{PAGE, audit, poll, printable};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
 use crate::commands::hint::{command, quoted};
@@ -204,7 +204,7 @@ async fn drop_open(admin: &mut AnyDlqAdmin, filter: &Filter, wait: Duration) -> 
     }
 }
 
-/// Deletes the dead, retrying and parked rows of a polled table. Relays keep no state about them.
+/// Deletes the dead, retrying and parked rows of a polled table.
 async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupError> {
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
     let table = polled.open(&sql, None).await?;
@@ -219,6 +219,7 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
     }
     matches.print(options, "dead, retrying or parked row");
     say!("not erased: pending and sent outbox rows, published records, archives and backups");
+    poll::warn_about_retrying(table.count_retrying(&sql, &filter).await?);
     if !options.is_agreed {
         say!("dry run, nothing was erased; to apply, add --yes");
         return Ok(());

@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 
 use serde::Serialize;
 use walpost_core::dlq::admin::{Filter, Mark};
+use walpost_core::internal::codes;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::{Blocking, PolledTable};
 
@@ -23,6 +24,18 @@ use crate::output;
 
 /// The number of rows that a preview lists.
 const PREVIEW_ROWS: u32 = 20;
+
+/// Warns before retrying rows are deleted, because their next attempt may already be waiting in a relay's sink.
+pub(super) fn warn_about_retrying(rows: u64) {
+    if rows > 0 {
+        say!(
+            "warning: {} a running relay may have read {} for the next attempt, and can then send the event after \
+             its deletion; to rule that out, stop all instances first",
+            codes::DLQ_ROW_IN_FLIGHT,
+            counted(rows, "retrying row")
+        );
+    }
+}
 
 /// One line of `dlq list --json`. The fields mean the same as in WAL mode.
 #[derive(Serialize)]
@@ -120,6 +133,9 @@ impl Admin {
         }
         let (failed, parked) = self.table.count_blocking(&self.sql, filter).await?;
         let drops = *mark == Mark::Drop;
+        if drops {
+            warn_about_retrying(self.table.count_retrying(&self.sql, filter).await?);
+        }
         let count = if drops { failed + parked } else { failed };
         if count == 0 {
             let parked = if parked > 0 {

@@ -54,14 +54,15 @@ section! {
         /// have a backlog. Raise it for distant servers.
         batch_rows: Option<u64> = None, "2000" | "500";
         /// The duration of a lease or claim, from 1 second to 1 hour. The other instances wait this long before they
-        /// take over from one that crashed or froze. Keep it well above the time that Kafka needs for a batch.
+        /// take over from one that crashed or froze. Keep it well above the time that the sink needs for a batch.
+        /// With a destination other than Kafka, a claim lasts at least twice its `timeout_ms`.
         lease_ms: Millis = Millis(10_000), "30000" | "10000";
         /// The time between two reads of an idle table; at most a minute. It is the longest delay of the first event
         /// after a pause. While events arrive, the relay reads every few milliseconds.
         idle_interval_ms: Millis = Millis(250), "50" | "250";
         /// The number of failed attempts that makes a row dead, when its topic is missing or denied; at most 10,000.
         /// By default, the row waits until the topic accepts it. `[retry]` sets the delays, which are at least two
-        /// seconds here. A broker outage counts against no row.
+        /// seconds here. An outage of Kafka counts against no row, and one of another destination at most once.
         max_attempts: Option<u64> = None, "100" | "20";
         /// A `timestamptz` column in which the relay keeps the due time of each scheduled row; `walpost init` adds it.
         /// That time then replaces an earlier one from `table.field.event.timestamp` as the record timestamp, so that

@@ -60,7 +60,10 @@ pub(in crate::config) fn from_file(
     let retry = conversion.retry(&file.retry);
     let retry_limits = conversion.retry_limits(file);
     let reconcile = conversion.reconcile(file);
-    let poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
+    let mut poll = conversion.poll(file, limits.zip(retry).zip(dead_letter.as_ref()).map(|((a, b), c)| (a, b, c)));
+    if let (Some(poll), Some(Some(destination))) = (&mut poll, &destination) {
+        poll::extend_claims(poll, destination);
+    }
     let stop_timeout = conversion.millis(&file.stop.timeout_ms, 0, MAX_MILLIS);
     let http = conversion.http(&file.http);
     let http_token = conversion.http_token(&file.http.token);

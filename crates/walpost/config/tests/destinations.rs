@@ -40,6 +40,15 @@ fn each_mistake_gives_one_error_at_its_key() {
 }
 
 #[test]
+fn claim_outlasts_a_request() {
+    for (ordering, timeout, seconds) in [("none", "", 60), ("none", "timeout_ms = 1000", 10), ("key", "", 10)] {
+        let text = webhook(&format!("{timeout}\n[poll]\nordering = '{ordering}'"));
+        let text = text.replace("[source]", "[source]\nmode = 'poll'");
+        assert_eq!(parse_fake(&text).unwrap().settings.poll().settings.lease.as_secs(), seconds, "{text}");
+    }
+}
+
+#[test]
 fn literal_secret_in_a_public_file_gives_a_warning() {
     let warnings = parse_any(&webhook("token = 'x'"), true, &Fake::default()).unwrap().warnings;
     assert!(matches!(&warnings[..], [warning] if warning.key == "sink.webhook.token"), "{warnings:?}");

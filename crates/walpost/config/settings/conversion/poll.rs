@@ -1,5 +1,7 @@
 //! Validates the `[poll]` section, and the keys that poll mode cannot honour.
 
+use std::time::Duration;
+
 use walpost_core::port::Window;
 use walpost_postgres::poll::{Columns, Options, Statuses};
 
@@ -8,6 +10,7 @@ use super::Conversion;
 use crate::config::field::Field;
 use crate::config::raw::poll::{AfterPublish, Mode, Ordering};
 use crate::config::raw::{self, DlqStoreChoice, StoreKind};
+use crate::config::settings::destination::Destination;
 use crate::config::table_name::MAX_NAME_BYTES;
 use crate::config::value::{Names, Properties};
 
@@ -15,6 +18,16 @@ const MAX_COUNT: u64 = 10_000;
 
 /// The factor by which a batch may grow, unless `batch_rows` is set. A larger factor gains little.
 const BATCH_GROWTH: usize = 4;
+
+/// Makes a claim outlast a request. A claim is never renewed, so a slow event would otherwise be withdrawn and sent
+/// again without end.
+pub(super) fn extend_claims(options: &mut Options, destination: &Destination) {
+    let settings = &mut options.settings;
+    if !settings.is_ordered {
+        let timeout = Duration::from_millis(destination.values.number("timeout_ms"));
+        settings.lease = settings.lease.max(2 * timeout);
+    }
+}
 
 impl Conversion<'_> {
     pub(super) fn poll(&mut self, file: &raw::File, shared: Option<(Limits, Retry, &DeadLetter)>) -> Option<Options> {
