@@ -34,6 +34,11 @@ use crate::operations::destination;
 use crate::operations::setup::Extras;
 use crate::{commands, config, debezium, output, telemetry};
 
+const CONFIG_NEW_EXAMPLES: &str = "\
+Examples:
+  walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml
+  walpost config new --url postgres://walpost@db/shop --sink rabbitmq > walpost.toml";
+
 const EXAMPLES: &str = "\
 Options:
   -h, --help     Print help
@@ -133,7 +138,7 @@ enum Command {
     ///
     /// Reports missing, duplicated, unknown and altered events. Events that are in flight or in the DLQ are not
     /// differences. Works while the relay runs. In WAL mode, the server needs room for one more replication slot.
-    /// See docs/retention.md.
+    /// The sink must be Kafka, NATS or Redis. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost reconcile --since 1h")]
     Reconcile(compare::Reconcile),
     /// Compare with another relay, without publishing; exits with 5 if they differ
@@ -308,9 +313,7 @@ enum Config {
     ///
     /// Recognises the tables of common libraries, and otherwise guesses the columns from their names, types and
     /// values. Writes a DECIDE comment for what it cannot guess, and tries the newest rows. Changes nothing.
-    #[command(
-        after_long_help = "Example:\n  walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml"
-    )]
+    #[command(after_long_help = CONFIG_NEW_EXAMPLES)]
     New(tables::NewConfig),
     /// Print every error in the configuration; connects to nothing
     Check(ConfigFile),

@@ -131,8 +131,8 @@ impl From<&walpost_http::Error> for SendError {
         let (kind, hint) = match error {
             TlsFile { .. } => (ErrorKind::Denied, "correct the file, which must be in PEM format"),
             Untrusted { .. } => (ErrorKind::Denied, "check the host name, or set the sink's ca_file"),
-            Handshake { .. } => (ErrorKind::Unreachable, "check the scheme, the port and any client certificate"),
-            _ => (ErrorKind::Unreachable, "check that the server runs"),
+            Handshake { .. } => (ErrorKind::Unreachable, "check that this port uses TLS, and any client certificate"),
+            _ => (ErrorKind::Unreachable, "check the host and the port, and that the server runs"),
         };
         Self::new(kind, error.to_string()).hint(hint)
     }

@@ -148,8 +148,8 @@ fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
 fn print_tally(target: &Target, tally: &Tally) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
     print_count(target.name(), tally.published.unsigned_abs(), target.cutoff);
-    let unproven = "not proven to be published, because the relay was not following the table when they were written; \
-                    see docs/retention.md";
+    let unproven = "not proven to be published, because the relay was not following the table, or had another sink, \
+                    when they were written; see docs/retention.md";
     let other_relay = target.slowest_relay.as_ref().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
         (tally.unconfirmed, "not confirmed by the relay yet"),

@@ -203,8 +203,9 @@ fn log_gap(table: &TableName, gap: &Gap) {
         %table,
         partition = (gap.leaf != *table).then(|| gap.leaf.to_string()),
         rows = gap.rows,
-        "some rows may have missed the stream, because the partition was attached or rewritten, the publication or the \
-         configuration changed, or the slot was repaired; pruning keeps them. To find out, run: walpost reconcile --since TIME"
+        "some rows may have missed the stream, because the partition was attached or rewritten, the publication, the \
+         configuration or the sink changed, or the slot was repaired; pruning keeps them. With Kafka, NATS or Redis, \
+         find out with: walpost reconcile --since TIME"
     );
 }
 

@@ -75,6 +75,9 @@ async fn credentials(options: &Options) -> Result<SharedCredentialsProvider, Sen
     };
     // The SDK lists each provider of the chain on its own line.
     let cause = chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
-    let hint = "give walpost an IAM role, or set profile or access_key_id";
+    let hint = match &options.login {
+        Login::Profile(name) => format!("check that the AWS configuration files have the profile {name:?}"),
+        _ => "give walpost an IAM role, or set profile or access_key_id".to_owned(),
+    };
     Err(SendError::new(kind, format!("cannot load AWS credentials: {cause}")).hint(hint))
 }

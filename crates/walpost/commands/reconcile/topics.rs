@@ -53,7 +53,8 @@ impl Topics {
             return Ok(Self::Other(reader));
         }
         let message = format!(
-            "[config_conflict] there are no topics to compare with: walpost cannot read events back from the {} sink",
+            "[config_conflict] cannot reconcile: walpost cannot read events back from the {} sink; to send events \
+             again without comparing, use walpost replay",
             settings.sink_type()
         );
         Err(CommandError::with_message(Exit::Configuration, message))
