@@ -104,8 +104,8 @@ fn unanswered_key_delays_no_other_of_its_bucket_and_keeps_its_order() {
 #[test]
 fn polled_routes_that_share_a_topic_keep_the_order_of_a_key() {
     let (mut shop, receiver) = shop_and_receiver("poll");
-    let router = r#"{ "route.topic.regex" = "(?<routedByValue>order).*" }"#;
-    shop.rig.configure(|config| config.outbox_key("router", router));
+    let router = [("route.topic.regex", "(?<routedByValue>order).*")];
+    shop.rig.configure(|config| config.outbox("public.outbox", &router).outbox_key("layout", "'walpost'"));
     shop.rig.sql("DROP INDEX outbox_walpost_blocking");
     shop.rig.init();
     receiver.fail_keys(&[("k", Reply::Status(503))]);
