@@ -11,6 +11,7 @@
 //! 2. The first deliveries of a key are in ID order, apart from scheduled rows and rows that committed late.
 //! 3. Only a failure of its own record or topic makes a row dead. An outage does not.
 //! 4. Once the faults end, every row is sent, dead, or parked behind a dead row.
+//! 5. An instance that keeps its lease does not publish an acknowledged row again.
 //!
 //! The order does not depend on the leases. An instance that lost a lease without noticing publishes the same rows in
 //! the same order as the new owner, so it can only add duplicates.

@@ -1,5 +1,7 @@
 //! A simulated process: a poller, its client and its database requests. It can crash, freeze and stop.
 
+use std::collections::BTreeSet;
+
 use super::super::{Grant, Outcomes, Poller, Request, Rows};
 use super::World;
 use super::broker::Client;
@@ -17,6 +19,8 @@ pub(super) struct Instance {
     id: u64,
     poller: Poller,
     client: Client,
+    /// The rows that were acknowledged since a write was last fenced.
+    acknowledged: BTreeSet<u64>,
     /// Requests with the time at which the server executes them, and whether the client still waits for them.
     requests: Vec<(Moment, Request, bool)>,
     responses: Vec<(Moment, Response)>,
@@ -30,7 +34,16 @@ impl Instance {
         let (id, now) = (world.random.next(), world.now);
         let poller = Poller::new(world.settings.clone(), id, now);
         let (requests, responses) = (Vec::new(), Vec::new());
-        Self { id, poller, client: Client::default(), requests, responses, frozen_until: now, wakes_at: now }
+        Self {
+            id,
+            poller,
+            client: Client::default(),
+            acknowledged: BTreeSet::new(),
+            requests,
+            responses,
+            frozen_until: now,
+            wakes_at: now,
+        }
     }
 
     pub(super) fn step(&mut self, world: &mut World) {
@@ -60,12 +73,26 @@ impl Instance {
         if deliveries.is_empty() && responses.is_empty() && now < self.wakes_at {
             return;
         }
-        deliveries.into_iter().for_each(|delivery| drop(poller.delivered(delivery, now)));
+        for delivery in deliveries {
+            if let Some(record) = poller.delivered(delivery, now) {
+                let id = record.identity.ordinal;
+                let is_first = self.acknowledged.insert(id);
+                assert!(
+                    is_first || !world.settings.is_ordered,
+                    "one instance published row {id} twice under its lease"
+                );
+            }
+        }
         for (_, response) in responses {
             match response {
                 Response::Leased(grant) => poller.leased(grant),
                 Response::Read(rows) => poller.read(rows, now),
-                Response::Written(fenced) => poller.written(fenced.as_deref(), now),
+                Response::Written(fenced) => {
+                    if fenced.as_ref().is_some_and(|buckets| !buckets.is_empty()) {
+                        self.acknowledged.clear();
+                    }
+                    poller.written(fenced.as_deref(), now);
+                }
                 Response::Swept(has_released) => poller.swept(has_released, now),
             }
         }
