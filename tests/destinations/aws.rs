@@ -1,8 +1,10 @@
 //! What is particular to SQS and SNS.
 
 use std::fs;
+use std::time::Duration;
 
 use serde_json::json;
+use walpost_testkit::delay::Delay;
 use walpost_testkit::destinations::{Aws, Server as _};
 use walpost_testkit::relay::Says as _;
 
@@ -25,6 +27,22 @@ fn queue_discards_duplicates_and_takes_any_payload_and_headers() {
     assert_eq!(["h1", "h9", "a b", "empty"].map(|name| records[0].header(name).unwrap()), ["v", "v", "\u{1}", ""]);
     assert_eq!([records[1].header("walpost-encoding").unwrap(), &records[1].value_text()], ["base64", "Iu+/vyI="]);
     assert!(shop.has_dead_letter("AWS takes at most"));
+}
+
+#[test]
+#[ignore = "slow: starts a JVM"]
+fn request_may_take_as_long_as_the_timeout() {
+    let server = Aws::sqs().unwrap();
+    let delay = Delay::start().unwrap();
+    delay.set_upstream(server.port());
+    delay.set_round_trip(Duration::from_secs(8));
+    let mut shop = Shop::open("wal", &server, delay.address().port());
+    shop.set("sink.sqs", "timeout_ms", "60000");
+    shop.write(1, "n");
+    let ended = shop.catch_up();
+    ended.assert_success();
+    assert!(!ended.log.contains("destination_failed"), "{}", ended.log);
+    shop.expect(&server, 1);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::profile::ProfileFileCredentialsProvider;
 use aws_config::provider_config::ProviderConfig;
 use aws_config::retry::RetryConfig;
+use aws_config::stalled_stream_protection::StalledStreamProtectionConfig;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials as _, SharedCredentialsProvider};
@@ -44,6 +45,8 @@ pub(super) async fn configure(options: &Options, endpoint: &Uri, client: Arc<Cli
         .http_client(sdk_client(Some(client), options.timeout))
         // The sink retries, and reports each failure.
         .retry_config(RetryConfig::disabled())
+        // The SDK cannot see our client send the body, and would give up after five seconds instead of `timeout_ms`.
+        .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
         .build())
 }
 
