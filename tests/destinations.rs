@@ -31,6 +31,8 @@ impl Shop {
         server.create_topic(TOPIC).unwrap();
         rig.configure(|config| {
             let config = config.set("source", "mode", &toml_string(mode)).set("poll", "lease_ms", "3000");
+            // A busy key takes a round trip for each event, also after `run --until` has reached its position.
+            let config = config.set("stop", "timeout_ms", "100000");
             server.configure(config.outbox("public.outbox", &[]).outbox_key("layout", r#""walpost""#), &[port])
         });
         rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();

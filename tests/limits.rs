@@ -10,8 +10,8 @@ use crate::rig::{LIMIT, Rig, eventually};
 /// The payload size of a large row, in PostgreSQL's text format.
 const LARGE_ROW_BYTES: usize = 200 << 20;
 
-/// The memory allowed in addition to the row: the program, libraries, allocator overhead, and 16 MiB in flight.
-const BASE_MEMORY: u64 = 64 << 20;
+/// The memory allowed in addition to the row: allocator overhead, and 16 MiB in flight.
+const BASE_MEMORY: u64 = 36 << 20;
 
 /// The payload size of a row that goes to the DLQ topic.
 const DEAD_LETTER_BYTES: usize = 20 << 20;
@@ -44,7 +44,7 @@ fn row_of_200_mb_needs_at_most_three_times_its_size() {
     let relay = rig.start_streaming();
     insert_large(&rig, "large", LARGE_ROW_BYTES);
     wait_until_confirmed(&rig, 2 * LIMIT);
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     assert!(peak > LARGE_ROW_BYTES as u64, "the row never reached the relay: {peak} bytes");
     assert!(peak < BASE_MEMORY + 3 * LARGE_ROW_BYTES as u64, "{peak} bytes");
     relay.stop(LIMIT).unwrap().assert_success();
@@ -61,7 +61,7 @@ fn oversized_row_of_200_mb_is_dead_lettered_without_blocking_others() {
     let mut consumer = rig.consumer();
     consumer.read_count(10, 2 * LIMIT).unwrap();
     eventually("the row to be dead-lettered", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     println!("a row of {LARGE_ROW_BYTES} bytes was dead-lettered with {peak} bytes of memory");
     assert!(peak > LARGE_ROW_BYTES as u64, "the row never reached the relay: {peak} bytes");
     assert!(peak < BASE_MEMORY + 3 * LARGE_ROW_BYTES as u64, "{peak} bytes");
@@ -94,7 +94,7 @@ fn row_of_20_mb_goes_to_the_dlq_topic_in_bounded_memory() {
     wait_until_confirmed(&rig, LIMIT);
     let listed = rig.call(&["dlq", "list", "--json", "--cause", "row"]);
     assert_eq!(listed.output.lines().count(), 1, "{}", listed.output);
-    let peak = relay.peak_memory().unwrap();
+    let peak = relay.peak_data_memory().unwrap();
     println!("a dead letter of {DEAD_LETTER_BYTES} bytes was written with {peak} bytes of memory");
     assert!(peak > 2 * DEAD_LETTER_BYTES as u64, "the row was never dead-lettered: {peak} bytes");
     assert!(peak < BASE_MEMORY + DEAD_LETTER_COPIES * DEAD_LETTER_BYTES as u64, "{peak} bytes");
@@ -143,7 +143,8 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
         *position += 1;
     }
     // Hundreds of partitions widen the window, so BASE_MEMORY does not apply.
-    assert!(relay.peak_memory().unwrap() < 100_000_000, "{} bytes", relay.peak_memory().unwrap());
+    let peak = relay.peak_data_memory().unwrap();
+    assert!(peak < 70_000_000, "{peak} bytes");
     relay.stop(LIMIT).unwrap().assert_success();
 }
 

@@ -1,6 +1,7 @@
 //! What every destination guarantees, in both modes.
 
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use walpost_testkit::chaos::{Schedule, destination};
@@ -194,6 +195,9 @@ pub(super) fn reconciles(mode: &str, server: &dyn Server, lose: impl Fn(), trim:
 }
 
 fn survives_chaos(sink: &str) {
+    // Each run has its own writers, which do not slow down on an overloaded machine.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let faults = destination::Fault::ALL;
     let steps = Schedule::of_seed(1, faults).longest(Duration::from_secs(2)).take(faults.len());
     destination::run(Path::new(&*WALPOST), sink, steps, Duration::MAX, |line| println!("{line}")).unwrap();

@@ -84,8 +84,8 @@ fn standby_reads_the_dlq_once_in_bounded_memory() {
     first.kill9().unwrap();
     wait_for_value(&second, "walpost_dead_letters_open", &[], f64::from(ENTRIES + 1));
     assert!(read() - before < 2 * bytes, "{} bytes", read() - before);
-    let peak = second.peak_memory().unwrap();
-    assert!(peak < bytes, "{peak} bytes");
+    let peak = second.peak_data_memory().unwrap();
+    assert!(peak < bytes * 5 / 8, "{peak} bytes");
     stop(second);
 }
 

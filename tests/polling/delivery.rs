@@ -168,7 +168,8 @@ fn large_rows_do_not_fill_the_memory() {
     );
     let relay = rig.start_polling();
     rig.wait_until_all_sent();
-    assert!(relay.peak_memory().unwrap() < 80 << 20, "{} bytes for 200 MB of rows", relay.peak_memory().unwrap());
+    let peak = relay.peak_data_memory().unwrap();
+    assert!(peak < 52 << 20, "{peak} bytes for 200 MB of rows");
 }
 
 #[test]
