@@ -2,6 +2,7 @@
 
 mod builder;
 mod endpoint;
+mod psql;
 
 use std::fs;
 use std::path::{Path, PathBuf};

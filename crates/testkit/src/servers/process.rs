@@ -291,7 +291,7 @@ pub(crate) fn run(mut command: Command, what: &str) -> Result<String> {
 }
 
 /// Returns the stdout of a successful program, or an error with the tail of a failed program's output.
-pub(super) fn check(output: &std::process::Output, what: &str) -> Result<String> {
+fn check(output: &std::process::Output, what: &str) -> Result<String> {
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(stdout);

@@ -1,19 +1,14 @@
 //! The address of a PostgreSQL server, and helpers that run SQL on it with `psql`.
 
 use std::fmt;
-use std::io::Write as _;
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::servers::install::psql_program;
-use crate::servers::process::check;
+use super::psql::Psql;
 use crate::servers::{Error, Result};
 
 /// A result row with one string per column. NULL is an empty string.
 pub type Row = Vec<String>;
-
-/// The field separator for `psql` output. No test data contains it.
-const FIELD_SEPARATOR: char = '\u{1f}';
 
 /// A server's address and login credentials.
 #[derive(Clone, PartialEq, Eq)]
@@ -87,33 +82,14 @@ impl PostgresEndpoint {
         format!("postgres://{user}{password}@{host}:{port}/{}{parameters}", escape(database))
     }
 
-    /// Runs a script in one `psql` session, stops at the first error, and returns the rows of all results. Each output
-    /// line is one row, so values must not contain line breaks.
+    /// Runs a script in a new `psql` session, stops at the first error, and returns the rows of all results. Each
+    /// output line is one row, so values must not contain line breaks.
     ///
     /// # Errors
     ///
     /// [`Error::Command`] with `psql`'s output if the server is unreachable or a statement fails.
     pub fn psql(&self, database: &str, sql: &str) -> Result<Vec<Row>> {
-        let mut psql = Command::new(psql_program());
-        psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--no-password", "--set=ON_ERROR_STOP=1"]);
-        psql.arg(format!("--field-separator={FIELD_SEPARATOR}")).args(["--file=-", "--dbname"]).arg(self.url(database));
-        // Ignore the caller's own connection settings.
-        for variable in ["PGHOST", "PGPORT", "PGUSER", "PGPASSWORD", "PGDATABASE", "PGSERVICE", "PGOPTIONS"] {
-            psql.env_remove(variable);
-        }
-        psql.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = psql.spawn().map_err(Error::io("run psql"))?;
-        if let Some(mut input) = child.stdin.take() {
-            // The write fails if `psql` could not connect and has exited. Its own error, checked below, is more useful.
-            let _ = input.write_all(sql.as_bytes());
-        }
-        let output = child.wait_with_output().map_err(Error::io("wait for psql"))?;
-        let rows = check(&output, "psql")?;
-        Ok(rows
-            .lines()
-            .filter(|line| !line.is_empty())
-            .map(|line| line.split(FIELD_SEPARATOR).map(str::to_owned).collect())
-            .collect())
+        Psql::start(&self.url(database))?.run(sql)
     }
 
     /// Runs a query and returns the first column of the first row.
@@ -122,11 +98,7 @@ impl PostgresEndpoint {
     ///
     /// Same as [`PostgresEndpoint::psql`], or [`Error::Malformed`] if there is no row.
     pub fn value(&self, database: &str, sql: &str) -> Result<String> {
-        let first = self.psql(database, sql)?.into_iter().flatten().next();
-        first.ok_or_else(|| Error::Malformed {
-            what: "the empty result of a query that must return a row",
-            text: sql.to_owned(),
-        })
+        first_value(self.psql(database, sql)?, sql)
     }
 
     /// Creates a database with a unique name that starts with `label`. The label may contain only `a-z`, `0-9` and `_`.
@@ -147,7 +119,7 @@ impl PostgresEndpoint {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("{label}_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         self.psql("postgres", &format!("CREATE DATABASE {name} {options}"))?;
-        Ok(Database { endpoint: self.clone(), name })
+        Ok(Database { endpoint: self.clone(), name, idle: Mutex::default() })
     }
 }
 
@@ -168,6 +140,8 @@ impl fmt::Debug for PostgresEndpoint {
 pub struct Database {
     endpoint: PostgresEndpoint,
     name: String,
+    /// The session that ran the last script.
+    idle: Mutex<Option<Psql>>,
 }
 
 impl Database {
@@ -189,27 +163,47 @@ impl Database {
         self.endpoint.url(&self.name)
     }
 
-    /// Runs a script in this database with [`PostgresEndpoint::psql`].
+    /// Runs a script in this database like [`PostgresEndpoint::psql`], but keeps the connection for the next script.
+    /// Concurrent calls get separate connections.
     ///
     /// # Errors
     ///
     /// Same as [`PostgresEndpoint::psql`].
     pub fn psql(&self, sql: &str) -> Result<Vec<Row>> {
-        self.endpoint.psql(&self.name, sql)
+        let kept = self.idle().take();
+        let mut psql = match kept.and_then(|mut psql| psql.is_like_new().then_some(psql)) {
+            Some(psql) => psql,
+            None => Psql::start_reusable(&self.url())?,
+        };
+        let rows = psql.run(sql)?;
+        if psql.reset() {
+            *self.idle() = Some(psql);
+        }
+        Ok(rows)
     }
 
-    /// Runs a query in this database with [`PostgresEndpoint::value`].
+    /// Closes the connection that [`Database::psql`] keeps, for a test that needs a database without sessions.
+    pub fn disconnect(&self) {
+        *self.idle() = None;
+    }
+
+    /// Runs a query in this database, and returns the first column of the first row.
     ///
     /// # Errors
     ///
     /// Same as [`PostgresEndpoint::value`].
     pub fn value(&self, sql: &str) -> Result<String> {
-        self.endpoint.value(&self.name, sql)
+        first_value(self.psql(sql)?, sql)
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Option<Psql>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Database {
     fn drop(&mut self) {
+        self.disconnect();
         // An active slot cannot be dropped, and it blocks dropping its database. The steps are separate statements
         // because a walsender takes a moment to exit.
         let name = &self.name;
@@ -229,6 +223,14 @@ impl Drop for Database {
         // The server may already be stopped or deleted. The database is then removed with the server's data.
         let _ = self.endpoint.psql("postgres", &script);
     }
+}
+
+fn first_value(rows: Vec<Row>, sql: &str) -> Result<String> {
+    let first = rows.into_iter().flatten().next();
+    first.ok_or_else(|| Error::Malformed {
+        what: "the empty result of a query that must return a row",
+        text: sql.to_owned(),
+    })
 }
 
 /// Percent-encodes every byte that is not unreserved in a URL.
