@@ -4,10 +4,15 @@
 
 mod archives;
 mod interface;
+mod messages;
+mod numbers;
 mod polling;
 mod progress;
+mod published_column;
+mod relocation;
 mod rust_paths;
 mod stored;
+mod support_tables;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,11 @@
-//! Every command, flag, exit code, error code, configuration key, metric, HTTP route and JSON field of a release still
-//! exists.
+//! Every command, flag, exit code, error code, configuration key, metric, HTTP route, JSON field, SQL function and
+//! chart value of a release still exists.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
+use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::Value;
 use walpost::exit::Exit;
 
@@ -62,6 +63,45 @@ fn add_metrics(names: &mut Names) {
     }
 }
 
+/// Adds the JSON fields that the command reference lists, which include those of rare states.
+fn add_documented_fields(names: &mut Names) {
+    let reference = output_of(&["config", "cli"]).replace('`', "");
+    for section in reference.split("\n### ") {
+        let heading = section.lines().next().unwrap_or_default();
+        let Some((command, _)) = heading.split_once(" --json") else { continue };
+        let cells = section.lines().filter_map(|row| row.strip_prefix("| ")?.split(" | ").next());
+        for cell in cells.filter(|cell| *cell != "Field") {
+            // A cell such as `gap.from, .to` names the parent only once.
+            let parent = cell.split(", ").next().unwrap().rsplit_once('.').map_or("", |(parent, _)| parent);
+            for field in cell.split(", ") {
+                let parent = if field.starts_with('.') { parent } else { "" };
+                names.insert(format!("field {command} {parent}{field}"));
+            }
+        }
+    }
+}
+
+/// Adds each parameter of each function with its position, because callers pass arguments by either.
+fn add_sql_functions(names: &mut Names) {
+    const PARAMETERS: &str = "
+        SELECT format('function %s.%s %s %s %s', pronamespace::regnamespace, proname, position, name, type::regtype)
+        FROM pg_proc, unnest(proargtypes::oid[], proargnames) WITH ORDINALITY AS parameter (type, name, position)
+        WHERE pronamespace::regnamespace::text LIKE 'walpost%' AND type IS NOT NULL";
+    let mut rig = Rig::empty("interface_sql");
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
+    rig.call(&["init", "--with-outbox", "--partitioned", "--with-enqueue"]).assert_success();
+    rig.sql(walpost_inbox::SCHEMA);
+    names.extend(rig.sql(PARAMETERS).concat());
+}
+
+fn add_chart_values(names: &mut Names, prefix: &str, values: &Yaml<'_>) {
+    for (name, value) in values.as_mapping().into_iter().flatten() {
+        let path = format!("{prefix}.{}", name.as_str().unwrap());
+        add_chart_values(names, &path, value);
+        names.insert(path);
+    }
+}
+
 /// Adds the path of every member of a JSON document.
 fn add_fields(names: &mut Names, prefix: &str, value: &Value) {
     match value {
@@ -100,6 +140,7 @@ fn add_json_fields(names: &mut Names) {
     add("dlq-list", &rig.call(&["dlq", "list", "--json"]).output);
     add("dlq-show", &rig.call(&["dlq", "show", "1", "--json"]).output);
     add("/readyz", &relay.get("/readyz", LIMIT).unwrap().body);
+    add("/status.json", &relay.get("/status.json", LIMIT).unwrap().body);
     assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
@@ -115,6 +156,10 @@ fn every_released_name_still_exists() {
     add_configuration_keys(&mut names);
     add_metrics(&mut names);
     add_json_fields(&mut names);
+    add_documented_fields(&mut names);
+    add_sql_functions(&mut names);
+    let values = fs::read_to_string("deploy/helm/walpost/values.yaml").unwrap();
+    add_chart_values(&mut names, "chart ", &Yaml::load_from_str(&values).unwrap()[0]);
     save("interface.txt", Vec::from_iter(names.iter().cloned()).join("\n") + "\n");
     for release in releases() {
         let released = fs::read_to_string(release.join("interface.txt")).unwrap();

@@ -1,7 +1,9 @@
-//! A release's polled table and leases open without `walpost init`, with rows in every state.
+//! A release's polled table and leases open without `walpost init`, with rows in every state. Its
+//! instance and a new one can compare their settings.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use walpost_testkit::relay::Says as _;
 
 use super::{dump, fixtures, save_json};
 use crate::rig::{LIMIT, Rig, eventually};
@@ -22,7 +24,7 @@ struct Fixture {
     dead_letters: Vec<Value>,
 }
 
-fn empty_rig() -> Rig {
+pub(super) fn empty_rig() -> Rig {
     let mut rig = Rig::empty("compat_polling");
     rig.configure(|config| {
         config.stdout().set("", "name", r#""compat""#).set("source", "mode", r#""poll""#).outbox("public.outbox", &[])
@@ -34,7 +36,7 @@ fn enqueue(rig: &Rig, payload: u32) {
     rig.sql(&format!("SELECT walpost.enqueue('order', 'a', 'Changed', '{payload}'::jsonb)"));
 }
 
-fn dead_letters(rig: &Rig) -> Vec<Value> {
+pub(super) fn dead_letters(rig: &Rig) -> Vec<Value> {
     let list = rig.call(&["dlq", "list", "--json"]);
     list.assert_success();
     list.output.lines().map(|line| line.parse().unwrap()).collect()
@@ -43,6 +45,11 @@ fn dead_letters(rig: &Rig) -> Vec<Value> {
 #[track_caller]
 fn wait_for_statuses(rig: &Rig, statuses: &str) {
     eventually(statuses, || rig.value("SELECT string_agg(status, ' ' ORDER BY id) FROM outbox") == statuses);
+}
+
+/// Makes a test independent of how long ago its fixture was recorded.
+pub(super) fn expire_leases(rig: &Rig) {
+    rig.sql("UPDATE walpost.lease SET expires_at = now(); UPDATE walpost.poller SET expires_at = now()");
 }
 
 fn tokens(rig: &Rig) -> Vec<i64> {
@@ -65,8 +72,7 @@ fn record() -> Fixture {
 fn assert_opens(fixture: &Fixture) {
     let rig = empty_rig();
     rig.sql(&fixture.database.join("\n"));
-    // The test must not depend on how long ago the fixture was recorded.
-    rig.sql("UPDATE walpost.lease SET expires_at = now(); UPDATE walpost.poller SET expires_at = now()");
+    expire_leases(&rig);
     let released_tokens = tokens(&rig);
     let listed = dead_letters(&rig);
     assert_eq!(listed.len(), 2);
@@ -97,6 +103,28 @@ fn assert_opens(fixture: &Fixture) {
 fn a_released_polled_table_and_its_leases_open() {
     for fixture in fixtures("polling.json") {
         assert_opens(&fixture);
+    }
+}
+
+/// This is the state during a rolling upgrade.
+#[test]
+fn settings_of_a_released_instance_are_compared() {
+    let mut fixtures: Vec<Fixture> = fixtures("polling.json");
+    // The instances of cb965a6 recorded no settings.
+    fixtures.retain(|fixture| fixture.database.iter().any(|line| line.contains("table_oid")));
+    assert!(!fixtures.is_empty());
+    for fixture in fixtures {
+        let mut rig = empty_rig();
+        rig.sql(&fixture.database.join("\n"));
+        rig.sql(
+            "UPDATE walpost.poller SET expires_at = 'infinity', \
+             settings = settings || jsonb_build_object('table_oid', 'outbox'::regclass::int8)",
+        );
+        let checked = rig.call(&["check"]);
+        checked.assert_success();
+        assert!(!checked.output.says("[poll_settings_"), "{}", checked.output);
+        rig.configure(|config| config.set("poll", "ordering", r#""none""#));
+        assert!(rig.call(&["check"]).output.says("[poll_settings_differ] … poll.ordering"));
     }
 }
 

@@ -18,7 +18,7 @@ use crate::steps::{cargo, run_cargo, target_directory, workspace};
 const VERSION: &str = "0.51.0";
 
 /// The commit of the last release.
-const BASELINE: &str = "cb965a6";
+const BASELINE: &str = "870d52ee";
 
 /// The crates whose public items are released.
 const CRATES: &[&str] =

@@ -32,6 +32,15 @@ pub const PASSWORD: &str = "hunter2";
 /// Sends a payload to a topic without the relay, and does not wait for an answer.
 pub type Publisher = Box<dyn Fn(&str, &str) -> Result<(), Error> + Send + Sync>;
 
+/// A message as a consumer of the destination sees it.
+#[derive(Debug, Clone, Default)]
+pub struct Message {
+    /// Its headers, attributes or fields. The protocol's own properties have a prefix, such as `amqp.`.
+    pub fields: BTreeMap<String, Vec<u8>>,
+    /// Its body. A Redis entry has none.
+    pub body: Vec<u8>,
+}
+
 /// A running destination. Each method fails if the server cannot be controlled.
 pub trait Server {
     /// Returns the port of each node, on the loopback address.
@@ -61,8 +70,16 @@ pub trait Server {
     /// Makes it reject or accept oversized payloads.
     fn limit_size(&self, is_limited: bool) -> Result<(), Error>;
 
-    /// Returns the next records of a topic, in order. It may wait briefly for the first.
-    fn take(&self, topic: &str) -> Result<Vec<Received>, Error>;
+    /// Returns the next messages of a topic, in order. It may wait briefly for the first.
+    fn take_messages(&self, topic: &str) -> Result<Vec<Message>, Error>;
+
+    /// Returns the record that one of its messages carries.
+    fn record_in(&self, message: Message) -> Received;
+
+    /// Returns the records in the next messages of a topic.
+    fn take(&self, topic: &str) -> Result<Vec<Received>, Error> {
+        Ok(self.take_messages(topic)?.into_iter().map(|message| self.record_in(message)).collect())
+    }
 
     /// Ends it abruptly. In a cluster, this ends the leader.
     fn kill(&mut self) -> Result<(), Error>;

@@ -3,15 +3,15 @@
 //! They keep their data in memory, and have a fixed size limit. The relay therefore reaches them through a gateway,
 //! which can be killed, and which pads an oversized payload until the stand-in rejects it.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use hyper::{Response, StatusCode};
-use percent_encoding::percent_decode;
 use serde_json::{Value, json};
 
 use super::client::{self, READ_WAIT, failed, retry};
-use super::{HttpServer, OVERSIZED, PASSWORD, Request, Server};
+use super::{HttpServer, Message, OVERSIZED, PASSWORD, Request, Server};
 use crate::clock::sleep_for;
 use crate::consumer::Received;
 use crate::failure::Error;
@@ -19,6 +19,9 @@ use crate::relay::Config;
 use crate::servers::{Scratch, Service, Tool, elasticmq_class_path, ports};
 
 const PADDED_BYTES: usize = 300_000;
+
+/// The system attributes that the sender of a message sets.
+const FIFO_ATTRIBUTES: [&str; 2] = ["MessageGroupId", "MessageDeduplicationId"];
 
 /// moto's default.
 const ACCOUNT: &str = "123456789012";
@@ -152,10 +155,15 @@ impl Server for Aws {
         Ok(())
     }
 
-    fn take(&self, topic: &str) -> Result<Vec<Received>, Error> {
+    fn take_messages(&self, topic: &str) -> Result<Vec<Message>, Error> {
         let url = format!("{}/{ACCOUNT}/{}", self.url(), name_of(topic));
-        let receive = json!({"QueueUrl": url, "MaxNumberOfMessages": 10, "MessageAttributeNames": ["All"]});
-        let mut records = Vec::new();
+        let receive = json!({
+            "QueueUrl": url,
+            "MaxNumberOfMessages": 10,
+            "AttributeNames": FIFO_ATTRIBUTES,
+            "MessageAttributeNames": ["All"],
+        });
+        let mut taken = Vec::new();
         let turn = client::lock(&self.is_limited);
         while let Value::Array(messages) = self.call_sqs("ReceiveMessage", &receive)?["Messages"].take()
             && !messages.is_empty()
@@ -164,11 +172,19 @@ impl Server for Aws {
                 |message: &Value| json!({"Id": message["MessageId"], "ReceiptHandle": message["ReceiptHandle"]});
             let receipts: Vec<Value> = messages.iter().map(receipt).collect();
             self.call_sqs("DeleteMessageBatch", &json!({"QueueUrl": url, "Entries": receipts}))?;
-            records.extend(messages.iter().map(record));
+            taken.extend(messages.iter().map(message_of));
         }
         drop(turn);
         sleep_for(READ_WAIT);
-        Ok(records)
+        Ok(taken)
+    }
+
+    fn record_in(&self, mut message: Message) -> Received {
+        let packed = message.fields.get("walpost-headers").and_then(|json| serde_json::from_slice::<Value>(json).ok());
+        for (name, value) in packed.as_ref().and_then(Value::as_object).into_iter().flatten() {
+            message.fields.insert(name.clone(), bytes(value));
+        }
+        client::record_with_encoded_key(message)
     }
 
     fn kill(&mut self) -> Result<(), Error> {
@@ -206,14 +222,17 @@ fn arn(service: &str, name: &str) -> String {
     format!("arn:aws:{service}:us-east-1:{ACCOUNT}:{name}")
 }
 
-fn record(message: &Value) -> Received {
-    let bytes = |text: &Value| text.as_str().unwrap_or_default().as_bytes().to_vec();
-    let attributes = &message["MessageAttributes"];
-    let packed: Value =
-        serde_json::from_slice(&bytes(&attributes["walpost-headers"]["StringValue"])).unwrap_or_default();
-    let plain = attributes.as_object().into_iter().flatten().map(|(name, value)| (name, &value["StringValue"]));
-    let headers = plain.chain(packed.as_object().into_iter().flatten());
-    let headers = headers.map(|(name, value)| (name.clone(), bytes(value))).collect();
-    let record = client::record(headers, bytes(&message["Body"]));
-    Received { key: record.key.map(|key| percent_decode(&key).collect()), ..record }
+fn message_of(message: &Value) -> Message {
+    let mut fields = BTreeMap::new();
+    for (name, attribute) in message["MessageAttributes"].as_object().into_iter().flatten() {
+        fields.insert(name.clone(), bytes(&attribute["StringValue"]));
+    }
+    for name in FIFO_ATTRIBUTES {
+        fields.extend(message["Attributes"].get(name).map(|value| (format!("sqs.{name}"), bytes(value))));
+    }
+    Message { fields, body: bytes(&message["Body"]) }
+}
+
+fn bytes(text: &Value) -> Vec<u8> {
+    text.as_str().unwrap_or_default().as_bytes().to_vec()
 }

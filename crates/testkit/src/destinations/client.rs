@@ -1,15 +1,15 @@
 //! What the clients of the test servers share.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::Duration;
 
+use percent_encoding::percent_decode;
 use tokio::runtime::{Builder, Handle};
 
-use super::{PASSWORD, USER};
+use super::{Message, PASSWORD, USER};
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::servers::Patience;
@@ -80,7 +80,8 @@ pub(super) fn urls(scheme: &str, ports: &[u16]) -> String {
 }
 
 /// Returns the record of a message with the `walpost-` headers.
-pub(super) fn record(mut headers: BTreeMap<String, Vec<u8>>, body: Vec<u8>) -> Received {
+pub(super) fn record(message: Message) -> Received {
+    let Message { fields: mut headers, body } = message;
     Received {
         topic: String::from_utf8_lossy(&headers.remove("walpost-topic").unwrap_or_default()).into_owned(),
         partition: -1,
@@ -90,6 +91,12 @@ pub(super) fn record(mut headers: BTreeMap<String, Vec<u8>>, body: Vec<u8>) -> R
         headers: headers.into_iter().map(|(name, value)| (name, Some(value))).collect(),
         timestamp_ms: None,
     }
+}
+
+/// Like [`record`], for a protocol in which the key is percent-encoded.
+pub(super) fn record_with_encoded_key(message: Message) -> Received {
+    let record = record(message);
+    Received { key: record.key.map(|key| percent_decode(&key).collect()), ..record }
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -8,16 +8,18 @@ use std::time::Duration;
 use async_nats::jetstream::consumer::{DeliverPolicy, pull};
 use async_nats::{Client, ConnectOptions, HeaderMap, jetstream};
 use futures_util::{FutureExt as _, StreamExt as _};
-use percent_encoding::percent_decode;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::client::{self, Outcome, READ_WAIT, call, failed, lock, retry};
-use super::{Nodes, OVERSIZED, PASSWORD, Publisher, Server, USER};
+use super::{Message, Nodes, OVERSIZED, PASSWORD, Publisher, Server, USER};
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::relay::Config;
 use crate::servers::{Scratch, Service, Tool, ports};
+
+/// The field of a [`Message`] that holds its subject.
+const SUBJECT: &str = "nats.subject";
 
 /// One or three servers.
 pub struct Nats {
@@ -143,12 +145,17 @@ impl Server for Nats {
         Ok(())
     }
 
-    fn take(&self, name: &str) -> Result<Vec<Received>, Error> {
+    fn take_messages(&self, name: &str) -> Result<Vec<Message>, Error> {
         let mut topics = lock(&self.topics);
         let Some(topic) = topics.get_mut(name) else { return Ok(Vec::new()) };
-        let mut records = Vec::new();
-        retry(|| call(topic.read(name, self.running_port(), &mut records)))?;
-        Ok(records)
+        let mut taken = Vec::new();
+        retry(|| call(topic.read(name, self.running_port(), &mut taken)))?;
+        Ok(taken)
+    }
+
+    fn record_in(&self, mut message: Message) -> Received {
+        let subject = message.fields.remove(SUBJECT).unwrap_or_default();
+        Received { topic: String::from_utf8_lossy(&subject).into_owned(), ..client::record_with_encoded_key(message) }
     }
 
     fn kill(&mut self) -> Result<(), Error> {
@@ -169,7 +176,7 @@ impl Server for Nats {
 
 impl Topic {
     /// After an error, the next call starts a new consumer.
-    async fn read(&mut self, name: &str, port: u16, records: &mut Vec<Received>) -> Outcome<()> {
+    async fn read(&mut self, name: &str, port: u16, taken: &mut Vec<Message>) -> Outcome<()> {
         let mut messages = match self.messages.take() {
             Some(messages) => messages,
             None => {
@@ -183,7 +190,7 @@ impl Topic {
         while let Some(message) = next {
             let message = message.ok_or("the consumer has ended")??;
             self.last_sequence = message.info()?.stream_sequence;
-            records.push(record(&message));
+            taken.push(message_of(&message));
             next = tokio::task::unconstrained(messages.next()).now_or_never();
         }
         self.messages = Some(messages);
@@ -201,9 +208,9 @@ fn stream_name(topic: &str) -> String {
     topic.replace('.', "_")
 }
 
-fn record(message: &async_nats::Message) -> Received {
+fn message_of(message: &async_nats::Message) -> Message {
     let headers = message.headers.iter().flat_map(HeaderMap::iter);
-    let headers = headers.map(|(name, values)| (name.to_string(), values[0].as_str().into())).collect();
-    let record = client::record(headers, message.payload.to_vec());
-    Received { topic: message.subject.to_string(), key: record.key.map(|key| percent_decode(&key).collect()), ..record }
+    let headers = headers.map(|(name, values)| (name.to_string(), values[0].as_str().into()));
+    let subject = (SUBJECT.to_owned(), message.subject.as_str().into());
+    Message { fields: headers.chain([subject]).collect(), body: message.payload.to_vec() }
 }

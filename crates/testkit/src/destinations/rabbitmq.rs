@@ -13,7 +13,7 @@ use consumer::Consumer;
 use serde_json::{Value, json};
 
 use super::client::{self, failed, lock, retry};
-use super::{Nodes, OVERSIZED, PASSWORD, Publisher, Server, USER};
+use super::{Message, Nodes, OVERSIZED, PASSWORD, Publisher, Server, USER};
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::relay::Config;
@@ -213,12 +213,16 @@ impl Server for RabbitMq {
         self.control(&["eval", &script]).map(drop)
     }
 
-    fn take(&self, topic: &str) -> Result<Vec<Received>, Error> {
+    fn take_messages(&self, topic: &str) -> Result<Vec<Message>, Error> {
         let port = self.nodes[self.running_node()].port;
         match lock(&self.consumers).entry(topic.to_owned()) {
             Entry::Occupied(known) => known.into_mut().take(),
             Entry::Vacant(new) => new.insert(retry(|| Consumer::start(port, topic))?).take(),
         }
+    }
+
+    fn record_in(&self, message: Message) -> Received {
+        client::record(message)
     }
 
     fn kill(&mut self) -> Result<(), Error> {

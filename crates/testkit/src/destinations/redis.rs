@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use redis::{Client, Connection, FromRedisValue};
 
 use super::client::{self, READ_WAIT, failed, lock, retry};
-use super::{Nodes, PASSWORD, Publisher, Server, USER};
+use super::{Message, Nodes, PASSWORD, Publisher, Server, USER};
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::relay::Config;
@@ -112,7 +112,7 @@ impl Server for Redis {
         self.run(&format!("CONFIG SET proto-max-bulk-len {}mb", if is_limited { 1 } else { 512 }))
     }
 
-    fn take(&self, topic: &str) -> Result<Vec<Received>, Error> {
+    fn take_messages(&self, topic: &str) -> Result<Vec<Message>, Error> {
         let mut positions = lock(&self.positions);
         let position = positions.entry(topic.to_owned()).or_insert_with(|| "0".to_owned());
         let mut read = redis::cmd("XREAD");
@@ -123,12 +123,25 @@ impl Server for Redis {
             let mut connection = reader.take().map_or_else(|| connect(self.nodes[self.primary].port), Ok)?;
             read.query(&mut connection).map_err(failed).inspect(|_| *reader = Some(connection))
         })?;
-        let mut records = Vec::new();
+        let mut messages = Vec::new();
         for (id, fields) in streams.into_iter().flat_map(|(_, entries)| entries) {
             *position = id;
-            records.push(record(&fields));
+            messages.push(message_of(&fields));
         }
-        Ok(records)
+        Ok(messages)
+    }
+
+    fn record_in(&self, message: Message) -> Received {
+        let mut fields = BTreeMap::new();
+        for (name, value) in message.fields {
+            let name = match name.as_str() {
+                own @ ("topic" | "key" | "value") => format!("walpost-{own}"),
+                name => name.replacen("header:", "", 1),
+            };
+            fields.insert(name, value);
+        }
+        let value = fields.remove("walpost-value");
+        Received { value, ..client::record(Message { fields, body: Vec::new() }) }
     }
 
     fn kill(&mut self) -> Result<(), Error> {
@@ -160,14 +173,8 @@ fn connect(port: u16) -> Result<Connection, Error> {
     Client::open(address).and_then(|client| client.get_connection()).map_err(failed)
 }
 
-fn record(fields: &[Vec<u8>]) -> Received {
-    let mut headers = BTreeMap::new();
-    for [name, value] in fields.as_chunks().0 {
-        let name = match &*String::from_utf8_lossy(name) {
-            own @ ("topic" | "key" | "value") => format!("walpost-{own}"),
-            name => name.replacen("header:", "", 1),
-        };
-        headers.insert(name, value.clone());
-    }
-    Received { value: headers.remove("walpost-value"), ..client::record(headers, Vec::new()) }
+fn message_of(fields: &[Vec<u8>]) -> Message {
+    let pairs = fields.as_chunks().0.iter();
+    let fields = pairs.map(|[name, value]| (String::from_utf8_lossy(name).into_owned(), value.clone())).collect();
+    Message { fields, body: Vec::new() }
 }

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use percent_encoding::percent_decode;
-
-use super::client::lock;
-use super::{HttpServer, OVERSIZED, Reply, Request, Server};
+use super::client::{self, lock};
+use super::{HttpServer, Message, OVERSIZED, Reply, Request, Server};
 use crate::consumer::Received;
 use crate::failure::Error;
 use crate::relay::{Config, toml_string};
@@ -20,7 +18,7 @@ pub struct Webhook {
 
 #[derive(Debug, Default)]
 struct State {
-    topics: BTreeMap<String, Vec<Received>>,
+    topics: BTreeMap<String, Vec<Message>>,
     is_limited: bool,
     /// The answer to each key that is not accepted.
     failing_keys: BTreeMap<String, Reply>,
@@ -46,15 +44,15 @@ impl Webhook {
 
 impl State {
     fn receive(&mut self, request: &Request) -> Reply {
-        let record = record_of(request);
-        if let Some(reply) = self.failing_keys.get(&record.key_text()) {
+        let message = message_of(request);
+        if let Some(reply) = self.failing_keys.get(&client::record_with_encoded_key(message.clone()).key_text()) {
             return *reply;
         }
         let Some(topic) = self.topics.get_mut(&request.uri().path()[1..]) else { return Reply::Status(404) };
         if self.is_limited && request.body().len() >= OVERSIZED {
             return Reply::Status(413);
         }
-        topic.push(record);
+        topic.push(message);
         Reply::Status(204)
     }
 }
@@ -79,8 +77,12 @@ impl Server for Webhook {
         Ok(())
     }
 
-    fn take(&self, topic: &str) -> Result<Vec<Received>, Error> {
+    fn take_messages(&self, topic: &str) -> Result<Vec<Message>, Error> {
         Ok(lock(&self.state).topics.get_mut(topic).map(std::mem::take).unwrap_or_default())
+    }
+
+    fn record_in(&self, message: Message) -> Received {
+        client::record_with_encoded_key(message)
     }
 
     fn kill(&mut self) -> Result<(), Error> {
@@ -93,16 +95,8 @@ impl Server for Webhook {
     }
 }
 
-fn record_of(request: &Request) -> Received {
-    let headers = request.headers();
-    let decoded = |name: &str| headers.get(name).map(|value| percent_decode(value.as_bytes()).collect::<Vec<u8>>());
-    Received {
-        topic: String::from_utf8_lossy(&decoded("walpost-topic").unwrap_or_default()).into_owned(),
-        partition: -1,
-        offset: 0,
-        key: decoded("walpost-key"),
-        value: (!headers.contains_key("walpost-tombstone")).then(|| request.body().to_vec()),
-        headers: headers.iter().map(|(name, value)| (name.to_string(), Some(value.as_bytes().to_vec()))).collect(),
-        timestamp_ms: None,
-    }
+fn message_of(request: &Request) -> Message {
+    let headers = request.headers().iter();
+    let fields = headers.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec())).collect();
+    Message { fields, body: request.body().to_vec() }
 }

@@ -10,9 +10,8 @@ use amqprs::{BasicProperties, FieldValue};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 
-use crate::consumer::Received;
-use crate::destinations::Publisher;
 use crate::destinations::client::{self, READ_WAIT, call};
+use crate::destinations::{Message, Publisher};
 use crate::failure::Error;
 
 /// A connection and its channel, which must be closed inside the runtime.
@@ -58,7 +57,7 @@ impl Consumer {
         Ok(Self { client, messages })
     }
 
-    pub(super) fn take(&mut self) -> Result<Vec<Received>, Error> {
+    pub(super) fn take(&mut self) -> Result<Vec<Message>, Error> {
         call(async {
             let mut messages = Vec::new();
             if timeout(READ_WAIT, self.messages.recv_many(&mut messages, usize::MAX)).await == Ok(0) {
@@ -67,7 +66,7 @@ impl Consumer {
             if let Some(last) = messages.last().and_then(|message| message.deliver.as_ref()) {
                 self.client.channel()?.basic_ack(BasicAckArguments::new(last.delivery_tag(), true)).await?;
             }
-            Ok(messages.into_iter().map(record).collect())
+            Ok(messages.into_iter().map(message_of).collect())
         })
     }
 }
@@ -88,8 +87,7 @@ pub(super) fn publisher(port: u16) -> Result<Publisher, Error> {
     }))
 }
 
-/// The properties become headers whose names start with `amqp.`.
-fn record(message: ConsumerMessage) -> Received {
+fn message_of(message: ConsumerMessage) -> Message {
     let properties = message.basic_properties.unwrap_or_default();
     let mut headers = BTreeMap::new();
     for (name, value) in properties.headers().into_iter().flat_map(AsRef::as_ref) {
@@ -102,8 +100,10 @@ fn record(message: ConsumerMessage) -> Received {
         ("type", properties.message_type().cloned()),
         ("content_type", properties.content_type().cloned()),
         ("delivery_mode", properties.delivery_mode().map(|mode| mode.to_string())),
+        ("timestamp", properties.timestamp().map(|seconds| seconds.to_string())),
+        ("routing_key", message.deliver.map(|deliver| deliver.routing_key().clone())),
     ] {
         headers.extend(value.map(|value| (format!("amqp.{name}"), value.into_bytes())));
     }
-    client::record(headers, message.content.unwrap_or_default())
+    Message { fields: headers, body: message.content.unwrap_or_default() }
 }
