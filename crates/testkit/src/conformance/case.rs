@@ -8,6 +8,8 @@ use super::{Error, replaced};
 const COMMON_OPTIONS: &[(&str, &str)] = &[
     ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
     ("tasks.max", "1"),
+    // A task notices a request to stop only between two polls, and the worker stops one task at a time.
+    ("poll.interval.ms", "50"),
     ("plugin.name", "pgoutput"),
     ("publication.autocreate.mode", "disabled"),
     ("topic.prefix", "{p}"),

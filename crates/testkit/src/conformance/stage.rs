@@ -54,7 +54,19 @@ impl Stage {
         let database = self.postgres.endpoint().fresh_database("conformance")?;
         let consumer = Consumer::of_prefix(self.kafka.bootstrap(), &prefix)?;
         let case = case.with_prefix(&prefix);
-        Run { stage: self, case, prefix, database, consumer }.run()
+        let outcome = Run { stage: self, case, prefix: prefix.clone(), database, consumer }.run();
+        self.delete_topics(&prefix)?;
+        outcome
+    }
+
+    /// Each consumer lists all topics repeatedly, so those of thousands of finished cases would slow the run.
+    fn delete_topics(&self, prefix: &str) -> Result<(), Error> {
+        let mut topics = self.kafka.endpoint().topics()?;
+        topics.retain(|topic| topic.starts_with(prefix));
+        if !topics.is_empty() {
+            self.kafka.endpoint().request_deletion(&topics)?;
+        }
+        Ok(())
     }
 }
 

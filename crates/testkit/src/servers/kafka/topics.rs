@@ -141,7 +141,7 @@ impl KafkaEndpoint {
     }
 
     /// Asks the broker to delete topics, and does not wait until they have left its metadata.
-    pub(in crate::servers) fn request_deletion(&self, names: &[String]) -> Result<()> {
+    pub(crate) fn request_deletion(&self, names: &[String]) -> Result<()> {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         self.run_admin("cannot delete topics", async |admin, options| {
             admin.delete_topics(&names, options).await.map(drop)
