@@ -4,7 +4,6 @@
 
 mod adoption;
 mod bench;
-mod bounds;
 mod chaos;
 mod checkpoint_file;
 mod checkpoint_row;
@@ -35,6 +34,7 @@ mod kafka_client;
 mod languages;
 mod layout;
 mod limits;
+mod memory;
 mod neighbours;
 mod outages;
 mod packages;

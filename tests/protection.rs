@@ -133,7 +133,7 @@ fn check_warns_if_a_dropped_slot_could_not_be_filled() {
 }
 
 #[test]
-#[ignore = "slow: the guard waits 30 seconds before it drops the slot; runs with --full"]
+#[ignore = "slow: the guard waits 30 seconds before it drops the slot"]
 fn guard_drops_the_slot_on_request_and_a_fill_loses_nothing() {
     let kafka = breakable_kafka();
     let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();

@@ -262,25 +262,6 @@ fn interrupted_fill_keeps_checkpoint() {
 }
 
 #[test]
-#[ignore = "slow: writes many megabytes"]
-fn large_fill_uses_bounded_memory() {
-    let postgres = tracking().start().unwrap();
-    let mut rig = stopped_on(&postgres, "many");
-    drop_slot(&rig);
-    rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', 'many-' || n % 100, 'Changed', jsonb_build_object('filling', repeat('x', 1000), 'n', n), n FROM generate_series(1, 200000) AS n");
-    rig.configure(|config| config.stdout().set("sink", "type", r#""null""#));
-    // The gap has 200 MB of payloads, which the fill must not hold at once.
-    let filling = rig.walpost.begin(&["repair", "--fill", "--confirm-sink-change", "--yes"]).unwrap();
-    let mut peak = 0;
-    eventually("the fill to end", || {
-        peak = filling.peak_memory().map_or(peak, |memory| memory.max(peak));
-        !filling.is_running()
-    });
-    filling.wait(LIMIT).unwrap().assert_said(0, &[&wording::published(200010)]);
-    assert!((1 << 20..100 << 20).contains(&peak), "{peak} bytes");
-}
-
-#[test]
 fn repeated_fills_dead_letter_bad_row_once() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "aside");

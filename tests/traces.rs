@@ -148,7 +148,7 @@ impl Drop for Receiver {
 }
 
 #[test]
-#[ignore = "slow: installs OpenTelemetry's protobuf definitions from PyPI; runs with --full"]
+#[ignore = "slow: installs OpenTelemetry's protobuf definitions from PyPI"]
 fn independent_receiver_gets_the_spans_of_sampled_events() {
     let (mut rig, topic) = rig("trace_export");
     shared_kafka().configure_topic(&topic, &[("max.message.bytes", "5000")]).unwrap();

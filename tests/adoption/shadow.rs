@@ -91,7 +91,7 @@ fn says_why_nothing_matches_and_matches_on_another_header() {
 }
 
 #[test]
-#[ignore = "slow: starts a Kafka Connect worker with Debezium, which takes half a minute; runs with --full"]
+#[ignore = "slow: starts a Kafka Connect worker with Debezium, which takes half a minute"]
 fn agrees_with_debezium_only_with_matching_settings() {
     let mut rig = Rig::with_tables("shadow_debezium", &["public.outbox"]);
     let (name, route) = (rig.database.name().to_owned(), rig.outboxes[0].route());

@@ -12,22 +12,26 @@ use walpost_testkit::relay::Says as _;
 use super::{MODES, Shop, TOPIC};
 use crate::rig::{LIMIT, WALPOST, eventually};
 
-/// Runs the tests below for a type of sink. An attribute applies to all but the first.
+/// Runs the tests below for a type of sink. The default tests deliver through an outage and a crash in WAL mode, and
+/// the attribute applies to all the others.
 macro_rules! contract {
     ($(#[$slow:meta])? $sink:ident) => {
-        contract!($sink: carries_events_and_serves_the_commands, $(#[$slow])? loses_nothing_in_an_outage_or_a_crash,
-            $(#[$slow])? rejected_row_parks_only_its_key, $(#[$slow])? missing_topic_is_held_or_dead_lettered,
-            $(#[$slow])? publishes_older_rows_as_cloudevents);
-    };
-    ($sink:ident: $($(#[$slow:meta])? $test:ident),+) => {
         mod $sink {
-            $(
-                #[test]
-                $(#[$slow])?
-                fn $test() {
-                    super::in_both_modes(stringify!($sink), super::$test);
-                }
-            )+
+            #[test]
+            fn loses_nothing_in_an_outage_or_a_crash_in_wal_mode() {
+                super::in_modes(&["wal"], stringify!($sink), super::loses_nothing_in_an_outage_or_a_crash);
+            }
+
+            #[test]
+            $(#[$slow])?
+            fn loses_nothing_in_an_outage_or_a_crash_in_poll_mode() {
+                super::in_modes(&["poll"], stringify!($sink), super::loses_nothing_in_an_outage_or_a_crash);
+            }
+
+            in_both_modes!($sink, $(#[$slow])? carries_events_and_serves_the_commands);
+            in_both_modes!($sink, $(#[$slow])? rejected_row_parks_only_its_key);
+            in_both_modes!($sink, $(#[$slow])? missing_topic_is_held_or_dead_lettered);
+            in_both_modes!($sink, $(#[$slow])? publishes_older_rows_as_cloudevents);
 
             #[test]
             #[ignore = "slow: injects every fault once"]
@@ -38,15 +42,25 @@ macro_rules! contract {
     };
 }
 
+macro_rules! in_both_modes {
+    ($sink:ident, $(#[$slow:meta])? $test:ident) => {
+        #[test]
+        $(#[$slow])?
+        fn $test() {
+            super::in_modes(&super::MODES, stringify!($sink), super::$test);
+        }
+    };
+}
+
 contract!(webhook);
-contract! { #[ignore = "slow: starts two brokers"] rabbitmq }
+contract! { #[ignore = "slow: starts a broker for each mode"] rabbitmq }
 contract! { #[ignore = "slow: waits for several retries"] nats }
 contract! { #[ignore = "slow: waits for several retries"] redis }
-contract! { #[ignore = "slow: starts two JVMs"] sqs }
-contract! { #[ignore = "slow: starts moto twice"] sns }
+contract! { #[ignore = "slow: starts a JVM for each mode"] sqs }
+contract! { #[ignore = "slow: starts moto for each mode"] sns }
 
-fn in_both_modes(sink: &str, test: fn(&str, &mut dyn Server)) {
-    for mode in MODES {
+fn in_modes(modes: &[&str], sink: &str, test: fn(&str, &mut dyn Server)) {
+    for mode in modes {
         println!("{mode} mode");
         test(mode, &mut *destinations::start(sink, Nodes::One).unwrap());
     }

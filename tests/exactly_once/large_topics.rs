@@ -5,6 +5,7 @@ use walpost_testkit::proxy::Direction;
 
 use super::*;
 use crate::dead_letters::{insert_large, stop, wait_for_open};
+use crate::memory::{assert_peak_within, base_bytes, stated, use_release_binary};
 use crate::telemetry::wait_for_value;
 use crate::wording;
 
@@ -56,7 +57,7 @@ fn finds_the_latest_checkpoint_at_any_depth_without_reading_earlier_records() {
 }
 
 #[test]
-#[ignore = "slow: fills topics with many megabytes"]
+#[ignore = "slow: needs the release binary"]
 fn standby_reads_the_dlq_once_in_bounded_memory() {
     const ENTRIES: u32 = 2_000;
     const PAYLOAD: u64 = 20_000;
@@ -65,6 +66,7 @@ fn standby_reads_the_dlq_once_in_bounded_memory() {
     let kafka = breakable_kafka();
     let read = || kafka.network().bytes(Direction::ToClient);
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka.endpoint(), "along", &["public.outbox"]);
+    use_release_binary(&mut rig);
     rig.keep_all_in_kafka();
     rig.init();
     rig.configure(|config| config.set("sink.kafka", "compression.type", r#""none""#));
@@ -84,8 +86,8 @@ fn standby_reads_the_dlq_once_in_bounded_memory() {
     first.kill9().unwrap();
     wait_for_value(&second, "walpost_dead_letters_open", &[], f64::from(ENTRIES + 1));
     assert!(read() - before < 2 * bytes, "{} bytes", read() - before);
-    let peak = second.peak_data_memory().unwrap();
-    assert!(peak < bytes * 5 / 8, "{peak} bytes");
+    let entry_bytes = stated("Each open entry needs about {} kB") * 1000;
+    assert_peak_within(&second, base_bytes() + u64::from(ENTRIES) * entry_bytes);
     stop(second);
 }
 

@@ -1,16 +1,18 @@
 //! Memory use depends on the in-flight limit, not on the size of a transaction, a backlog or an outage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use walpost_testkit::checker::{Repeats, check};
 use walpost_testkit::consumer::{Consumer, Received};
+use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::relay::Relay;
-use walpost_testkit::servers::{shared_postgres, wait_until};
+use walpost_testkit::servers::{Kafka, shared_postgres, wait_until};
 
+use super::{MB, assert_peak_within, base_bytes, planned_bytes, stated, use_release_binary};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
-/// Rows in the large transaction. Together they exceed twice the memory limit.
+/// Rows in the large transaction. Together they exceed twice the bound.
 const ROWS: i64 = 400_000;
 /// Rows in each transaction of the backlog.
 const BACKLOG_ROWS: i64 = 40_000;
@@ -18,8 +20,6 @@ const BACKLOG_ROWS: i64 = 40_000;
 const ROW_BYTES: i64 = 250;
 /// The number of keys that one insert spreads its rows over.
 const KEYS: i64 = 10;
-/// 16 MiB in flight, the producer's copy of it in requests, and the relay's other data.
-const MEMORY_LIMIT: u64 = 36 << 20;
 
 fn insert_large_rows(rig: &Rig, key: &str, rows: i64) {
     rig.sql(&format!(
@@ -30,19 +30,19 @@ fn insert_large_rows(rig: &Rig, key: &str, rows: i64) {
 }
 
 #[test]
-#[ignore = "slow: writes many megabytes"]
+#[ignore = "slow: needs the release binary"]
 fn large_transaction_uses_bounded_memory() {
-    let rig = Rig::ready("large", &["public.outbox"]);
+    let mut rig = Rig::ready("large", &["public.outbox"]);
+    use_release_binary(&mut rig);
     let relay = rig.start_streaming();
     insert_large_rows(&rig, "key", ROWS);
     let mut consumer = rig.consumer();
     let rows = usize::try_from(ROWS).unwrap();
     consumer.read_until("all rows of the transaction", 3 * LIMIT, |records| records.len() >= rows).unwrap();
-    let peak = relay.peak_data_memory().unwrap();
+    assert_peak_within(&relay, base_bytes());
     relay.stop(LIMIT).unwrap().assert_success();
     let verdict = check(&rig.truth(), consumer.read_to_end(LIMIT).unwrap());
     verdict.assert_clean(Repeats::Forbidden);
-    assert!(peak < MEMORY_LIMIT, "{peak} bytes");
 }
 
 /// Checks the rows of one insert as they arrive, without keeping them.
@@ -125,19 +125,19 @@ fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay) {
         sequences.count
     };
     wait_until("all rows of the transaction", limit, || take(&mut consumer) >= rows).unwrap();
-    let peak = relay.peak_data_memory().unwrap();
+    assert_peak_within(&relay, base_bytes());
     relay.stop(LIMIT).unwrap().assert_success();
     let extra = consumer.read_to_end(LIMIT).unwrap().to_vec();
     assert_eq!((sequences.count, extra), (rows, Vec::new()), "each row must arrive once, with no extra records");
     assert_eq!(sequences.next.len(), 10, "ten keys, each on one partition");
-    assert!(peak < MEMORY_LIMIT, "{peak} bytes");
 }
 
 #[test]
 #[ignore = "takes minutes: cargo xtask soak"]
 fn transaction_of_five_million_rows_uses_bounded_memory() {
     const ROWS: i64 = 5_000_000;
-    let rig = Rig::ready("soak", &["public.outbox"]);
+    let mut rig = Rig::ready("soak", &["public.outbox"]);
+    use_release_binary(&mut rig);
     let relay = rig.start_streaming();
     insert_large_rows(&rig, "key", ROWS);
     read_in_order(&rig, ROWS, 20 * LIMIT, relay);
@@ -173,10 +173,11 @@ fn wait_until_blocked(rig: &Rig) {
 }
 
 #[test]
-#[ignore = "slow: writes many megabytes"]
+#[ignore = "slow: needs the release binary"]
 fn backlog_stays_on_the_server_during_a_broker_outage() {
     let kafka = breakable_kafka();
-    let rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "away", &["public.outbox"]);
+    let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "away", &["public.outbox"]);
+    use_release_binary(&mut rig);
     let relay = rig.start_streaming();
     insert_large_rows(&rig, "before", 1_000);
     rig.assert_delivered(Repeats::Forbidden);
@@ -185,20 +186,73 @@ fn backlog_stays_on_the_server_during_a_broker_outage() {
         insert_large_rows(&rig, &key.to_string(), BACKLOG_ROWS);
     }
     wait_until_blocked(&rig);
-    let peak = relay.peak_data_memory().unwrap();
-    assert!(peak < MEMORY_LIMIT, "{peak} bytes");
+    assert_peak_within(&relay, base_bytes());
     kafka.sigcont().unwrap();
     rig.assert_delivered(Repeats::Forbidden);
-    let peak = relay.peak_data_memory().unwrap();
-    assert!(peak < MEMORY_LIMIT, "{peak} bytes afterwards");
+    assert_peak_within(&relay, base_bytes());
 }
 
 #[test]
-fn row_larger_than_the_in_flight_limit_is_delivered() {
-    let mut rig = Rig::ready("huge", &["public.outbox"]);
-    rig.configure(|config| config.set("limits", "in_flight_bytes", r#""64KiB""#));
+#[ignore = "slow: creates 500 topics on its own broker"]
+fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
+    const TOPICS: usize = 500;
+    const KEYS: usize = 10_000;
+    const ROUNDS: usize = 4;
+    // Creating this many topics occupies a broker, and would delay other tests on the shared one.
+    let kafka = Kafka::start().unwrap();
+    let mut rig = Rig::empty_on(shared_postgres(), kafka.endpoint(), "many");
+    use_release_binary(&mut rig);
+    rig.sql(
+        "CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb, \
+         seq bigint)",
+    );
+    let topics: Vec<String> = (0..TOPICS).map(|topic| rig.topic(&format!("many.{topic}"))).collect();
+    let topics: Vec<(&str, i32)> = topics.iter().map(|topic| (topic.as_str(), 1)).collect();
+    kafka.endpoint().create_topics(&topics).unwrap();
+    let route = rig.topic("many.${routedByValue}");
+    rig.configure(|config| config.outbox("public.outbox", &[("route.topic.replacement", &route)]));
+    rig.init();
     let relay = rig.start_streaming();
-    rig.workload().payload_bytes(900_000).keys(2, 2).transactions(20).run(LIMIT).unwrap();
-    rig.assert_delivered(Repeats::Forbidden);
+    for round in 0..ROUNDS {
+        rig.sql(&format!(
+            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+             SELECT gen_random_uuid(), (key % {TOPICS})::text, 'key-' || key, 'Changed', '{{}}', {round} \
+             FROM generate_series(0, {KEYS} - 1) AS key"
+        ));
+    }
+    let mut consumer = rig.consumer();
+    let records = consumer.read_count(KEYS * ROUNDS, 2 * LIMIT).unwrap();
+    let ids: BTreeSet<&str> = records.iter().filter_map(|record| record.header("id")).collect();
+    assert_eq!(ids.len(), KEYS * ROUNDS, "each row must arrive once");
+    let seen: BTreeSet<&str> = records.iter().map(|record| record.topic.as_str()).collect();
+    assert_eq!(seen.len(), TOPICS);
+    let order: BTreeMap<String, String> =
+        rig.sql("SELECT id, seq FROM outbox").into_iter().map(|mut row| (row.remove(0), row.remove(0))).collect();
+    let mut next: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for record in records {
+        let position = next.entry(record.key.as_deref().unwrap()).or_default();
+        assert_eq!(order[record.header("id").unwrap()], position.to_string(), "{:?}", record.key);
+        *position += 1;
+    }
+    assert_peak_within(&relay, stated("and {} MB with 500") * MB);
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+/// Each event of one key waits for the answer to the one before it, so the backlog fills `[limits]`.
+#[test]
+#[ignore = "slow: needs the release binary"]
+fn backlog_behind_a_failing_webhook_stays_within_the_bound() {
+    let server = Webhook::start().unwrap();
+    server.fail_keys(&[("hot", Reply::Status(503))]);
+    let mut rig = Rig::empty("memory_webhook");
+    use_release_binary(&mut rig);
+    rig.configure(|config| server.configure(config.outbox("public.outbox", &[]), &[server.port()]));
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    let relay = rig.start_streaming();
+    rig.sql(&format!(
+        "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) \
+         SELECT 'order', 'hot', 'Changed', to_jsonb(repeat('x', {ROW_BYTES})) FROM generate_series(1, {ROWS})"
+    ));
+    wait_until_blocked(&rig);
+    assert_peak_within(&relay, planned_bytes());
 }

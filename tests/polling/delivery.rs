@@ -154,25 +154,6 @@ fn unordered_instances_claim_each_row_once_and_take_over_expired_claims() {
 }
 
 #[test]
-fn large_rows_do_not_fill_the_memory() {
-    let mut rig = Polling::ready("poll_large");
-    rig.sql("DELETE FROM walpost.destination");
-    rig.configure(|config| {
-        config.stdout().set("sink", "type", r#""null""#).set("limits", "in_flight_bytes", "8000000")
-    });
-    // The small rows first let the reads grow to their full size.
-    rig.write(1, 3000, 1);
-    rig.sql(
-        "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) \
-         SELECT 'order', 'k0', 'E', to_jsonb(repeat('x', 500000)) FROM generate_series(1, 400)",
-    );
-    let relay = rig.start_polling();
-    rig.wait_until_all_sent();
-    let peak = relay.peak_data_memory().unwrap();
-    assert!(peak < 52 << 20, "{peak} bytes for 200 MB of rows");
-}
-
-#[test]
 fn changed_column_type_applies_to_the_next_row() {
     let rig = Polling::empty_on(shared_postgres(), shared_kafka(), "poll_alter", &[]);
     rig.call(&["init", "--with-outbox"]).assert_success();

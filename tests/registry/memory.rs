@@ -7,7 +7,7 @@ use walpost_testkit::servers::{Schema, StubRegistry};
 
 use super::{BY_TYPE, Events, Mode, numbered};
 use crate::dead_letters::{stop, wait_for_open};
-use crate::rig::lock_cpus;
+use crate::memory::{MB, stated, use_release_binary};
 
 const PAYLOAD_BYTES: u64 = 8_000_000;
 
@@ -21,10 +21,10 @@ fn limit_growth(relay: &Relay, bytes: u64) {
 }
 
 #[test]
-#[ignore = "slow: processes the largest payloads without optimization"]
+#[ignore = "slow: needs the release binary"]
 fn millions_of_small_values_neither_exhaust_memory_nor_hold_the_stream() {
-    let _cpus = lock_cpus();
     let mut events = Events::new("registry_memory", Mode::Wal);
+    use_release_binary(&mut events);
     let registry = StubRegistry::start().unwrap();
     events.use_registry(&registry.url(), BY_TYPE);
     events.configure(|config| config.outbox_key("redact", r#"[{ path = "$.secret[*]", action = "mask" }]"#));
@@ -37,7 +37,7 @@ fn millions_of_small_values_neither_exhaust_memory_nor_hold_the_stream() {
     registry.register("Numbers", &Schema::avro(numbers));
     let id = registry.register("Event", &numbered());
     let relay = events.start_streaming();
-    limit_growth(&relay, 20 * PAYLOAD_BYTES + 64_000_000);
+    limit_growth(&relay, stated("at most {} times the payload") * PAYLOAD_BYTES + stated("size plus {} MB") * MB);
 
     // The three payloads have too many values, give too large a record, and do not fit their schema.
     for (count, (kind, field)) in (1..).zip([("List", "v"), ("Numbers", "v"), ("Event", "secret")]) {

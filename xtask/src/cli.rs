@@ -89,9 +89,11 @@ pub(crate) enum Command {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Add the slow tests, the dependency rules, the Rust signatures, the mutants, the optional features, and the
-        /// version-dependent tests on PostgreSQL 14, 16, 17 and 18
-        #[arg(long)]
+        /// Run this suite instead of the default tests; can be repeated
+        #[arg(long = "suite", value_name = "NAME", conflicts_with_all = ["filters", "all_versions", "postgres"])]
+        suites: Vec<crate::test::Suite>,
+        /// Run the default tests, and then every suite
+        #[arg(long, conflicts_with_all = ["filters", "suites", "all_versions", "postgres"])]
         full: bool,
         /// Run the integration tests on PostgreSQL 14, 16, 17 and 18 in turn
         #[arg(long)]
@@ -325,6 +327,7 @@ mod tests {
     fn parses_filters_and_options_in_any_order() {
         let test = |filters, full, all_versions, postgres: &[u32]| Command::Test {
             filters: strings(filters),
+            suites: Vec::new(),
             full,
             all_versions,
             postgres: postgres.to_vec(),
@@ -343,11 +346,21 @@ mod tests {
     }
 
     #[test]
+    fn suite_can_be_repeated() {
+        use crate::test::Suite;
+        let Ok(Command::Test { suites, .. }) = parse_line("test --suite dead-letters --suite memory") else { panic!() };
+        assert_eq!(suites, [Suite::DeadLetters, Suite::Memory]);
+    }
+
+    #[test]
     fn rejects_invalid_options_by_name() {
         for (line, name) in [
             ("test --postgres", "--postgres"),
             ("test --postgres new", "--postgres"),
             ("test --all", "--all"),
+            ("test --suite all", "--suite"),
+            ("test --suite memory slot", "--suite"),
+            ("test --full slot", "--full"),
             ("fuzz --seconds", "--seconds"),
             ("fuzz --seconds x", "--seconds"),
             ("fuzz --second 1", "--second"),

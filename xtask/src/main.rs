@@ -67,11 +67,17 @@ fn dispatch(command: Command) -> Result<()> {
             if kafka { demo::Sink::Kafka } else { sink },
             if poll { demo::Mode::Poll } else { demo::Mode::Wal },
         ),
-        Command::Test { filters, full, all_versions, postgres } => {
+        Command::Test { full: true, .. } => test::full(),
+        Command::Test { suites, .. } if !suites.is_empty() => test::suites(&suites),
+        Command::Test { filters, all_versions, postgres, .. } => {
             let versions: Vec<u32> = postgres_versions().filter(|_| all_versions).chain(postgres).collect();
-            test::run(&as_strs(&filters), &versions, full)
+            if filters.is_empty() && versions.is_empty() {
+                test::default()
+            } else {
+                test::filtered(&as_strs(&filters), &versions)
+            }
         }
-        Command::Features => test::features(),
+        Command::Features => test::suites(&[test::Suite::Features]),
         Command::Soak { filters } => test::soak(&as_strs(&filters)),
         Command::Services(Services::Up { kafka }) => services::up(kafka),
         Command::Services(Services::Status) => services::status(),

@@ -26,10 +26,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 
 /// Fails if a mutant survives, times out, does not compile, or cannot be applied.
 pub(crate) fn run() -> Result<()> {
-    let path = workspace().join(LIST);
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-    let mutants = list::parse(&text).with_context(|| format!("cannot parse {LIST}"))?;
-    ensure!(!mutants.is_empty(), "{LIST} lists no mutants");
+    let mutants = load()?;
     let copy = CoreCopy::create(&workspace().join("target/mutants"))?;
     let mut uncaught = Vec::new();
     let mut test_mutant = |mutant: &Mutant, work: &dyn Fn() -> Result<Outcome>| {
@@ -52,6 +49,19 @@ pub(crate) fn run() -> Result<()> {
     }
     ensure!(uncaught.is_empty(), "no assertion of the simulation caught: {}", uncaught.join(", "));
     Ok(())
+}
+
+/// Reads the list. Fails if the text that a mutant replaces does not occur exactly once.
+fn load() -> Result<Vec<Mutant>> {
+    let read = |path: PathBuf| fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()));
+    let mutants = list::parse(&read(workspace().join(LIST))?).with_context(|| format!("cannot parse {LIST}"))?;
+    ensure!(!mutants.is_empty(), "{LIST} lists no mutants");
+    for mutant in &mutants {
+        let source = read(workspace().join("crates/core").join(&mutant.file));
+        let mutated = source.and_then(|source| mutant.apply(&source));
+        mutated.with_context(|| format!("the mutant `{}` is out of date; update it in {LIST}", mutant.name))?;
+    }
+    Ok(mutants)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,11 +112,8 @@ impl CoreCopy {
         let files: BTreeSet<&Path> = mutants.iter().map(|mutant| mutant.file.as_path()).collect();
         for file in files {
             let original = self.read(file)?;
-            let of_file = || mutants.iter().enumerate().filter(|(_, mutant)| mutant.file == file);
-            for (_, mutant) in of_file() {
-                mutant.apply(&original).with_context(|| format!("mutant `{}`", mutant.name))?;
-            }
-            let (text, others) = switch::with_switches(&original, of_file());
+            let of_file = mutants.iter().enumerate().filter(|(_, mutant)| mutant.file == file);
+            let (text, others) = switch::with_switches(&original, of_file);
             self.write(file, &text)?;
             unswitched.extend(others);
         }
@@ -246,6 +253,11 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn text_of_every_mutant_still_occurs() {
+        load().unwrap();
+    }
 
     #[test]
     fn parses_test_binary_path_and_test_names() {

@@ -15,6 +15,8 @@ use crate::slowest::{self, Slowest};
 #[derive(Default)]
 pub(crate) struct Steps {
     failed: Vec<String>,
+    /// The outcome and the duration of each check.
+    summary: Vec<String>,
 }
 
 impl Steps {
@@ -25,6 +27,8 @@ impl Steps {
         let since = Instant::now();
         let outcome = work();
         let seconds = since.elapsed().as_secs_f32();
+        let word = if outcome.is_ok() { "ok" } else { "FAILED" };
+        self.summary.push(format!("{name}: {word}, {:.1} min", seconds / 60.0));
         match outcome {
             Ok(()) => say!("    {name}: ok, {seconds:.1} s"),
             Err(error) if error.is::<Interrupted>() => return Err(error),
@@ -34,6 +38,14 @@ impl Steps {
             }
         }
         Ok(())
+    }
+
+    /// Prints one line for each check, after output that is too long to search.
+    pub(crate) fn print_summary(&self) {
+        say!("==> summary");
+        for line in &self.summary {
+            say!("    {line}");
+        }
     }
 
     /// Fails with the names of the failed checks, if there are any.
@@ -102,7 +114,7 @@ pub(crate) fn run_tests(
     if status.success() {
         Ok(())
     } else {
-        bail!("`cargo {}` failed: {status}{}", [arguments, filters].concat().join(" "), panics.summary())
+        bail!("`cargo {}` failed: {status}{}", arguments.join(" "), panics.summary())
     }
 }
 

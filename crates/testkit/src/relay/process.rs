@@ -312,16 +312,6 @@ impl Relay {
         self.memory("VmHWM:")
     }
 
-    /// Returns the peak resident memory without the pages of the program and its libraries, in bytes. A debug build has
-    /// more of those than it has data.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the process has exited.
-    pub fn peak_data_memory(&self) -> Result<u64, Error> {
-        Ok(self.peak_memory()?.saturating_sub(self.memory("RssFile:")?))
-    }
-
     /// Returns the current resident memory, in bytes.
     ///
     /// # Errors
