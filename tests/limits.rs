@@ -5,6 +5,7 @@ use walpost_testkit::checker::Repeats;
 use crate::rig::{LIMIT, Rig};
 
 #[test]
+#[ignore = "slow: describes a thousand columns"]
 fn publishes_a_table_of_a_thousand_columns() {
     let mut rig = Rig::empty("wide");
     let columns: Vec<String> = (0..995).map(|column| format!("c{column} text DEFAULT 'v{column}'")).collect();

@@ -38,9 +38,9 @@ fn planned_bytes() -> u64 {
     stated("plan for {} MB") * MB
 }
 
-/// The bound for a backlog of small events in a few partitions. The manual's other bounds add to it.
+/// The bound for large transactions of small events. The needs of large rows and of some commands add to it.
 pub(crate) fn base_bytes() -> u64 {
-    stated("A backlog needs at most {} MB") * MB
+    stated("add to this | {} MB") * MB
 }
 
 #[track_caller]

@@ -44,6 +44,7 @@ fn publishes_old_rows_before_new_ones_without_gap_or_duplicate() {
 }
 
 #[test]
+#[ignore = "slow: writes a transaction that the server streams"]
 fn large_transaction_after_the_checkpoint_does_not_stall_a_backfill() {
     let mut rig = Rig::with_tables("backfill_large", &["public.outbox"]);
     rig.sql(&format!("ALTER DATABASE {} SET logical_decoding_work_mem = '64kB'", rig.database.name()));
@@ -100,6 +101,7 @@ fn resumes_after_kill_9_without_duplicates_with_exactly_once() {
 }
 
 #[test]
+#[ignore = "slow: extends publishes_old_rows_before_new_ones_without_gap_or_duplicate"]
 fn covers_an_outbox_that_is_added_later() {
     let mut rig = Rig::ready("backfill_later", &["public.outbox"]);
     rig.insert("first", 0, 10);
@@ -132,6 +134,7 @@ fn selects_rows_with_where_and_dead_letters_bad_ones() {
 }
 
 #[test]
+#[ignore = "slow: extends publishes_old_rows_before_new_ones_without_gap_or_duplicate"]
 fn identifies_rows_by_event_id_without_a_primary_key() {
     let (mut rig, _) = events_rig("backfill_no_key");
     rig.sql("ALTER TABLE events DROP CONSTRAINT events_pkey; INSERT INTO events VALUES (1, 'a'), (1, 'twin')");

@@ -12,7 +12,7 @@ use crate::rig::{LIMIT, Rig, eventually};
 const RELAY: &str = "compat";
 const TOPIC: &str = "outbox.event.order";
 
-/// An ordinary event with text that needs escaping, a tombstone, and an event with more headers than AWS has attributes.
+/// An event with text that needs escaping, a tombstone, and an event with more headers than AWS has attributes.
 /// Their keys differ, so that no batch adds headers of its own.
 const EVENTS: &str = r#"
 INSERT INTO outbox (message_id, aggregate_type, aggregate_id, event_type, payload, headers, correlation_id, occurred_at)

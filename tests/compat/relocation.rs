@@ -1,7 +1,7 @@
 //! Moves a WAL relay's database into the test's cluster, as if it had always been there.
 //!
-//! The stored progress refers to OIDs, transaction IDs and WAL positions of the cluster that wrote it. A dump keeps none
-//! of those, so [`restore`] replaces them with their equivalents. Transaction IDs keep their order, so each row is
+//! The stored progress refers to OIDs, transaction IDs and WAL positions of the cluster that wrote it. A dump keeps
+//! none of those, so [`restore`] replaces them with their equivalents. Transaction IDs keep their order, so each row is
 //! before or after each stored ID just as it was.
 
 use walpost_testkit::relay::Ended;

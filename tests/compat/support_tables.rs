@@ -34,8 +34,8 @@ fn history(rig: &Rig) -> Vec<Value> {
     listed.output.lines().map(|line| line.parse().unwrap()).collect()
 }
 
-/// Leaves these rows: 1 is older than the slot, 2 was published before a repair, 3 fell into its gap, 4 and 5 were erased
-/// from the DLQ, and 6 was published.
+/// Leaves these rows: 1 is older than the slot, 2 was published before a repair, 3 fell into its gap, 4 and 5 were
+/// erased from the DLQ, and 6 was published.
 fn record_repair_and_erasure() -> Fixture {
     let rig = rig_with_outbox();
     insert(&rig, "before_slot", 1);
@@ -46,7 +46,7 @@ fn record_repair_and_erasure() -> Fixture {
     insert(&rig, "lost", 1);
     rig.call(&["repair", "--recreate", "--accept-gap", "--yes"]).assert_success();
     let relay = rig.start_streaming();
-    rig.sql("INSERT INTO outbox (aggregatetype, aggregateid) VALUES ('illegal topic', 'erased'), ('illegal topic', 'erased')");
+    rig.sql("INSERT INTO outbox (aggregatetype, aggregateid) VALUES ('not valid', 'erased'), ('not valid', 'erased')");
     wait_for_open(&rig, 2);
     rig.call(&["dlq", "erase", "--key", "erased", "--note", "request 7", "--yes"]).assert_success();
     stop(relay);

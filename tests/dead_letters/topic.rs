@@ -345,6 +345,7 @@ fn is_age(word: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: each command reads the DLQ topic"]
 fn commands_print_the_same_for_topic_and_table() {
     let mut both = BothStores::new("both");
     let listed = both.compare(&["list"]);

@@ -1,7 +1,7 @@
 //! Memory use depends on the in-flight limit, not on the size of a transaction, a backlog or an outage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use walpost_testkit::checker::{Repeats, check};
 use walpost_testkit::consumer::{Consumer, Received};
@@ -43,6 +43,26 @@ fn large_transaction_uses_bounded_memory() {
     relay.stop(LIMIT).unwrap().assert_success();
     let verdict = check(&rig.truth(), consumer.read_to_end(LIMIT).unwrap());
     verdict.assert_clean(Repeats::Forbidden);
+}
+
+#[test]
+#[ignore = "slow: needs the release binary"]
+fn backlog_of_small_transactions_stays_within_the_bound() {
+    const TRANSACTIONS: i64 = 4_000;
+    const ROWS_EACH: i64 = 50;
+    let mut rig = Rig::ready("memory_small", &["public.outbox"]);
+    use_release_binary(&mut rig);
+    rig.sql(&format!(
+        "DO $$ BEGIN FOR lowest IN 1..{TRANSACTIONS} * {ROWS_EACH} BY {ROWS_EACH} LOOP
+             INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq)
+             SELECT gen_random_uuid(), 'order', 'key-' || seq % {KEYS}, 'Changed',
+                    jsonb_build_object('seq', seq, 'filling', repeat('x', {ROW_BYTES})), seq
+             FROM generate_series(lowest, lowest + {ROWS_EACH} - 1) AS seq;
+             COMMIT;
+         END LOOP; END $$"
+    ));
+    let bound = stated("| Small transactions, a few partitions | {} MB") * MB;
+    read_in_order(&rig, TRANSACTIONS * ROWS_EACH, LIMIT, rig.start_streaming(), bound);
 }
 
 /// Checks the rows of one insert as they arrive, without keeping them.
@@ -112,8 +132,8 @@ fn sequence_check_detects_loss_duplicates_reordering_and_partition_changes() {
 }
 
 /// Reads `rows` records without keeping them, then stops the relay. Asserts that each row arrived once and in order for
-/// its key, and that nothing else arrived.
-fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay) {
+/// its key, that nothing else arrived, and that the relay stayed within the memory bound.
+fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay, bound: u64) {
     let mut consumer = rig.consumer();
     let mut sequences = Sequences::default();
     let mut take = |consumer: &mut Consumer| {
@@ -125,7 +145,7 @@ fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay) {
         sequences.count
     };
     wait_until("all rows of the transaction", limit, || take(&mut consumer) >= rows).unwrap();
-    assert_peak_within(&relay, base_bytes());
+    assert_peak_within(&relay, bound);
     relay.stop(LIMIT).unwrap().assert_success();
     let extra = consumer.read_to_end(LIMIT).unwrap().to_vec();
     assert_eq!((sequences.count, extra), (rows, Vec::new()), "each row must arrive once, with no extra records");
@@ -140,7 +160,7 @@ fn transaction_of_five_million_rows_uses_bounded_memory() {
     use_release_binary(&mut rig);
     let relay = rig.start_streaming();
     insert_large_rows(&rig, "key", ROWS);
-    read_in_order(&rig, ROWS, 20 * LIMIT, relay);
+    read_in_order(&rig, ROWS, 20 * LIMIT, relay, base_bytes());
 }
 
 /// glibc reserves 64 MiB of address space for each arena after the first, and maps the unused part as inaccessible.
@@ -162,13 +182,20 @@ fn threads_share_one_malloc_arena_unless_overridden() {
 }
 
 /// Waits until the relay reaches its in-flight limit and stops reading, which blocks the walsender.
-fn wait_until_blocked(rig: &Rig) {
-    let walsender = rig.walsender().unwrap();
-    let query = format!("SELECT wait_event = 'WalSenderWriteData' FROM pg_stat_activity WHERE pid = {walsender}");
-    let mut blocked_polls = 0;
+fn wait_until_blocked(rig: &Rig, relay: &Relay) {
+    /// A relay that is only slow blocks the walsender too, but its memory grows.
+    const STEADY: Duration = Duration::from_secs(3);
+    // The walsender changes when the relay reconnects for a large transaction.
+    let query = "SELECT count(*) FROM pg_stat_activity \
+                 WHERE datname = current_database() AND wait_event = 'WalSenderWriteData'";
+    let mut peak_mb = 0;
+    let mut since = Instant::now();
     eventually("the walsender to be blocked", || {
-        blocked_polls = if rig.value(&query) == "t" { blocked_polls + 1 } else { 0 };
-        blocked_polls == 20
+        let last_peak_mb = std::mem::replace(&mut peak_mb, relay.peak_memory().unwrap() / MB);
+        if rig.value(query) == "0" || peak_mb > last_peak_mb {
+            since = Instant::now();
+        }
+        since.elapsed() >= STEADY
     });
 }
 
@@ -185,7 +212,7 @@ fn backlog_stays_on_the_server_during_a_broker_outage() {
     for key in 0..4 {
         insert_large_rows(&rig, &key.to_string(), BACKLOG_ROWS);
     }
-    wait_until_blocked(&rig);
+    wait_until_blocked(&rig, &relay);
     assert_peak_within(&relay, base_bytes());
     kafka.sigcont().unwrap();
     rig.assert_delivered(Repeats::Forbidden);
@@ -234,7 +261,7 @@ fn ten_thousand_keys_in_five_hundred_topics_keep_their_order() {
         assert_eq!(order[record.header("id").unwrap()], position.to_string(), "{:?}", record.key);
         *position += 1;
     }
-    assert_peak_within(&relay, stated("and {} MB with 500") * MB);
+    assert_peak_within(&relay, stated("| 500 partitions | {} MB") * MB);
     relay.stop(LIMIT).unwrap().assert_success();
 }
 
@@ -253,6 +280,7 @@ fn backlog_behind_a_failing_webhook_stays_within_the_bound() {
         "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) \
          SELECT 'order', 'hot', 'Changed', to_jsonb(repeat('x', {ROW_BYTES})) FROM generate_series(1, {ROWS})"
     ));
-    wait_until_blocked(&rig);
+    relay.wait_for_log("[destination_failed]", LIMIT).unwrap();
+    wait_until_blocked(&rig, &relay);
     assert_peak_within(&relay, planned_bytes());
 }

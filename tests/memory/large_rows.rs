@@ -81,7 +81,7 @@ fn row_of_20_mb_goes_to_the_dlq_topic_in_bounded_memory() {
     let mut rig = Rig::with_tables("letter_20_mb", &["public.outbox"]);
     use_release_binary(&mut rig);
     rig.follow_idle_wal();
-    let topic = format!("letters-{}", rig.database.name());
+    let topic = rig.dlq_topic();
     rig.configure(|config| {
         config.set("dead_letter", "store", r#""kafka""#).set("dead_letter", "topic", &format!("{topic:?}"))
     });

@@ -1,14 +1,17 @@
 //! The commands that read a whole table, and poll mode, do not hold the table in memory.
 
-use super::{assert_peak_within, base_bytes, finish_within, planned_bytes, stated, use_release_binary};
+use walpost_testkit::relay::Relay;
+use walpost_testkit::servers::{Postgres, PostgresEndpoint, shared_kafka, shared_postgres};
+
+use super::{MB, assert_peak_within, base_bytes, finish_within, planned_bytes, stated, use_release_binary};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::wording;
 
-/// Their payloads take 100 MB, which is more than twice the bounds.
+/// Their payloads take 100 MB, which no command may hold.
 const ROWS: u64 = 200_000;
 
-fn rig_with_table(label: &str) -> Rig {
-    let mut rig = Rig::empty(label);
+fn rig_with_table(postgres: &PostgresEndpoint, label: &str) -> Rig {
+    let mut rig = Rig::empty_on(postgres, shared_kafka(), label);
     use_release_binary(&mut rig);
     rig.sql("CREATE TABLE events (id bigserial PRIMARY KEY, aggregateid text, payload text, created_at timestamptz)");
     rig.add_table("public.events", "events", &[]);
@@ -22,30 +25,33 @@ fn insert_rows(rig: &Rig) {
     ));
 }
 
-fn start(rig: &Rig, line: &str) -> walpost_testkit::relay::Relay {
+fn start(rig: &Rig, line: &str) -> Relay {
     rig.walpost.begin(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
-fn catch_up(rig: &Rig) -> walpost_testkit::relay::Relay {
+fn catch_up(rig: &Rig) -> Relay {
     start(rig, &format!("run --until {}", rig.value("SELECT pg_current_wal_flush_lsn()")))
 }
 
 #[test]
 #[ignore = "slow: needs the release binary"]
 fn fill_stays_within_the_bound() {
-    let rig = rig_with_table("memory_fill");
-    rig.init();
-    catch_up(&rig).wait(LIMIT).unwrap().assert_success();
-    rig.drop_slot();
-    insert_rows(&rig);
-    let fill = start(&rig, "repair --fill --by created_at --rows-are-kept --yes");
-    finish_within(fill, base_bytes()).assert_said(0, &[&wording::published(ROWS.try_into().unwrap())]);
+    let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();
+    for command in ["repair --fill --since 1h --yes", "repair --fill --since 1h --by created_at --yes"] {
+        let rig = rig_with_table(postgres.endpoint(), "memory_fill");
+        rig.init();
+        catch_up(&rig).wait(LIMIT).unwrap().assert_success();
+        rig.drop_slot();
+        insert_rows(&rig);
+        finish_within(start(&rig, command), base_bytes())
+            .assert_said(0, &[&wording::published(ROWS.try_into().unwrap())]);
+    }
 }
 
 #[test]
 #[ignore = "slow: needs the release binary"]
 fn backfill_stays_within_the_bound() {
-    let mut rig = rig_with_table("memory_backfill");
+    let mut rig = rig_with_table(shared_postgres(), "memory_backfill");
     rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
     rig.init();
     insert_rows(&rig);
@@ -57,7 +63,7 @@ fn backfill_stays_within_the_bound() {
 #[test]
 #[ignore = "slow: needs the release binary"]
 fn shadow_reconcile_and_replay_stay_within_their_bounds() {
-    let rig = rig_with_table("memory_compare");
+    let rig = rig_with_table(shared_postgres(), "memory_compare");
     rig.init();
     let shadow = start(&rig, &format!("shadow --events {ROWS} --duration 2m --wait 2m"));
     shadow.wait_for_log("watching the outbox", LIMIT).unwrap();
@@ -86,7 +92,7 @@ fn polling_stays_within_the_bound_when_rows_become_large() {
          SELECT 'order', 'k', 'E', to_jsonb(repeat('x', CASE WHEN n <= 3000 THEN 1 ELSE 500000 END)) \
          FROM generate_series(1, 3400) AS n",
     );
-    for (in_flight_bytes, bound) in [(Some(8 * super::MB), base_bytes() + 3 * 8 * super::MB), (None, planned_bytes())] {
+    for (in_flight_bytes, bound) in [(Some(8 * MB), base_bytes()), (None, planned_bytes())] {
         rig.configure(|config| match in_flight_bytes {
             Some(bytes) => config.set("limits", "in_flight_bytes", &bytes.to_string()),
             None => config.unset("limits", "in_flight_bytes"),

@@ -121,6 +121,7 @@ fn terminated_dlq_sessions_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: extends locked_dlq_table_keeps_the_row_pending_while_other_keys_flow"]
 fn unreadable_marks_do_not_stop_delivery_and_a_damaged_entry_blocks_only_its_key() {
     let mut rig = small_topics_rig("unread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));

@@ -47,16 +47,19 @@ fn rejected_mark_stops_no_other_row() {
 }
 
 #[test]
+#[ignore = "slow: extends trigger_finds_unqualified_names_and_its_error_for_one_row_stops_no_other"]
 fn rejected_claim_stops_no_other_row() {
     assert_isolated(&[("ordering", r#""none""#)], "NULL", "[poll_row_rejected]");
 }
 
 #[test]
+#[ignore = "slow: extends trigger_finds_unqualified_names_and_its_error_for_one_row_stops_no_other"]
 fn rejected_release_stops_no_other_parked_row() {
     assert_isolated(&[], "'infinity'", "[poll_row_rejected]");
 }
 
 #[test]
+#[ignore = "slow: extends trigger_finds_unqualified_names_and_its_error_for_one_row_stops_no_other"]
 fn rejected_update_stops_no_other_scheduled_row() {
     assert_isolated(&[("batch_rows", "2")], "now()", "[poll_row_rejected]");
 }

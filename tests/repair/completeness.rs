@@ -157,6 +157,7 @@ fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
 }
 
 #[test]
+#[ignore = "slow: extends fill_skips_dead_letters_in_table"]
 fn dead_letter_from_fill_keeps_its_order_in_stream_and_next_fill() {
     let postgres = Postgres::start().unwrap();
     for (label, ahead) in [("filled_now", "0"), ("filled_ahead", "1 hour")] {

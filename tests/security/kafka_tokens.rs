@@ -92,6 +92,7 @@ fn wrong_client_secret_or_untrusted_endpoint_exits_with_6() {
 }
 
 #[test]
+#[ignore = "slow: waits for a token to expire"]
 fn outage_of_the_token_endpoint_only_delays_events() {
     let mut rig = rig("oidc_outage");
     let endpoint = use_oidc(&mut rig, SHORT);
@@ -113,6 +114,7 @@ fn outage_of_the_token_endpoint_only_delays_events() {
 }
 
 #[test]
+#[ignore = "slow: waits for several tokens to expire"]
 fn token_file_and_command_are_read_again_before_the_token_expires() {
     let start = |label, property, prefix| {
         let mut rig = rig(label);

@@ -165,6 +165,7 @@ fn server_certificate_checks_match_psql() {
 }
 
 #[test]
+#[ignore = "slow: compares many connection settings with psql"]
 fn libpq_files_variables_and_fallbacks_work_as_in_psql() {
     let mut matrix = Matrix::start("libpq");
     matrix.assert(&[

@@ -89,7 +89,7 @@ pub(crate) enum Command {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Run this suite instead of the default tests; can be repeated
+        /// Run this suite instead of the default tests; can be repeated, and takes no filter
         #[arg(long = "suite", value_name = "NAME", conflicts_with_all = ["filters", "all_versions", "postgres"])]
         suites: Vec<crate::test::Suite>,
         /// Run the default tests, and then every suite

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum as _;
 use walpost_testkit::servers::{Kafka, Language, Need, install};
 
@@ -29,6 +29,10 @@ const HALVES: [&[&str]; 2] = [
 
 /// Runs the checks and all tests that are not marked `#[ignore]`.
 pub(crate) fn default() -> Result<()> {
+    run_default(&skip_unavailable_tools())
+}
+
+fn run_default(skipped: &[&str]) -> Result<()> {
     let mut steps = Steps::default();
     steps.step("installing build tools", || Ok(install(&[Need::Build])?))?;
     steps.ensure_passed()?;
@@ -44,13 +48,13 @@ pub(crate) fn default() -> Result<()> {
         selection::check(&harness::list(TESTS, &[])?, &harness::list(TESTS, &["--ignored"])?)
     })?;
     steps.ensure_passed()?;
-    test_halves(&harness::start_kafka()?, &skip_unavailable_tools())
+    test_halves(&harness::start_kafka()?, skipped)
 }
 
-/// Runs the default tests and all suites.
+/// Runs the default tests and all suites, and skips nothing.
 pub(crate) fn full() -> Result<()> {
     let mut steps = Steps::default();
-    steps.step("default tests", default)?;
+    steps.step("default tests", || run_default(&[]))?;
     run_suites(Suite::value_variants(), steps)
 }
 
@@ -74,9 +78,9 @@ pub(crate) fn filtered(filters: &[&str], versions: &[u32]) -> Result<()> {
     harness::prepare(versions)?;
     let selection = [&["--skip", SOAK], filters].concat();
     if versions.is_empty() {
-        return run_named(&harness::list(TESTS, &selection)?);
+        return run_named(&without_stray_memory_tests(harness::list(TESTS, &selection)?));
     }
-    let tests = harness::list(INTEGRATION, &selection)?;
+    let tests = without_stray_memory_tests(harness::list(INTEGRATION, &selection)?);
     let mut steps = Steps::default();
     for &major in versions {
         suite::test_on(major, &tests, &mut steps)?;
@@ -89,7 +93,9 @@ pub(crate) fn soak(filters: &[&str]) -> Result<()> {
     harness::prepare(&[])?;
     let filters = if filters.is_empty() { &[SOAK] } else { filters };
     let selection = [&["--ignored"], filters].concat();
-    let release_binary = release_binary_for(&harness::list(INTEGRATION, &selection)?)?;
+    let tests = harness::list(INTEGRATION, &selection)?;
+    ensure!(!tests.is_empty(), "no slow test matches the filters");
+    let release_binary = release_binary_for(&tests)?;
     let kafka = harness::start_kafka()?;
     Run { release_binary: release_binary.as_deref(), ..Run::new(&kafka, INTEGRATION) }.selected(&selection)
 }
@@ -108,10 +114,25 @@ fn run_named(tests: &BTreeSet<String>) -> Result<()> {
     Run { release_binary: release_binary.as_deref(), ..Run::new(&kafka, TESTS) }.named(tests)
 }
 
+fn measures_memory(test: &str) -> bool {
+    selection::suite_of(test) == Some(Suite::Memory)
+}
+
+/// Keeps the memory tests only if a filter selects nothing else, because their release build takes minutes.
+fn without_stray_memory_tests(tests: BTreeSet<String>) -> BTreeSet<String> {
+    let (memory, others): (BTreeSet<_>, BTreeSet<_>) = tests.into_iter().partition(|test| measures_memory(test));
+    if others.is_empty() {
+        return memory;
+    }
+    if !memory.is_empty() {
+        say!("note: leaving out the memory tests that match; run them with `cargo xtask test --suite memory`");
+    }
+    others
+}
+
 /// Builds the release binary if one of these tests measures it.
 fn release_binary_for(tests: &BTreeSet<String>) -> Result<Option<PathBuf>> {
-    let measures_memory = tests.iter().any(|name| selection::suite_of(name) == Some(Suite::Memory));
-    measures_memory.then(harness::release_binary).transpose()
+    tests.iter().any(|test| measures_memory(test)).then(harness::release_binary).transpose()
 }
 
 /// Returns the arguments that skip the tests whose toolchain or server cannot be installed. CI skips nothing.

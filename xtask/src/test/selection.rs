@@ -37,7 +37,7 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Commands, &["adoption::", "cli::", "compat::", "polling::", "protection::", "repair::"]),
     (
         Suite::Records,
-        &["cloudevents::", "languages::", "latency::", "parity::", "redaction::", "registry::", "traces::"],
+        &["cloudevents::", "languages::", "latency::", "limits::", "parity::", "redaction::", "registry::", "traces::"],
     ),
     (Suite::Packages, &["bench::", "config_schema::", "deploy::", "dist::", "packages::", "status_page::"]),
 ];
@@ -62,6 +62,9 @@ const VERSION_DEPENDENT: &[&str] = &[
     "delivery::",
     "describing::catalog_",
     "describing::renames::",
+    "polling::hazards::",
+    "polling::locks::",
+    "polling::monitoring::",
     "repair::bytes::",
     "repair::proof::",
     "shards::",
@@ -72,7 +75,7 @@ const VERSION_DEPENDENT: &[&str] = &[
 /// Compression does not depend on PostgreSQL.
 const VERSION_INDEPENDENT: &str = "delivery::events_arrive_by_every_codec";
 
-/// One in this many tests of poll mode runs on the oldest and the newest PostgreSQL, because they all use the same SQL.
+/// One in this many of the other tests of poll mode runs there too. Most of them repeat the relay's reads and marks.
 const POLLING_INTERVAL: usize = 5;
 
 /// PostgreSQL 16 reports a renamed schema in the stream, and can decode on a standby.
@@ -125,7 +128,8 @@ pub(super) fn on_version(major: u32, tests: &BTreeSet<String>) -> Result<BTreeSe
             selected.remove(VERSION_INDEPENDENT);
             // Each version starts at another test, so that together they cover more.
             let first = major as usize % POLLING_INTERVAL;
-            selected.extend(matching(&["polling::"], tests)?.into_iter().skip(first).step_by(POLLING_INTERVAL));
+            let others = &matching(&["polling::"], tests)? - &selected;
+            selected.extend(others.into_iter().skip(first).step_by(POLLING_INTERVAL));
             Ok(selected)
         }
     }
@@ -177,8 +181,8 @@ mod tests {
     #[test]
     fn oldest_and_newest_version_get_different_fifths_of_poll_mode() {
         let mut tests: BTreeSet<String> = VERSION_DEPENDENT.iter().map(|pattern| format!("{pattern}a")).collect();
-        tests.extend((0..20).map(|number| format!("polling::{number}")));
-        let polling = |major| matching(&["polling::"], &on_version(major, &tests).unwrap()).unwrap();
+        tests.extend((0..20).map(|number| format!("polling::other{number}")));
+        let polling = |major| matching(&["polling::other"], &on_version(major, &tests).unwrap()).unwrap();
         assert_eq!((polling(14).len(), polling(18).len()), (4, 4));
         assert!(polling(14).is_disjoint(&polling(18)));
     }

@@ -15,7 +15,7 @@ use crate::{dependencies, mutants, semver};
 /// A named part of `--full`. The doc comments on the variants are their help text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// Prune, replay, repair, backfill, the guard, poll mode, and recording the compatibility fixtures
+    /// Prune, replay, repair, reconcile, shadow, backfills, the guard and poll mode
     Commands,
     /// Dead letters, parking, exactly-once delivery and takeovers
     DeadLetters,
@@ -29,7 +29,7 @@ pub(crate) enum Suite {
     Records,
     /// The release binary against the memory bounds in the manual
     Memory,
-    /// The version-dependent tests on PostgreSQL 14, 16, 17 and 18
+    /// The version-dependent tests on PostgreSQL 14, 16, 17 and 18, failovers and pg_upgrade
     Versions,
     /// The packages, the Helm chart, alerts, the status page and the benchmark's workloads; needs root
     Packages,

@@ -164,7 +164,8 @@ impl Database {
     }
 
     /// Runs a script in this database like [`PostgresEndpoint::psql`], but keeps the connection for the next script.
-    /// Concurrent calls get separate connections.
+    /// Concurrent calls get separate connections. Use the endpoint's method to test a login, or to change psql's own
+    /// settings with a command such as `\pset`.
     ///
     /// # Errors
     ///
