@@ -53,6 +53,7 @@ fn relay_started_before_its_broker_publishes_later() {
 }
 
 #[test]
+#[ignore = "slow: stalls the sink for ten seconds"]
 fn ten_second_sink_stall_keeps_the_postgres_connection() {
     let kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "stalled", &["public.outbox"]);

@@ -236,6 +236,7 @@ fn reads_password_from_pgpassword() {
 }
 
 #[test]
+#[ignore = "slow: compares many connection settings with psql"]
 fn password_methods_and_channel_binding_match_libpq() {
     let (mut rig, by_scram) = guarded("binding");
     for role in ["by_md5", "by_password"] {

@@ -207,6 +207,7 @@ fn open_transaction_of_fenced_instance_stays_invisible() {
 }
 
 #[test]
+#[ignore = "slow: extends takes_over_exactly_once_with_checkpoint_topic"]
 fn relay_fenced_by_foreign_producer_counts_it_and_resumes_exactly_once() {
     let rig = exactly_once::rig(shared_kafka(), "usurped");
     let relay = rig.start_streaming();

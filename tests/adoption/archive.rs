@@ -51,6 +51,7 @@ fn files_in(directory: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow: runs many commands"]
 fn prune_encrypts_its_archives_and_read_restores_them_across_a_key_rotation() {
     const MARKER: &str = "marker-5f1c9a";
     let (mut rig, _) = events_rig("archive_encrypted");

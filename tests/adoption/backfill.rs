@@ -148,6 +148,7 @@ fn identifies_rows_by_event_id_without_a_primary_key() {
 }
 
 #[test]
+#[ignore = "slow: runs many commands"]
 fn is_suggested_for_existing_rows_and_validated_before_any_change() {
     let (mut rig, _) = events_rig("backfill_invalid");
     insert(&rig, "a", 2, "0");

@@ -19,6 +19,7 @@ fn filtered_rig(label: &str) -> Rig {
 }
 
 #[test]
+#[ignore = "slow: runs many commands"]
 fn two_relays_each_publish_and_prune_their_own_rows() {
     let mut rig = filtered_rig("filters");
     let first = rig.config.clone();

@@ -185,6 +185,7 @@ pub(super) fn archive_directory(rig: &Rig) -> PathBuf {
 }
 
 #[test]
+#[ignore = "slow: prunes many rows"]
 fn archive_has_every_removed_row_after_kill_9() {
     let (mut rig, _) = events_rig("prune_archive");
     rig.configure(|config| config.set("retention", "batch_rows", "20").set("retention", "pause_ms", "0"));

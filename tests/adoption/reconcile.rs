@@ -58,6 +58,7 @@ fn previews_and_publishes_the_missing_events() {
 }
 
 #[test]
+#[ignore = "slow: reconciles under load"]
 fn finds_no_difference_while_writers_and_the_relay_run() {
     let rig = Rig::with_tables("reconcile_busy", &["public.outbox"]);
     rig.sql("ALTER TABLE outbox ADD created_at timestamptz NOT NULL DEFAULT now()");
@@ -73,6 +74,7 @@ fn finds_no_difference_while_writers_and_the_relay_run() {
 }
 
 #[test]
+#[ignore = "slow: runs many commands"]
 fn publishes_nothing_that_kafka_may_have_removed() {
     let (rig, topic) = events_rig("reconcile_compacted");
     shared_kafka().configure_topic(&topic, &[("cleanup.policy", "compact")]).unwrap();

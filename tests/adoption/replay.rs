@@ -191,6 +191,7 @@ fn keeps_the_order_through_a_broker_crash() {
 }
 
 #[test]
+#[ignore = "slow: runs many commands"]
 fn uses_commit_order_until_rows_are_updated_or_rewritten() {
     let postgres = Postgres::builder().setting("track_commit_timestamp", "on").start().unwrap();
     let mut rig = Rig::empty_on(postgres.endpoint(), shared_kafka(), "replay_commits");

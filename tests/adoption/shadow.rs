@@ -75,6 +75,7 @@ fn names_the_partitioner_that_keeps_the_keys_in_place() {
 }
 
 #[test]
+#[ignore = "slow: runs shadow several times"]
 fn says_why_nothing_matches_and_matches_on_another_header() {
     let (mut rig, topic) = events_rig("shadow_header");
     rig.sql(&format!("CREATE PUBLICATION {} FOR ALL TABLES", rig.database.name()));

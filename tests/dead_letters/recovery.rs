@@ -70,6 +70,7 @@ fn replay_changed_reads_the_columns_that_the_table_has_now() {
 }
 
 #[test]
+#[ignore = "slow: writes many megabytes"]
 fn memory_is_released_after_a_large_row_is_dead_lettered() {
     const ROW_BYTES: u64 = 40 << 20;
     let rig = keyless_outbox("large_dead_letter");

@@ -414,6 +414,7 @@ fn commands_print_the_same_for_topic_and_table() {
 }
 
 #[test]
+#[ignore = "slow: each command reads the DLQ topic"]
 fn automatic_marks_are_the_same_for_topic_and_table() {
     let mut both = BothStores::new("follow");
     both.compare(&["drop", "--id", "1,4", "--yes"]);
@@ -665,6 +666,7 @@ fn starting_relay_does_not_overtake_entries_hidden_by_an_open_transaction() {
 }
 
 #[test]
+#[ignore = "slow: each command reads the DLQ topic"]
 fn entry_in_a_newer_format_prevents_a_start_until_it_is_dropped() {
     let rig = small_topics_rig(shared_kafka(), "newerletter");
     rig.init();

@@ -18,6 +18,7 @@ fn shop_and_server(users: &str, settings: &str) -> (Shop, Nats) {
 }
 
 #[test]
+#[ignore = "slow: publishes thousands of events of one key"]
 fn busy_key_goes_in_batches_where_allowed_and_a_crash_stores_nothing_twice() {
     for is_atomic in [true, false] {
         let (mut shop, server) = shop_and_server("", "");

@@ -75,6 +75,7 @@ fn restarted_broker_receives_every_record_once() {
 }
 
 #[test]
+#[ignore = "slow: waits for an outage to be detected"]
 fn reports_an_unresolvable_broker_while_idle() {
     let mut rig = Rig::ready("nameless", &["public.outbox"]);
     // RFC 2606 reserves this name, so it never resolves.

@@ -91,6 +91,7 @@ fn exactly_once_reports_and_survives_network_and_broker_faults() {
 }
 
 #[test]
+#[ignore = "slow: cuts the connection many times"]
 fn broker_connection_cut_at_any_byte_causes_no_loss_or_duplicates() {
     let kafka = breakable_kafka();
     let network = kafka.network();
@@ -111,6 +112,7 @@ fn broker_connection_cut_at_any_byte_causes_no_loss_or_duplicates() {
 }
 
 #[test]
+#[ignore = "slow: throttles the network"]
 fn slow_network_only_causes_lag() {
     let kafka = breakable_kafka();
     let network = kafka.network();

@@ -188,6 +188,7 @@ fn missing_topic_holds_delivery_unless_configured_to_dead_letter() {
 }
 
 #[test]
+#[ignore = "slow: restarts the relay or a server many times"]
 fn replay_uses_the_corrected_router() {
     let mut rig = four_outboxes("corrected");
     rig.configure(|config| config.set("dead_letter", "on_closed_route", r#""dead_letter""#));

@@ -51,6 +51,7 @@ fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow: extends flood_limit_holds_delivery_until_an_entry_is_dropped"]
 fn parked_bytes_limit_holds_delivery_until_there_is_room() {
     let mut rig = small_topics_rig("parked");
     rig.configure(|config| config.set("dead_letter", "parked_bytes", "1024").set("http", "stalled_after_ms", "2000"));

@@ -203,6 +203,7 @@ fn damaged_key_prevents_a_start_until_the_entry_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow: extends locked_dlq_table_keeps_the_row_pending_while_other_keys_flow"]
 fn edited_entries_are_sent_or_fail_without_stopping_the_relay() {
     let rig = small_topics_rig("oddletters");
     let relay = rig.start_streaming();

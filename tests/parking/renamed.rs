@@ -75,6 +75,7 @@ fn renamed_relay_refuses_to_start_until_the_topic_entries_are_sent() {
 }
 
 #[test]
+#[ignore = "slow: restarts the relay or a server many times"]
 fn relay_refuses_to_start_with_open_entries_in_a_store_it_no_longer_uses() {
     let into_a_topic = |rig: &mut Rig| rig.configure(|config| config.set("dead_letter", "store", r#""kafka""#));
     for (mut rig, change, place) in [

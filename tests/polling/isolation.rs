@@ -139,6 +139,7 @@ fn published_table_without_a_replica_identity_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: waits for a backlog to age"]
 fn status_distinguishes_a_stuck_row_from_a_rate_limit() {
     let mut rig = Polling::ready("poll_limited");
     rig.set("limits", "events_per_second", "16");

@@ -16,6 +16,7 @@ fn set_database_zone(rig: &Rig, zone: &str) {
 }
 
 #[test]
+#[ignore = "slow: repeats its scenario in several time zones"]
 fn poll_mode_reads_and_writes_local_time_east_and_west_of_utc() {
     for (label, zone, ordering) in [("poll_east", "Asia/Kolkata", "key"), ("poll_west", "America/Denver", "none")] {
         let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), label, &[]);

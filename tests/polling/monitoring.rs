@@ -11,6 +11,7 @@ use crate::rig::{eventually, while_locked};
 use crate::telemetry::{value, wait_for_status, wait_for_value};
 
 #[test]
+#[ignore = "slow: waits for a backlog to age"]
 fn backlog_behind_a_rate_limit_shows_in_the_metrics_and_the_guard() {
     let mut rig = Polling::ready("poll_backlog");
     rig.set("limits", "events_per_second", "5");

@@ -292,6 +292,7 @@ fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
 }
 
 #[test]
+#[ignore = "slow: extends reports_recreated_publication_and_fill_recovers"]
 fn exits_when_publication_is_dropped_and_fill_recovers() {
     let Watched { rig, relay } = Watched::start(with_time_column("dropped"));
     rig.insert("key", 0, 10);

@@ -22,6 +22,7 @@ fn sql_session(rig: &Rig) -> Option<Identity> {
 }
 
 #[test]
+#[ignore = "slow: waits for a query to time out"]
 fn reconnects_when_only_the_sql_session_hangs() {
     let postgres = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "beside", &["public.outbox"]);

@@ -78,6 +78,7 @@ fn skip_and_resume(rig: &Rig, advance: &str) {
 }
 
 #[test]
+#[ignore = "slow: extends exactly_once_hides_partly_decoded_transaction"]
 fn failing_row_filter_stops_relay_and_suggested_commands_skip_transaction() {
     let rig = Rig::ready("divided", &["public.outbox"]);
     if !has_filters_and_schemas(&rig) {

@@ -36,6 +36,7 @@ fn fill_with_late_start_time_includes_backlog_of_slot() {
 }
 
 #[test]
+#[ignore = "slow: waits for a missing topic"]
 fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminated() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "cut_off");

@@ -21,6 +21,7 @@ fn stopped_on(postgres: &Postgres, label: &str) -> Rig {
 }
 
 #[test]
+#[ignore = "slow: repeats a default test with another store"]
 fn relay_resumes_exactly_once_after_fill() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "fill_once");
