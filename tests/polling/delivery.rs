@@ -34,7 +34,8 @@ fn default_router_publishes_the_columns_of_the_reference_table() {
     eventually("the event to be counted", || metric(&relay, "walpost_events_total", &labels) == Some(1.0));
     assert_eq!(metric(&relay, "walpost_poll_leases", &[]), Some(16.0));
     assert_eq!(metric(&relay, "walpost_watermark_position_bytes", &[]), None);
-    assert_eq!(relay.get("/readyz", LIMIT).unwrap().status, 200);
+    // The check of the first login notices a delivery only every half second.
+    crate::telemetry::wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
     assert_eq!(rig.value("SELECT count(owner) FROM walpost.lease"), "0");
 }
