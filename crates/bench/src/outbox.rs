@@ -58,7 +58,8 @@ impl Outbox {
     /// Creates an outbox and runs `statements`. The template slot is created last, because a slot cannot be read
     /// through a publication that is newer than the slot.
     pub(crate) fn create_with(testbed: &Testbed, statements: &str) -> Result<Self> {
-        let database = testbed.postgres.endpoint().fresh_database("bench")?;
+        // PostgreSQL's CPU time is measured over the sessions that have exited.
+        let database = testbed.postgres.endpoint().fresh_database("bench")?.without_idle_session();
         let config = Config::new(&database.url(), PUBLICATION).outbox(TABLE, &[]).stdout();
         succeed(&Walpost::new(&testbed.walpost, &config)?, "init --with-outbox")?;
         database.psql(&format!(

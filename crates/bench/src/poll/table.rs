@@ -24,7 +24,8 @@ pub(super) struct Backlog<'a> {
 
 /// Creates a database with the contestant's table and indexes.
 pub(crate) fn create(testbed: &Testbed, contestant: Contestant) -> Result<Outbox> {
-    let database = testbed.postgres.endpoint().fresh_database("bench")?;
+    // PostgreSQL's CPU time is measured over the sessions that have exited.
+    let database = testbed.postgres.endpoint().fresh_database("bench")?.without_idle_session();
     match contestant {
         Contestant::Textbook | Contestant::TextbookParallel => drop(database.psql(&textbook::schema()?)?),
         Contestant::Namastack => drop(database.psql(&namastack::schema()?)?),

@@ -119,7 +119,7 @@ impl PostgresEndpoint {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!("{label}_{}_{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         self.psql("postgres", &format!("CREATE DATABASE {name} {options}"))?;
-        Ok(Database { endpoint: self.clone(), name, idle: Mutex::default() })
+        Ok(Database { endpoint: self.clone(), name, keeps_session: true, idle: Mutex::default() })
     }
 }
 
@@ -140,6 +140,7 @@ impl fmt::Debug for PostgresEndpoint {
 pub struct Database {
     endpoint: PostgresEndpoint,
     name: String,
+    keeps_session: bool,
     /// The session that ran the last script.
     idle: Mutex<Option<Psql>>,
 }
@@ -177,15 +178,18 @@ impl Database {
             None => Psql::start_reusable(&self.url())?,
         };
         let rows = psql.run(sql)?;
-        if psql.reset() {
+        if self.keeps_session && psql.reset() {
             *self.idle() = Some(psql);
         }
         Ok(rows)
     }
 
-    /// Closes the connection that [`Database::psql`] keeps, for a test that needs a database without sessions.
-    pub fn disconnect(&self) {
+    /// Makes each script end its session, for a caller that waits until the server has none.
+    #[must_use]
+    pub fn without_idle_session(mut self) -> Self {
+        self.keeps_session = false;
         *self.idle() = None;
+        self
     }
 
     /// Runs a query in this database, and returns the first column of the first row.
@@ -204,7 +208,7 @@ impl Database {
 
 impl Drop for Database {
     fn drop(&mut self) {
-        self.disconnect();
+        *self.idle() = None;
         // An active slot cannot be dropped, and it blocks dropping its database. The steps are separate statements
         // because a walsender takes a moment to exit.
         let name = &self.name;

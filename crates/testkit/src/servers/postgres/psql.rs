@@ -181,6 +181,12 @@ mod tests {
     }
 
     #[test]
+    fn database_without_an_idle_session_connects_for_each_script() {
+        let database = shared_postgres().fresh_database("unshared").unwrap().without_idle_session();
+        assert_ne!(backend(&database), backend(&database));
+    }
+
+    #[test]
     fn unclosed_quote_is_an_error() {
         let database = shared_postgres().fresh_database("quote").unwrap();
         let error = database.psql("SELECT 'a").unwrap_err();
