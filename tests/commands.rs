@@ -414,6 +414,10 @@ fn running_relay_is_fenced_by_adopt_slot_and_resumes() {
         .assert_said(0, &[wording::CHECKPOINT_ADOPTED, wording::CHECKPOINT_RELAY_RESTARTS]);
     rig.insert("key", 10, 10);
     relay.wait_for_log("[checkpoint_fenced]", LIMIT).unwrap();
+    // The fenced stream has delivered those rows. A stop is clean only after the next stream has checkpointed them.
+    let end = rig.value("SELECT pg_current_wal_flush_lsn()");
+    rig.insert("key", 20, 1);
+    eventually("a new checkpoint", || rig.value(&format!("SELECT position > '{end}' FROM walpost.checkpoint")) == "t");
     rig.assert_delivered(Repeats::Allowed);
     relay.stop(LIMIT).unwrap().assert_success();
 }

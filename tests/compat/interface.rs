@@ -8,9 +8,10 @@ use std::process::Command;
 use saphyr::{LoadableYamlNode as _, Yaml};
 use serde_json::Value;
 use walpost::exit::Exit;
+use walpost_testkit::relay::Relay;
 
 use super::{releases, save};
-use crate::rig::{LIMIT, Rig, WALPOST};
+use crate::rig::{LIMIT, Rig, WALPOST, eventually};
 use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 
 /// One line for each name, such as `flag dlq list --json`.
@@ -117,6 +118,17 @@ fn add_fields(names: &mut Names, prefix: &str, value: &Value) {
     }
 }
 
+/// Returns the data of the status page, once its lists have the relay's first samples.
+fn page_data(relay: &Relay) -> String {
+    let mut body = String::new();
+    eventually("the first samples", || {
+        body = relay.get("/status.json", LIMIT).unwrap().body;
+        let data: Value = body.parse().unwrap();
+        data["history"][0].is_object() && data["details"]["topics"][0].is_object()
+    });
+    body
+}
+
 /// Runs a relay over one good and one bad row, and adds the fields of all JSON that it produces.
 fn add_json_fields(names: &mut Names) {
     let mut add = |source: &str, text: &str| {
@@ -140,7 +152,7 @@ fn add_json_fields(names: &mut Names) {
     add("dlq-list", &rig.call(&["dlq", "list", "--json"]).output);
     add("dlq-show", &rig.call(&["dlq", "show", "1", "--json"]).output);
     add("/readyz", &relay.get("/readyz", LIMIT).unwrap().body);
-    add("/status.json", &relay.get("/status.json", LIMIT).unwrap().body);
+    add("/status.json", &page_data(&relay));
     assert_eq!(relay.get("/livez", LIMIT).unwrap().status, 200);
     let ended = relay.stop(LIMIT).unwrap();
     ended.assert_success();
