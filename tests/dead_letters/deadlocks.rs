@@ -43,7 +43,8 @@ fn marking_succeeds_despite_a_deadlock() {
     two_queues(&mut fixture);
     let marked = with_deadlock(&fixture.database, || fixture.dlq(&["replay", "--all", "--yes"]));
     marked.assert_said(0, &[&wording::marked(6)]);
-    eventually("the deadlock to be counted", || deadlocks(&fixture) == 1);
+    // The retry can lock entry 1 again before the other session wakes up, and then deadlocks once more.
+    eventually("a deadlock to be counted", || deadlocks(&fixture) >= 1);
     assert_eq!(fixture.states(), "1 replay, 2 replay, 3 replay, 4 replay, 5 replay, 6 replay");
 }
 
