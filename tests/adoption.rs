@@ -43,14 +43,6 @@ fn insert(rig: &Rig, key: &str, count: u32, age: &str) {
     ));
 }
 
-/// Runs the relay until it has published and confirmed everything committed so far.
-#[track_caller]
-fn catch_up(rig: &Rig) -> Ended {
-    let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
-    ended.assert_success();
-    ended
-}
-
 /// Removes every row that is proven to be published.
 #[track_caller]
 fn prune_published(rig: &Rig) -> Ended {

@@ -34,7 +34,7 @@ fn inbox_decrypts_fields_and_headers_from_before_and_after_a_key_rotation() {
         rig.configure(|config| config.set("redaction", "encryption_key_file", &toml_string(path.to_str().unwrap())));
         rig.init();
         rig.sql(&format!(r#"INSERT INTO events VALUES (DEFAULT, 'a', '{PAYLOAD}', '{{"client_ip": "{CLIENT_IP}"}}')"#));
-        rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]).assert_success();
+        rig.catch_up();
     }
     let records = rig.consumer().read_to_end(LIMIT).unwrap().to_vec();
     let key_ids: Vec<_> = records.iter().map(|record| record.header("walpost.key_id")).collect();

@@ -385,6 +385,19 @@ impl Rig {
         eventually("the WAL to be sent to the relay", || self.value(&query) == "t");
     }
 
+    /// Runs the relay until it has settled everything committed so far.
+    pub(crate) fn run_until_now(&self) -> Ended {
+        self.call(&["run", "--until", &self.value("SELECT pg_current_wal_flush_lsn()")])
+    }
+
+    /// Like [`Self::run_until_now`], but the relay must succeed.
+    #[track_caller]
+    pub(crate) fn catch_up(&self) -> Ended {
+        let ended = self.run_until_now();
+        ended.assert_success();
+        ended
+    }
+
     /// Returns a consumer of all this test's topics.
     pub(crate) fn consumer(&self) -> Consumer {
         Consumer::of_prefix(self.kafka.bootstrap(), &self.topic("")).unwrap()

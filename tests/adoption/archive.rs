@@ -9,7 +9,7 @@ use std::process::Command;
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::Scratch;
 
-use super::{catch_up, events_rig};
+use super::events_rig;
 use crate::rig::WALPOST;
 
 /// Made from the format's description with Python's `cryptography` package. It holds two chunks, with the rows
@@ -64,7 +64,7 @@ fn prune_encrypts_its_archives_and_read_restores_them_across_a_key_rotation() {
         "INSERT INTO events (aggregateid, payload, created_at) SELECT 'a', '{MARKER} ' || md5(n::text), \
          now() - interval '10 days' * (1 + n % 3) FROM generate_series(1, 3000) AS n"
     ));
-    catch_up(&rig);
+    rig.catch_up();
     for (age, key) in [("25d", None), ("15d", keys.first()), ("5d", keys.last())] {
         if let Some(key) = key {
             rig.configure(|config| config.set("retention", "archive_key_file", &toml_string(key)));

@@ -7,7 +7,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{Signal, shared_kafka};
 
-use super::{catch_up, events_rig, ids, insert, records, stop};
+use super::{events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::telemetry::{value, wait_for_value};
 
@@ -39,7 +39,7 @@ fn publishes_old_rows_before_new_ones_without_gap_or_duplicate() {
     let _ = running.stop();
     rig.assert_delivered(Repeats::Forbidden);
     stop(relay);
-    assert!(!catch_up(&rig).log.contains("backfill_started"));
+    assert!(!rig.catch_up().log.contains("backfill_started"));
     rig.assert_delivered(Repeats::Forbidden);
 }
 
@@ -105,7 +105,7 @@ fn resumes_after_kill_9_without_duplicates_with_exactly_once() {
 fn covers_an_outbox_that_is_added_later() {
     let mut rig = Rig::ready("backfill_later", &["public.outbox"]);
     rig.insert("first", 0, 10);
-    catch_up(&rig);
+    rig.catch_up();
     rig.add_outbox("public.second", &[]);
     rig.workload().create().unwrap();
     insert_old_rows(&rig, "second", 3);
@@ -113,7 +113,7 @@ fn covers_an_outbox_that_is_added_later() {
     rig.insert("first", 10, 10);
     rig.init();
     rig.sql("INSERT INTO second VALUES (gen_random_uuid(), 'order', 'old-1', 'Changed', '{\"seq\": 3}', 3)");
-    catch_up(&rig);
+    rig.catch_up();
     rig.assert_delivered(Repeats::Forbidden);
 }
 
@@ -128,7 +128,7 @@ fn selects_rows_with_where_and_dead_letters_bad_ones() {
     });
     rig.init();
     insert(&rig, "bad", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["3", "5"]);
     assert_eq!(rig.sql("SELECT event_id, cause FROM walpost.dead_letter ORDER BY id"), [["4", "row"], ["6", "parked"]]);
 }
@@ -143,7 +143,7 @@ fn identifies_rows_by_event_id_without_a_primary_key() {
     rig.sql("DELETE FROM events WHERE aggregateid = 'twin'");
     rig.init();
     rig.sql("INSERT INTO events VALUES (2, 'a'); UPDATE events SET payload = 'sent'; ALTER TABLE events ADD v int DEFAULT 1");
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["1", "2"]);
 }
 
@@ -180,7 +180,7 @@ fn resumes_and_prunes_from_tables_of_format_1() {
     rig.init();
     rig.sql(include_str!("../formats/backfill-and-coverage-1.sql"));
     let period = rig.sql("SELECT setup, since FROM walpost.coverage");
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["3", "4"]);
     assert_eq!(rig.sql("SELECT setup, since FROM walpost.coverage"), period);
     rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["4 rows to remove"]);
@@ -254,5 +254,5 @@ fn warns_if_it_resumes_without_its_condition() {
     rig.sql(&format!(
         "INSERT INTO walpost.backfill VALUES ('{relay}', 'public', 'events', 1, '{{id}}', true, '{{1}}', 1)"
     ));
-    assert!(catch_up(&rig).log.says("[backfill_where_removed] … DELETE FROM walpost.backfill"));
+    assert!(rig.catch_up().log.says("[backfill_where_removed] … DELETE FROM walpost.backfill"));
 }

@@ -4,7 +4,7 @@ use walpost_testkit::relay::{Config, Relay, Says};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::prune::{archive_directory, archived};
-use super::{catch_up, events_rig, insert, keys, prune_published, stop};
+use super::{events_rig, insert, keys, prune_published, stop};
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
 
 /// Makes the rig's configuration that of another relay on the same tables.
@@ -29,7 +29,7 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
     insert(&rig, "waiting", 1, "0");
     use_relay(&mut rig, "");
     rig.configure(|config| config.outbox("public.events", &[("route.topic.replacement", &topic)]));
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(0, &["removed 1 row", "1 row: waiting in the DLQ", "1 row: the relay … _b"]);
     assert_eq!(keys(&rig), "dead_letter waiting");
 }
@@ -48,7 +48,7 @@ fn rolls_back_a_deletion_that_reaches_other_outbox_rows() {
         rig.sql(&format!("ALTER TABLE events ADD cause bigint; {hazard}"));
         rig.init();
         insert(&rig, "published", 1, "0");
-        catch_up(&rig);
+        rig.catch_up();
         rig.sql("INSERT INTO events (aggregateid, cause) VALUES ('unconfirmed', 1)");
         prune_published(&rig).assert_said(4, &["[prune_cascade] … rolled back"]);
         assert_eq!(rig.value("SELECT count(*) || ' ' || count(cause) FROM events"), "2 1", "{hazard}");
@@ -59,7 +59,7 @@ fn rolls_back_a_deletion_that_reaches_other_outbox_rows() {
 fn preview_decodes_no_large_backlog() {
     let (rig, _) = events_rig("beside_backlog");
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql(
         "INSERT INTO events (aggregateid, payload) SELECT 'backlog', repeat('x', 1000) FROM generate_series(1, 12000)",
     );
@@ -75,7 +75,7 @@ fn with_an_expired_partition(label: &str) -> Rig {
     rig.call(&["init", "--with-outbox", "--partitioned"]).assert_success();
     rig.sql("CREATE TABLE old PARTITION OF events FOR VALUES FROM ('2020-01-01Z') TO ('2020-01-02Z')");
     rig.sql(&insert_expired("published"));
-    catch_up(&rig);
+    rig.catch_up();
     rig
 }
 
@@ -162,7 +162,7 @@ fn with_a_slow_deletion(label: &str) -> Rig {
     );
     rig.init();
     insert(&rig, "published", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig
 }
 
@@ -191,7 +191,7 @@ fn a_renamed_table_keeps_the_rows_of_its_dead_letters_and_gets_a_warning() {
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
     rig.init();
     rig.sql("INSERT INTO events VALUES (-1, 'dead_letter', '', '1')");
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("ALTER TABLE events RENAME TO renamed");
     let name = rig.database.name().to_owned();
     let config = Config::new(&rig.database.url(), &name).kafka(shared_kafka().bootstrap());
@@ -209,11 +209,11 @@ fn refuses_to_prune_while_a_backfill_is_unfinished() {
     let (mut rig, _) = events_rig("beside_backfill");
     rig.init();
     insert(&rig, "published", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
     rig.init();
     prune_published(&rig).assert_said(4, &["[prune_unproven] … its backfill has not finished"]);
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("INSERT INTO walpost.backfill VALUES ('other', 'public', 'events', 1, '{id}', false)");
     prune_published(&rig).assert_said(4, &["[prune_unproven] … \"other\" has not finished its backfill"]);
     rig.sql("UPDATE walpost.backfill SET finished_at = now()");
@@ -234,7 +234,7 @@ fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
     use_mode(&mut rig, "wal");
     rig.init();
     rig.sql("SELECT walpost.enqueue('order', key, 'E', '{}') FROM unnest(ARRAY['good', 'not a topic']) AS key");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(4, &["[prune_unproven] … poll mode", "DELETE FROM walpost.destination"]);
     use_mode(&mut rig, "poll");
     rig.sql("UPDATE outbox SET status = 'sent', sent_at = now()");
@@ -247,7 +247,7 @@ fn each_mode_keeps_the_rows_that_a_stopped_relay_in_the_other_mode_needs() {
     prune_published(&rig).assert_said(4, &["[prune_unproven] … cannot use walpost."]);
     rig.sql("DELETE FROM walpost.destination WHERE source = 'table public.outbox'");
     use_mode(&mut rig, "wal");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(0, &["removed 1 row"]);
 }
 

@@ -3,7 +3,7 @@
 use walpost_testkit::relay::{Config, Says};
 use walpost_testkit::servers::shared_kafka;
 
-use super::{catch_up, counts, events_rig, ids, insert, records, stop};
+use super::{counts, events_rig, ids, insert, records, stop};
 use crate::dead_letters::wait_for_open;
 use crate::rig::Rig;
 
@@ -44,7 +44,7 @@ fn no_table_read_publishes_an_erased_event() {
     rig.call(&fill).assert_said(0, &["[erased_events_skipped]", "1 row published"]);
     rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
     rig.init();
-    assert!(catch_up(&rig).log.says("[erased_events_skipped]"));
+    assert!(rig.catch_up().log.says("[erased_events_skipped]"));
     assert_only_the_other_event(&rig);
 }
 
@@ -57,7 +57,7 @@ fn a_stream_that_starts_earlier_skips_an_erased_event() {
     rig.sql("SELECT pg_copy_logical_replication_slot(current_database() || '_copy', current_database())");
     rig.sql("SELECT pg_drop_replication_slot(current_database() || '_copy')");
     rig.call(&["checkpoint", "adopt-slot"]).assert_success();
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(records(&rig).len(), 2, "the other event is published again");
     assert_only_the_other_event(&rig);
 }
@@ -86,7 +86,7 @@ fn an_event_stays_erased_if_its_table_was_renamed_before() {
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
     rig.init();
     rig.sql("INSERT INTO events (aggregateid, headers) VALUES ('person', '1')");
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("UPDATE events SET headers = NULL; ALTER TABLE events RENAME TO renamed");
     let config = Config::new(&rig.database.url(), rig.database.name()).kafka(shared_kafka().bootstrap());
     rig.configure(|_| config.outbox("public.renamed", &[("route.topic.replacement", &topic)]));

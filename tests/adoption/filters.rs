@@ -1,7 +1,7 @@
 //! An outbox's filters, and what they mean for pruning.
 
 use super::beside::use_relay;
-use super::{call, catch_up, counts, events_rig, ids, keys, metric, prune_published, records, stop};
+use super::{call, counts, events_rig, ids, keys, metric, prune_published, records, stop};
 use crate::rig::{LIMIT, Rig, eventually};
 
 const ROWS: &str = "INSERT INTO events (aggregateid, aggregatetype, type) VALUES \
@@ -53,10 +53,10 @@ fn two_relays_each_publish_and_prune_their_own_rows() {
 fn filtered_rows_do_not_become_published_when_the_filter_is_removed() {
     let mut rig = filtered_rig("filters_removed");
     rig.sql(ROWS);
-    catch_up(&rig);
+    rig.catch_up();
     rig.add_table("public.events", "all", &[]);
     prune_published(&rig).assert_said(4, &["[prune_unproven]"]);
-    catch_up(&rig).assert_said(0, &["[rows_unproven]"]);
+    rig.catch_up().assert_said(0, &["[rows_unproven]"]);
     prune_published(&rig).assert_said(0, &["removed 0 rows"]);
     call(&rig, "replay --since 1h").assert_said(0, &["skipping 5 rows: not proven"]);
 }
@@ -66,11 +66,11 @@ fn update_of_a_filtered_table_gives_a_warning_before_a_prune_or_replay() {
     const WARNING: &str = "filtered_table_updated";
     let mut rig = filtered_rig("filters_updated");
     rig.sql(ROWS);
-    catch_up(&rig);
+    rig.catch_up();
     assert!(!call(&rig, "check").output.contains(WARNING));
     rig.sql("UPDATE events SET aggregatetype = 'order' WHERE aggregateid = 'invoice'");
     eventually("the statistics", || rig.value("SELECT pg_stat_get_tuples_updated('events'::regclass)") == "1");
-    catch_up(&rig);
+    rig.catch_up();
     for command in ["check", "prune --older-than published", "replay --since 1h"] {
         call(&rig, command).assert_said(0, &[WARNING]);
     }
@@ -85,7 +85,7 @@ fn row_without_the_filtered_column_becomes_a_dead_letter() {
     rig.sql("ALTER TABLE events RENAME type TO kind");
     rig.sql("INSERT INTO events (aggregateid, aggregatetype, kind) VALUES ('a', 'order', 'Viewed')");
     rig.sql("ALTER TABLE events RENAME kind TO type");
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "dlq replay --all --changed --yes").assert_said(0, &["1 dead letter"]);
     let _relay = rig.start_streaming();
     eventually("the refusal", || rig.value("SELECT reason FROM walpost.dead_letter").contains("[row_filtered]"));
@@ -102,6 +102,6 @@ fn filters_logical_messages() {
         "SELECT pg_logical_emit_message(true, 'outbox', \
              json_build_object('id', n, 'aggregateid', 'a', 'type', n, 'payload', n)::text) FROM generate_series(1, 3) n",
     );
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["2"]);
 }

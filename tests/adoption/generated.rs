@@ -7,7 +7,7 @@ use std::process::Command;
 
 use walpost_testkit::consumer::Received;
 
-use super::{catch_up, stop};
+use super::stop;
 use crate::rig::{LIMIT, Rig, WALPOST};
 
 /// The output of `walpost config new`.
@@ -71,7 +71,7 @@ impl Generated {
 /// Returns the records that a relay in WAL mode publishes.
 #[track_caller]
 fn streamed(rig: &Rig) -> Vec<Received> {
-    catch_up(rig).records().unwrap()
+    rig.catch_up().records().unwrap()
 }
 
 /// Returns the records that a poller publishes, once there are this many.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{call, catch_up, events_rig, insert, keys, metric, stop};
+use super::{call, events_rig, insert, keys, metric, stop};
 use crate::rig::{LIMIT, eventually};
 
 #[test]
@@ -12,7 +12,7 @@ fn records_each_operation_without_keys_or_payloads() {
     rig.init();
     insert(&rig, "secret-1", 2, "0");
     rig.sql("INSERT INTO events VALUES (-1, 'secret-1', 'secret', '1'), (-2, 'secret-2', 'secret', '1')");
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "dlq drop --all").assert_success();
     call(&rig, "dlq replay --key secret-1 --yes").assert_success();
     let relay = rig.start_streaming();
@@ -22,7 +22,7 @@ fn records_each_operation_without_keys_or_payloads() {
     stop(relay);
     rig.drop_slot();
     call(&rig, "repair --fill --by created_at --since 1h --yes --note gap").assert_success();
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "prune --older-than published --yes").assert_success();
     let entries: Vec<Value> = call(&rig, "history --json").output.lines().map(|line| line.parse().unwrap()).collect();
     let summary = |entry: &Value| format!("{} {}", entry["operation"].as_str().unwrap(), entry["events"]);
@@ -39,7 +39,7 @@ fn works_without_the_table_and_sums_up_retention() {
     rig.init();
     rig.sql("DROP TABLE walpost.history");
     insert(&rig, "a", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "replay --since 1h --yes").assert_said(0, &["[history_not_recorded]", "resent 1 event"]);
     call(&rig, "prune --older-than published --yes").assert_said(0, &["[history_not_recorded]", "removed 1 row"]);
     call(&rig, "history").assert_said(4, &["walpost init"]);
@@ -81,7 +81,7 @@ fn relay_reports_its_reconciliation_and_its_oldest_dead_letter() {
     insert(&rig, "missing", 2, "0");
     rig.init();
     rig.sql("INSERT INTO events VALUES (-1, 'bad', '', '1')");
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("UPDATE walpost.dead_letter SET first_at = now() - interval '1 day'");
     rig.configure(|config| config.set("reconcile", "interval_ms", "1000"));
     let relay = rig.start_streaming();

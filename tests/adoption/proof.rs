@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use walpost_testkit::relay::{Config, Says, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use super::{catch_up, events_rig, insert, keys, prune_published, stop};
+use super::{events_rig, insert, keys, prune_published, stop};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::wait_for_value;
 
@@ -31,7 +31,7 @@ fn keeps_an_updated_old_row_whatever_its_time() {
         rig.sql("SET track_counts = off; UPDATE events SET payload = 'x'");
         add(&rig, "events", "published");
         rig.sql("VACUUM FULL events");
-        catch_up(&rig);
+        rig.catch_up();
         prune_published(&rig).assert_said(0, &["removed 1 row", "1 row: not proven"]);
         assert_eq!(keys(&rig), "before_slot", "{time}");
     }
@@ -44,7 +44,7 @@ fn uses_the_time_where_there_are_too_many_old_rows_to_list() {
     rig.init();
     rig.sql("SET track_counts = off; UPDATE events SET payload = 'x' WHERE id > 200000");
     insert(&rig, "published", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(0, &["removed 1 row", "200001 rows: not proven"]);
 }
 
@@ -58,14 +58,14 @@ fn keeps_rows_that_were_written_outside_a_published_schema() {
          CREATE PUBLICATION {publication} FOR TABLES IN SCHEMA public WITH (publish = 'insert')"
     ));
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("ALTER TABLE events SET SCHEMA other");
     add(&rig, "other.events", "outside");
     rig.sql("ALTER TABLE other.events SET SCHEMA public");
     prune_published(&rig).assert_said(4, &["[prune_unproven]", "schema"]);
-    assert!(catch_up(&rig).log.says("[rows_unproven] … 1"));
+    assert!(rig.catch_up().log.says("[rows_unproven] … 1"));
     add(&rig, "events", "published");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_success();
     assert_eq!(keys(&rig), "outside");
 }
@@ -77,7 +77,7 @@ fn partitioned(label: &str) -> Rig {
         "CREATE TABLE events ({COLUMNS}) PARTITION BY LIST (aggregateid); CREATE TABLE rest PARTITION OF events DEFAULT"
     ));
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     rig
 }
 
@@ -94,9 +94,9 @@ fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
         add(&rig, "rest", "bypassed");
         rig.sql(come_back);
         prune_published(&rig).assert_said(0, &["removed 0 rows"]);
-        assert!(catch_up(&rig).log.says("[rows_unproven] … public.rest"));
+        assert!(rig.catch_up().log.says("[rows_unproven] … public.rest"));
         add(&rig, "events", "published");
-        catch_up(&rig);
+        rig.catch_up();
         prune_published(&rig).assert_success();
         assert_eq!(keys(&rig), "bypassed", "{leave}");
     }
@@ -106,8 +106,8 @@ fn keeps_rows_that_a_partition_got_while_it_was_detached_or_unlogged() {
 fn reports_a_partition_that_was_detached_while_the_relay_was_stopped() {
     let rig = partitioned("proof_detached");
     rig.sql("ALTER TABLE events DETACH PARTITION rest");
-    assert!(catch_up(&rig).log.says("[outbox_partition_detached] … public.rest"));
-    assert!(!catch_up(&rig).log.says("[outbox_partition_detached]"));
+    assert!(rig.catch_up().log.says("[outbox_partition_detached] … public.rest"));
+    assert!(!rig.catch_up().log.says("[outbox_partition_detached]"));
 }
 
 #[test]
@@ -116,15 +116,15 @@ fn reports_the_rows_of_an_outbox_that_was_missing_from_the_configuration() {
     rig.sql(&format!("CREATE TABLE other ({COLUMNS})"));
     rig.add_table("public.other", "other", &[]);
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     let name = rig.database.name().to_owned();
     let config = Config::new(&rig.database.url(), &name).kafka(shared_kafka().bootstrap());
     let router = [("route.topic.replacement", topic.as_str())];
     rig.configure(|_| config.outbox("public.other", &router));
     add(&rig, "events", "skipped");
-    catch_up(&rig);
+    rig.catch_up();
     rig.configure(|config| config.outbox("public.events", &router));
-    assert!(catch_up(&rig).log.says("[rows_unproven] … public.events"));
+    assert!(rig.catch_up().log.says("[rows_unproven] … public.events"));
     prune_published(&rig).assert_success();
     assert_eq!(keys(&rig), "skipped");
 }
@@ -137,7 +137,7 @@ fn keeps_rows_that_were_loaded_into_a_new_unlogged_partition() {
          INSERT INTO events (aggregateid) VALUES ('loaded');
          ALTER TABLE new SET LOGGED",
     );
-    assert!(catch_up(&rig).log.says("[rows_unproven] … public.new"));
+    assert!(rig.catch_up().log.says("[rows_unproven] … public.new"));
     prune_published(&rig).assert_said(0, &["removed 0 rows"]);
 }
 
@@ -148,7 +148,7 @@ fn prunes_old_and_new_partitions_after_vacuum_full() {
     add(&rig, "events", "old");
     add(&rig, "events", "new");
     rig.sql("VACUUM FULL events");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(0, &["removed 2 rows"]);
 }
 
@@ -190,7 +190,7 @@ fn partition_attached_while_streaming_is_published_and_loses_no_row_to_pruning()
     add(&rig, "events", "later");
     wait_for_value(&relay, "walpost_events_total", &[("outbox", "public.events")], if is_omitted { 2.0 } else { 3.0 });
     stop(relay);
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig);
     assert_eq!(keys(&rig), "before during");
 }
@@ -223,7 +223,7 @@ fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
         rig.drop_slot();
         insert(&rig, "gap", 1, "0");
         rig.call(repair).assert_success();
-        catch_up(&rig);
+        rig.catch_up();
         prune_published(&rig).assert_success();
         assert_eq!(keys(&rig), kept, "{repair:?}");
     }
@@ -236,7 +236,7 @@ fn refuses_without_the_checkpoint_file() {
     let quoted = toml_string(path.to_str().unwrap());
     rig.configure(|config| config.set("checkpoint", "store", r#""file""#).set("checkpoint", "path", &quoted));
     rig.call(&["init", "--with-coverage"]).assert_success();
-    catch_up(&rig);
+    rig.catch_up();
     insert(&rig, "gap", 1, "0");
     rig.drop_slot();
     rig.sql(&format!("SELECT pg_create_logical_replication_slot('{}', 'pgoutput')", rig.database.name()));
@@ -251,9 +251,9 @@ fn rows_that_went_to_stdout_are_not_proven_for_kafka() {
     rig.configure(|config| config.stdout());
     rig.init();
     insert(&rig, "printed", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig.configure(|config| config.kafka(shared_kafka().bootstrap()));
-    assert!(catch_up(&rig).log.says("[sink_changed]"));
+    assert!(rig.catch_up().log.says("[sink_changed]"));
     prune_published(&rig).assert_said(0, &["removed 0 rows", "1 row: not proven"]);
 }
 
@@ -261,7 +261,7 @@ fn rows_that_went_to_stdout_are_not_proven_for_kafka() {
 fn reads_the_fixtures_of_format_1() {
     let (rig, _) = events_rig("proof_format");
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     insert(&rig, "published", 1, "0");
     insert(&rig, "listed", 1, "0");
     insert(&rig, "erased", 1, "0");
@@ -270,7 +270,7 @@ fn reads_the_fixtures_of_format_1() {
     let fill = ["repair", "--fill", "--since", "1s", "--by", "created_at", "--rows-are-kept", "--yes"];
     rig.sql("UPDATE events SET created_at = '2020-01-01'");
     rig.call(&fill).assert_said(0, &["2 rows published"]);
-    assert!(catch_up(&rig).log.says("[sink_changed] … kafka old:9092"));
+    assert!(rig.catch_up().log.says("[sink_changed] … kafka old:9092"));
     prune_published(&rig).assert_success();
     assert_eq!(keys(&rig), "listed");
 }
@@ -310,7 +310,7 @@ fn keeps_an_old_row_after_the_transaction_counter_has_wrapped_around() {
     rig.init();
     rig.sql("DO $$ BEGIN FOR n IN 1..200 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$");
     add(&rig, "events", "published");
-    catch_up(&rig);
+    rig.catch_up();
     prune_published(&rig).assert_said(0, &["removed 1 row", "1 row: not proven"]);
     assert_eq!(keys(&rig), "before_slot");
 }

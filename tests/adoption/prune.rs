@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest as _, Sha256};
 use walpost_testkit::relay::Ended;
 
-use super::{assert_no_temporary_slot, catch_up, events_rig, insert, keys, records, stop};
+use super::{assert_no_temporary_slot, events_rig, insert, keys, records, stop};
 use crate::rig::{Rig, eventually, while_locked};
 
 fn prune(rig: &Rig, more: &[&str]) -> Ended {
@@ -24,7 +24,7 @@ fn removes_only_expired_rows_that_are_proven_to_be_published() {
     prune(&rig, &[]).assert_said(4, &["[prune_unproven]", "has not read the table yet"]);
     insert(&rig, "young", 1, "1 day");
     rig.sql("INSERT INTO events VALUES (-1, 'parked', '', '1', '2020-01-01'), (-2, 'parked', '', NULL, '2020-01-01')");
-    catch_up(&rig);
+    rig.catch_up();
     insert(&rig, "unconfirmed", 3, "30 days");
     let preview =
         ["10 rows to remove", "3 rows: not confirmed", "2 rows: waiting in the DLQ", "1 row: not proven", "--yes"];
@@ -35,7 +35,7 @@ fn removes_only_expired_rows_that_are_proven_to_be_published() {
     assert_eq!(pruned.log, "", "a pipe gets no progress bar");
     assert_eq!(keys(&rig), "before_slot parked unconfirmed young");
     assert_no_temporary_slot(&rig);
-    catch_up(&rig);
+    rig.catch_up();
     rig.call(&["prune", "--older-than", "published", "--yes"]).assert_success();
     assert_eq!(keys(&rig), "before_slot parked");
 }
@@ -47,10 +47,10 @@ fn keeps_an_old_row_that_an_update_or_a_rewrite_makes_look_new() {
         let (rig, _) = events_rig("prune_rewritten");
         insert(&rig, "before_slot", 1, "30 days");
         rig.init();
-        catch_up(&rig);
+        rig.catch_up();
         rig.sql(change);
         insert(&rig, "published", 1, "0");
-        catch_up(&rig);
+        rig.catch_up();
         rig.call(&["prune", "--older-than", "published", "--yes"]).assert_success();
         assert_eq!(keys(&rig), "before_slot", "{change}");
     }
@@ -64,7 +64,7 @@ fn keeps_the_row_of_a_transaction_that_started_early_and_committed_late() {
                  DO $$ BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN END $$; COMMIT";
     while_locked(&rig.database, early, || {
         insert(&rig, "published", 1, "30 days");
-        catch_up(&rig);
+        rig.catch_up();
         rig.sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
         eventually("the commit", || keys(&rig) == "late published");
     });
@@ -77,15 +77,15 @@ fn keeps_rows_that_were_written_outside_the_publication() {
     let (rig, _) = events_rig("prune_break");
     let publication = rig.database.name();
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql(&format!("ALTER PUBLICATION {publication} DROP TABLE events"));
     insert(&rig, "break", 1, "30 days");
     rig.sql(&format!("ALTER PUBLICATION {publication} ADD TABLE events WHERE (aggregateid <> 'other_shard')"));
     prune(&rig, &[]).assert_said(4, &["[prune_unproven]", "publication"]);
-    catch_up(&rig);
+    rig.catch_up();
     insert(&rig, "other_shard", 1, "30 days");
     insert(&rig, "published", 1, "30 days");
-    catch_up(&rig);
+    rig.catch_up();
     prune(&rig, &[]).assert_said(0, &["1 row: excluded by the publication's row filter"]);
     assert_eq!(keys(&rig), "break other_shard");
 }
@@ -96,21 +96,21 @@ fn keeps_the_rows_of_attached_and_unlogged_partitions() {
     rig.add_table("public.events", "events", &[]);
     rig.sql("CREATE TABLE events (id int, aggregateid text, payload text) PARTITION BY LIST (aggregateid)");
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql(
         "BEGIN; CREATE TABLE a PARTITION OF events FOR VALUES IN ('created'); CREATE TABLE b (LIKE events); \
          SAVEPOINT s; INSERT INTO b VALUES (1, 'attached'); RELEASE s; \
          ALTER TABLE events ATTACH PARTITION b FOR VALUES IN ('attached'); COMMIT; \
          INSERT INTO events VALUES (2, 'created'); UPDATE b SET payload = 'x'",
     );
-    catch_up(&rig);
+    rig.catch_up();
     let prune = || rig.call(&["prune", "--older-than", "published", "--yes"]);
     prune().assert_said(0, &["removed 1 row"]);
     rig.sql("CREATE UNLOGGED TABLE c PARTITION OF events DEFAULT; INSERT INTO events VALUES (3, 'unlogged')");
     prune().assert_said(4, &["[outbox_partition_unlogged]"]);
     rig.call(&["run"]).assert_said(4, &["[outbox_partition_unlogged]"]);
     rig.sql("ALTER TABLE c SET LOGGED");
-    catch_up(&rig);
+    rig.catch_up();
     prune().assert_success();
     assert_eq!(keys(&rig), "attached unlogged");
 }
@@ -121,7 +121,7 @@ fn refuses_if_a_changed_setting_hides_dead_letters() {
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
     rig.init();
     rig.sql("INSERT INTO events VALUES (1, 'bad', '', '1', '2020-01-01')");
-    catch_up(&rig);
+    rig.catch_up();
     let router = [("route.topic.replacement", topic.as_str()), ("table.field.event.id", "aggregateid")];
     rig.configure(|config| config.outbox("public.events", &router));
     prune(&rig, &[]).assert_said(4, &["[prune_unproven]"]);
@@ -141,14 +141,14 @@ fn keeps_rows_that_a_moved_slot_has_skipped() {
     {
         let (rig, _) = events_rig("prune_skipped");
         rig.init();
-        catch_up(&rig);
+        rig.catch_up();
         insert(&rig, "skipped", 1, "30 days");
         rig.sql(&format!("SELECT pg_replication_slot_advance('{}', pg_current_wal_flush_lsn())", rig.database.name()));
         prune(&rig, &[]).assert_said(24, &["[slot_ahead]"]);
         rig.call(repair).assert_success();
-        catch_up(&rig);
+        rig.catch_up();
         insert(&rig, "published", 1, "30 days");
-        catch_up(&rig);
+        rig.catch_up();
         prune(&rig, &[]).assert_success();
         assert_eq!(keys(&rig), "skipped", "{repair:?}");
     }
@@ -160,7 +160,7 @@ fn removes_backfilled_rows() {
     insert(&rig, "old", 3, "30 days");
     rig.configure(|config| config.outbox_key("backfill", r#"{ order_by = "id" }"#));
     rig.init();
-    catch_up(&rig);
+    rig.catch_up();
     prune(&rig, &[]).assert_said(0, &["removed 3 rows"]);
 }
 
@@ -192,7 +192,7 @@ fn archive_has_every_removed_row_after_kill_9() {
     rig.init();
     insert(&rig, "a", 5000, "30 days");
     rig.sql("INSERT INTO events VALUES (5001, 'a', E'two\\nlines', E'{\\n\"a\": 1}', '2020-01-01')");
-    catch_up(&rig);
+    rig.catch_up();
     prune(&rig, &["--archive", "no such directory"]).assert_said(2, &["[archive_failed]"]);
     let directory = archive_directory(&rig);
     let arguments = ["prune", "--older-than", "7d", "--yes", "--archive", directory.to_str().unwrap()];

@@ -7,7 +7,7 @@ use walpost_testkit::producer::produce;
 use walpost_testkit::relay::Ended;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{assert_no_temporary_slot, catch_up, counts, events_rig, ids, insert, records, stop};
+use super::{assert_no_temporary_slot, counts, events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, Rig};
 
 fn reconcile(rig: &Rig, more: &[&str]) -> Ended {
@@ -23,7 +23,7 @@ fn reports_each_kind_of_difference() {
     insert(&rig, "a", 5, "0");
     insert(&rig, "older", 1, "2 days");
     rig.sql("INSERT INTO events VALUES (-1, 'bad', '', '1'), (-2, 'bad', '', NULL)");
-    catch_up(&rig);
+    rig.catch_up();
     let published = records(&rig);
     let foreign = Received { headers: Vec::new(), ..published[0].clone() };
     produce(shared_kafka().bootstrap(), &[published[0].clone(), foreign]).unwrap();
@@ -47,7 +47,7 @@ fn previews_and_publishes_the_missing_events() {
     insert(&rig, "missing", 2, "0");
     rig.init();
     insert(&rig, "published", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     let relay = rig.start_streaming();
     reconcile(&rig, &["--publish-missing"]).assert_said(5, &["out of order", "to publish 2 events, add --yes"]);
     assert_eq!(ids(&records(&rig)), ["4"]);
@@ -81,7 +81,7 @@ fn publishes_nothing_that_kafka_may_have_removed() {
     insert(&rig, "key", 1, "0");
     rig.init();
     insert(&rig, "key", 1, "0");
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1 unverifiable=1");
     reconcile(&rig, &["--publish-missing", "--yes"]).assert_said(5, &["[reconcile_unverifiable] … compacted"]);
     assert_eq!(ids(&records(&rig)), ["2"]);
@@ -103,7 +103,7 @@ fn reads_a_local_time_column_in_its_zone() {
     rig.configure(|config| config.outbox_key("time_zone", r#""America/Denver""#));
     rig.init();
     rig.sql("INSERT INTO events (aggregateid) VALUES ('key')");
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1");
     rig.call(&["prune", "--older-than", "1h"]).assert_said(0, &["0 rows to remove"]);
     rig.sql(&format!("ALTER DATABASE {} SET TimeZone = 'America/Denver'", rig.database.name()));
@@ -121,7 +121,7 @@ fn a_deleted_record_is_unverifiable_and_a_later_row_is_missing() {
     rig.init();
     rig.sql("INSERT INTO events VALUES (1, 'key', '', now() - interval '50 min')");
     rig.sql("INSERT INTO events VALUES (2, 'key', '', now() - interval '40 min')");
-    catch_up(&rig);
+    rig.catch_up();
     let first = &records(&rig)[0];
     shared_kafka().delete_records(&topic, first.partition, 1).unwrap();
     assert_eq!(counts(&reconcile(&rig, &["--json"])), "matching=1 missing=1 unverifiable=1");

@@ -6,7 +6,7 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, Scratch, shared_kafka};
 
-use super::{call, catch_up, counts, events_rig, ids, insert, records, stop};
+use super::{call, counts, events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// Returns the replayed records without their header, in the order of their partitions.
@@ -32,7 +32,7 @@ fn resends_only_published_rows() {
     insert(&rig, "a", 1, "2 hours");
     insert(&rig, "a", 3, "0");
     rig.sql("INSERT INTO events VALUES (-1, 'open', '', '1'), (-2, 'dropped', '', '1'), (-3, 'erased', '', '1')");
-    catch_up(&rig);
+    rig.catch_up();
     rig.sql("UPDATE events SET headers = NULL WHERE id < 0");
     let relay = rig.start_streaming();
     call(&rig, "dlq drop --key dropped --yes").assert_success();
@@ -46,7 +46,7 @@ fn resends_only_published_rows() {
     assert_eq!(ids(&replayed(&rig)), ["3", "4", "5"]);
     let reconciled = counts(&call(&rig, "reconcile --since 1h --json"));
     assert_eq!(reconciled, "dead_lettered=2 erased=1 in_flight=1 matching=3 missing=1");
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "replay --since 9d --until 1h --key a").assert_said(0, &["1 event to resend", "[replay_drops_unknown]"]);
     call(&rig, "replay --since 1h --include-unproven").assert_said(0, &["5 events to resend"]);
     assert_eq!(ids(&call(&rig, "tail --last 9 --no-follow --key erased --key open").records().unwrap()), ["-1"]);
@@ -57,7 +57,7 @@ fn refuses_before_it_sends_anything() {
     let (mut rig, topic) = events_rig("replay_refusals");
     rig.init();
     rig.sql(r#"INSERT INTO events VALUES (1, 'a', '{"email": "secret"}'), (2, 'a', 'no JSON')"#);
-    catch_up(&rig);
+    rig.catch_up();
     rig.kafka.configure_topic(&topic, &[("cleanup.policy", "compact,delete")]).unwrap();
     for (options, exit, message) in [
         ("--since 1h", 6, "[replay_compacted]"),
@@ -97,7 +97,7 @@ fn archive_gives_the_original_records_in_the_named_order() {
         r#"INSERT INTO events VALUES (3, 'a', '{"b": 1.50, "c": "é\n\\"}', true, 1.5, '\x00ff', '{x,"y z"}'),
            (1, 'a', '"text"', false, NULL, '', '{}'), (2, 'a', NULL, NULL, 0, NULL, NULL)"#,
     );
-    catch_up(&rig);
+    rig.catch_up();
     let content = |record: Received| Received { offset: 0, ..record };
     let original: Vec<Received> = records(&rig).into_iter().map(content).collect();
     let directory = Scratch::new("archive").unwrap();
@@ -120,7 +120,7 @@ fn resumes_after_a_kill_unless_the_rows_have_changed() {
     let (mut rig, _) = events_rig("replay_resume");
     rig.init();
     insert(&rig, "a", 3000, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig.configure(|config| config.set("limits", "events_per_second", "20"));
     let replay = rig.walpost.begin(&["replay", "--since", "1h", "--key", "a", "--yes"]).unwrap();
     let stored = "SELECT coalesce(max(events), 0) FROM walpost.history";
@@ -147,7 +147,7 @@ fn resumes_a_replay_of_format_1() {
     rig.sql(&include_str!("../formats/history-1.sql").replace("orders", rig.database.name()));
     rig.init();
     insert(&rig, "a", 3, "0");
-    catch_up(&rig);
+    rig.catch_up();
     call(&rig, "history").assert_said(0, &["replay, 2 events, not finished", "note: wrong totals"]);
     call(&rig, "replay --resume 7 --yes").assert_success();
     assert_eq!(ids(&replayed(&rig)), ["3"]);
@@ -160,7 +160,7 @@ fn stops_at_a_record_that_kafka_rejects() {
     insert(&rig, "a", 5, "0");
     rig.sql("INSERT INTO events (aggregateid, payload) SELECT 'a', string_agg(md5(n::text), '') FROM generate_series(1, 500) n");
     insert(&rig, "a", 5, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig.kafka.configure_topic(&topic, &[("max.message.bytes", "5000")]).unwrap();
     call(&rig, "replay --since 1h --yes").assert_said(7, &["stopped after 5 of 11 events", "[record_too_large]"]);
     rig.kafka.configure_topic(&topic, &[("max.message.bytes", "500000")]).unwrap();
@@ -179,7 +179,7 @@ fn keeps_the_order_through_a_broker_crash() {
     rig.add_table("public.events", "events", &[]);
     rig.init();
     insert(&rig, "a", 10_000, "0");
-    catch_up(&rig);
+    rig.catch_up();
     rig.configure(|config| config.set("limits", "events_per_second", "1000"));
     let replay = rig.walpost.begin(&["replay", "--since", "1h", "--yes"]).unwrap();
     eventually("progress", || rig.value("SELECT count(*) FROM walpost.history WHERE events > 0") == "1");
@@ -201,7 +201,7 @@ fn uses_commit_order_until_rows_are_updated_or_rewritten() {
     for id in 1..=3 {
         rig.sql(&format!("INSERT INTO events VALUES ({id}, 'a', '', now() - interval '{id} min')"));
     }
-    catch_up(&rig);
+    rig.catch_up();
     let times = |records: Vec<Received>| records.iter().map(|record| record.timestamp_ms).collect::<Vec<_>>();
     let original = times(records(&rig));
     call(&rig, "replay --since 1h --yes").assert_said(0, &["ordered by commit time", "from one statement"]);
@@ -223,7 +223,7 @@ fn orders_by_a_header_and_skips_events_without_it() {
         "INSERT INTO events (aggregateid, headers) \
          SELECT 'a', json_build_object('sequence', n) FROM unnest(ARRAY[10, 8, NULL, 9]) AS n",
     );
-    catch_up(&rig);
+    rig.catch_up();
     let replay = call(&rig, "replay --since 1h --order-by header:sequence --yes");
     replay.assert_said(0, &["ordered by the header sequence", "skipping 1 row: no time, or no value"]);
     assert_eq!(ids(&replayed(&rig)), ["2", "4", "1"]);
@@ -240,7 +240,7 @@ fn period_in_the_repeated_hour_misses_no_row() {
         "INSERT INTO events (aggregateid, created_at) \
          SELECT 'a', date '2025-10-26' + unnest('{01:59:59, 02:59:59, 02:00, 03:00}'::time[])",
     );
-    catch_up(&rig);
+    rig.catch_up();
     let across = call(&rig, "replay --since 2025-10-26T00:40:30Z --until 2025-10-26T01:20:30Z --yes");
     across.assert_said(0, &["[replay_repeated_hour]"]);
     assert_eq!(ids(&replayed(&rig)), ["2", "3"]);

@@ -1,6 +1,6 @@
 //! The limits of `[retry]` against a real broker.
 
-use super::{call, catch_up, events_rig, ids, insert, records, stop};
+use super::{call, events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, Rig, eventually};
 
 fn dead_letters(rig: &Rig, cause: &str) -> usize {
@@ -67,6 +67,6 @@ fn rejected_record_is_retried_until_its_limit() {
     rig.configure(|config| config.set("retry", "row_timeout_ms", "300"));
     // The client refuses this one itself.
     rig.sql(&large(50_000));
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(dead_letters(&rig, "row"), 1);
 }

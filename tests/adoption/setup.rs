@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use walpost_testkit::servers::shared_kafka;
 
-use super::{catch_up, events_rig, ids, insert, records};
+use super::{events_rig, ids, insert, records};
 use crate::rig::{Rig, WALPOST};
 
 fn walpost(rig: &Rig, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
@@ -34,14 +34,14 @@ fn three_commands_publish_an_existing_table_as_a_plain_role() {
     rig.call(&["init", "--grant-to", &name]).assert_success();
     rig.walpost.set_variable("WALPOST_SOURCE__URL", &url);
     rig.call(&["check"]).assert_success();
-    catch_up(&rig);
+    rig.catch_up();
     let records = records(&rig);
     assert_eq!(ids(&records), ["2"], "{generated}");
     let record = &records[0];
     assert_eq!((record.key_text(), record.value_text()), ("a".to_owned(), "2".to_owned()));
     assert_eq!((record.header("eventType"), record.header("h")), (Some("Placed"), Some("v")));
     rig.sql(&format!(r#"INSERT INTO "Shop"."OutboxEvent" VALUES (3, 'a', 'Paid', '{topic}', '3')"#));
-    catch_up(&rig);
+    rig.catch_up();
     rig.walpost.set_variable("WALPOST_RETENTION__OLDER_THAN", "7d");
     rig.call(&["check"]).assert_said(0, &["[outbox_delete_denied]"]);
     rig.call(&["prune"]).assert_said(4, &["[outbox_delete_denied]", "GRANT DELETE"]);

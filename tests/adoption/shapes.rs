@@ -5,7 +5,7 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{catch_up, events_rig, ids, insert, records, stop};
+use super::{events_rig, ids, insert, records, stop};
 use crate::rig::{LIMIT, Rig};
 
 #[test]
@@ -17,7 +17,7 @@ fn headers_column_becomes_headers_and_other_values_become_dead_letters() {
         r#"INSERT INTO events (aggregateid, headers)
            VALUES ('a', '{"s": "x\"y", "n": 1.50, "o": {"a": [1]}, "z": null, "id": "forged"}'), ('b', NULL), ('c', '"text"')"#,
     );
-    catch_up(&rig);
+    rig.catch_up();
     let records = records(&rig);
     assert_eq!(ids(&records), ["1", "2"]);
     let values = ["s", "n", "o", "z"].map(|name| records[0].header(name));
@@ -50,8 +50,8 @@ fn messages_are_published_in_order_with_the_rows_of_their_transaction() {
         &[emit(false, "outbox", &event(104)), emit(true, "other", &event(105)), emit(true, "outbox", "{")].concat(),
     );
     rig.sql(&emit(true, "outbox", &event(106)));
-    catch_up(&rig).assert_said(0, &["[message_not_transactional]"]);
-    catch_up(&rig);
+    rig.catch_up().assert_said(0, &["[message_not_transactional]"]);
+    rig.catch_up();
     let records = rig.consumer().read_to_end(LIMIT).unwrap().to_vec();
     assert_eq!(ids(&records), ["101", "1", "102", "106"]);
     assert_eq!((records[0].key_text(), records[0].value_text()), ("a".to_owned(), r#"{"n": 101}"#.to_owned()));
@@ -67,7 +67,7 @@ fn messages_need_no_table() {
     rig.init();
     rig.call(&["check"]).assert_success();
     rig.sql(&emit(true, "outbox", &event(1)));
-    catch_up(&rig);
+    rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["1"]);
 }
 
@@ -156,7 +156,7 @@ fn renamed_topic_is_created_with_the_settings_of_its_group() {
     rig.call(&["check"]).assert_success();
     assert!(!shared_kafka().topics().unwrap().contains(&renamed));
     (0..30).for_each(|key| insert(&rig, &key.to_string(), 1, "0"));
-    catch_up(&rig).assert_said(0, &["[topic_created]"]);
+    rig.catch_up().assert_said(0, &["[topic_created]"]);
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[&renamed]).unwrap();
     assert_eq!(consumer.read_count(30, LIMIT).unwrap().iter().map(|record| record.partition).max(), Some(6));
 }

@@ -1,6 +1,6 @@
 //! `walpost tail` in WAL mode.
 
-use super::{assert_no_temporary_slot, call, catch_up, events_rig, ids, insert};
+use super::{assert_no_temporary_slot, call, events_rig, ids, insert};
 use crate::rig::{LIMIT, eventually};
 
 #[test]
@@ -18,7 +18,7 @@ fn prints_what_the_relay_publishes_and_consumes_nothing() {
     );
     tail.wait_for_output(250, LIMIT).unwrap();
     let tailed = tail.kill9().unwrap();
-    assert_eq!(tailed.output, catch_up(&rig).output);
+    assert_eq!(tailed.output, rig.catch_up().output);
     assert!(tailed.log.contains("[tail_bad_row]") && !(tailed.log + &tailed.output).contains("secret"));
     assert_no_temporary_slot(&rig);
 }

@@ -51,7 +51,7 @@ fn record(directory: &Path) {
     rig.sql(ROWS);
     let rows = rig.sql("SELECT row_to_json(outbox) FROM outbox ORDER BY id").concat();
     fs::write(directory.join(ROWS_FILE), rows.join("\n") + "\n").unwrap();
-    rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]).assert_success();
+    rig.catch_up();
     let archive = directory.to_str().unwrap();
     rig.call(&["prune", "--older-than", "132h", "--archive", archive, "--yes"]).assert_success();
     let key = write_key(rig.walpost.folder());

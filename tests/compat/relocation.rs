@@ -120,7 +120,7 @@ pub(super) fn ids_of(ended: &Ended) -> Vec<u32> {
 /// Publishes everything that is committed, and returns the IDs.
 #[track_caller]
 pub(super) fn catch_up(rig: &Rig) -> Vec<u32> {
-    ids_of(&rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]))
+    ids_of(&rig.run_until_now())
 }
 
 /// Removes all rows that are proven to be published, and returns the keys of the others.

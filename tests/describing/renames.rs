@@ -1,7 +1,7 @@
 //! Schemas are renamed under a relay. PostgreSQL 14 and 15 do not report that in the stream, and later versions do.
 
 use walpost_testkit::consumer::Received;
-use walpost_testkit::relay::{Ended, Relay, Says};
+use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{Postgres, shared_kafka, wait_until};
 
 use crate::rig::{LIMIT, Rig, eventually};
@@ -76,13 +76,6 @@ fn assert_published(relay: &Relay, expected: &[&str]) {
     assert_eq!(routes(&relay.wait_for_output(expected.len(), LIMIT).unwrap()), expected);
 }
 
-#[track_caller]
-fn catch_up(rig: &Rig) -> Ended {
-    let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
-    ended.assert_success();
-    ended
-}
-
 fn reports_renames(rig: &Rig) -> bool {
     rig.value("SELECT current_setting('server_version_num')::int >= 160000") == "t"
 }
@@ -111,7 +104,7 @@ fn rows_survive_renames_and_drops_while_the_relay_is_stopped() {
     run(&rig, &[insert("tenant_gone", "6"), "DROP SCHEMA tenant_gone CASCADE".to_owned()]);
     run(&rig, &[insert("passing", "seed"), rename("passing", "tenant_d"), rename("tenant_d", "passed")]);
     run(&rig, &[insert("back", "seed"), rename("back", "tenant_e"), rename("tenant_e", "back")]);
-    let ended = catch_up(&rig);
+    let ended = rig.catch_up();
     let first = if reports_renames(&rig) { "1@tenant_a" } else { "1@tenant_b" };
     let expected = [first, "2@tenant_b", "3@tenant_c", "4@tenant_c", "5@tenant_left", "6@tenant_gone"];
     assert_eq!(routes(&ended.records().unwrap()), expected);
@@ -177,7 +170,7 @@ fn renamed_tenant_is_published_exactly_once() {
     rig.sql(&format!("BEGIN; {} COMMIT", rows.concat()));
     consumer.read_count(3, LIMIT).unwrap();
     relay.stop(LIMIT).unwrap().assert_success();
-    catch_up(&rig);
+    rig.catch_up();
     let mut published = routes(consumer.read_to_end(LIMIT).unwrap());
     published.sort();
     assert_eq!(published, ["1@tenant_a", "2@tenant_a", "3@tenant_b"]);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use walpost_testkit::relay::{Ended, Says};
+use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, KafkaEndpoint, Operation, Resource, shared_kafka, shared_postgres};
 
 use crate::rig::{LIMIT, Rig, eventually, sleep_for};
@@ -32,13 +32,6 @@ fn insert(rig: &Rig, topic: &str, age: &str, sizes: &[u32]) {
     ));
 }
 
-#[track_caller]
-fn catch_up(rig: &Rig) -> Ended {
-    let ended = rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]);
-    ended.assert_success();
-    ended
-}
-
 #[test]
 fn short_run_warns_once_about_each_topic_that_will_delete_its_records() {
     let rig = dated_rig(shared_kafka(), "expiring");
@@ -55,7 +48,7 @@ fn short_run_warns_once_about_each_topic_that_will_delete_its_records() {
         shared_kafka().create_topic_with(&rig.topic(topic), 1, &[setting]).unwrap();
         insert(&rig, topic, age, &[32; 20]);
     }
-    let log = catch_up(&rig).log;
+    let log = rig.catch_up().log;
     for (topic, _, _, is_expiring) in topics {
         let warning = format!("[records_expiring] … retention.ms = 604800000 … {} … LogAppendTime", rig.topic(topic));
         assert_eq!(log.count_lines(&warning), usize::from(is_expiring), "{topic}: {log}");
@@ -71,7 +64,7 @@ fn exactly_once_backfill_warns_about_expired_records() {
     shared_kafka().create_topic_with(&rig.topic("old"), 1, &[WEEK]).unwrap();
     insert(&rig, "old", "30 days", &[32; 20]);
     rig.init();
-    catch_up(&rig).assert_said(0, &[&format!("[records_expiring] … {}", rig.topic("old"))]);
+    rig.catch_up().assert_said(0, &[&format!("[records_expiring] … {}", rig.topic("old"))]);
 }
 
 #[test]
@@ -86,7 +79,7 @@ fn old_records_cause_a_warning_if_the_retention_is_unreadable() {
     user.allow(true, Resource::Topics(&rig.topic("")), &[Operation::Write, Operation::Describe]).unwrap();
     log_in(&mut rig, &name, "SCRAM-SHA-512", "pearl");
     insert(&rig, "old", "30 days", &[32]);
-    catch_up(&rig).assert_said(0, &["[topic_retention_unknown] … DescribeConfigs"]);
+    rig.catch_up().assert_said(0, &["[topic_retention_unknown] … DescribeConfigs"]);
 }
 
 #[test]

@@ -137,12 +137,15 @@ fn read_in_order(rig: &Rig, rows: i64, limit: Duration, relay: Relay, bound: u64
     let mut consumer = rig.consumer();
     let mut sequences = Sequences::default();
     let mut take = |consumer: &mut Consumer| {
-        consumer
-            .take()
-            .iter()
-            .try_for_each(|record| sequences.observe(record))
-            .unwrap_or_else(|error| panic!("{error}"));
-        sequences.count
+        loop {
+            let records = consumer.take();
+            if records.is_empty() {
+                return sequences.count;
+            }
+            for record in &records {
+                sequences.observe(record).unwrap_or_else(|error| panic!("{error}"));
+            }
+        }
     };
     wait_until("all rows of the transaction", limit, || take(&mut consumer) >= rows).unwrap();
     assert_peak_within(&relay, bound);

@@ -29,7 +29,7 @@ fn start(rig: &Rig, line: &str) -> Relay {
     rig.walpost.begin(&line.split(' ').collect::<Vec<_>>()).unwrap()
 }
 
-fn catch_up(rig: &Rig) -> Relay {
+fn start_until_now(rig: &Rig) -> Relay {
     start(rig, &format!("run --until {}", rig.value("SELECT pg_current_wal_flush_lsn()")))
 }
 
@@ -40,7 +40,7 @@ fn fill_stays_within_the_bound() {
     for command in ["repair --fill --since 1h --yes", "repair --fill --since 1h --by created_at --yes"] {
         let rig = rig_with_table(postgres.endpoint(), "memory_fill");
         rig.init();
-        catch_up(&rig).wait(LIMIT).unwrap().assert_success();
+        start_until_now(&rig).wait(LIMIT).unwrap().assert_success();
         rig.drop_slot();
         insert_rows(&rig);
         finish_within(start(&rig, command), base_bytes())
@@ -56,7 +56,7 @@ fn backfill_stays_within_the_bound() {
     rig.init();
     insert_rows(&rig);
     let bound = base_bytes() + ROWS * stated("It needs {} bytes for each row that was inserted");
-    finish_within(catch_up(&rig), bound).assert_success();
+    finish_within(start_until_now(&rig), bound).assert_success();
     assert_eq!(rig.consumer().read_to_end(LIMIT).unwrap().len() as u64, ROWS);
 }
 
@@ -68,7 +68,7 @@ fn shadow_reconcile_and_replay_stay_within_their_bounds() {
     let shadow = start(&rig, &format!("shadow --events {ROWS} --duration 2m --wait 2m"));
     shadow.wait_for_log("watching the outbox", LIMIT).unwrap();
     insert_rows(&rig);
-    let relay = catch_up(&rig);
+    let relay = start_until_now(&rig);
     let bound = base_bytes() + ROWS * stated("It needs about {} bytes for each event");
     finish_within(shadow, bound).assert_said(0, &["the same records"]);
     relay.wait(LIMIT).unwrap().assert_success();

@@ -29,7 +29,7 @@ fn publish_one_row_and_lose_the_slot(rig: &Rig, table: &str) {
 }
 
 fn run_until_now(rig: &Rig) -> Vec<String> {
-    payloads(&rig.call(&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")]))
+    payloads(&rig.run_until_now())
 }
 
 fn fill(rig: &Rig, options: &[&str]) -> Ended {
