@@ -141,6 +141,7 @@ fn operations_with_an_erasure_and_renamed_tenants() {
 }
 
 #[test]
+#[ignore = "slow: extends operations_with_an_erasure_and_renamed_tenants"]
 fn operations_in_poll_mode_with_a_failover_and_a_changed_sink() {
     assert_round_passes(18);
 }

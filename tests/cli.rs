@@ -227,6 +227,7 @@ fn every_command_reports_unreachable_postgres_the_same_way() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn unreachable_brokers_are_named_and_exit_with_12() {
     let directory = TempDir::new();
     let kafka = "[sink]\ntype = \"kafka\"\n[sink.kafka]\n\"bootstrap.servers\" = \"127.0.0.1:1\"\n[checkpoint]\nstore = \"kafka\"\n";

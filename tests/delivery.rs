@@ -69,6 +69,7 @@ fn added_partitions_are_used_without_a_restart() {
 }
 
 #[test]
+#[ignore = "slow: starts a relay for each codec"]
 fn events_arrive_by_every_codec() {
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
         let mut rig = Rig::ready(&format!("codec_{codec}"), &["public.outbox"]);

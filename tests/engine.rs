@@ -16,6 +16,7 @@ use crate::rig::{LIMIT, Rig};
 use crate::security::{guarded_postgres, set_source_url};
 
 #[test]
+#[ignore = "slow: restarts the relay or a server many times"]
 fn engines_resume_from_each_other_over_tls_and_reconnect() {
     let mut rig = Rig::ready_on(guarded_postgres().endpoint(), shared_kafka(), "engines", &["public.outbox"]);
     let rounds = [("native", "require"), ("library", "require"), ("library", "disable"), ("native", "require")];

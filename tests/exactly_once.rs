@@ -458,6 +458,7 @@ fn dead_letters_and_replays_are_exactly_once_across_kills() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn unreadable_dlq_topic_is_reported_while_events_flow() {
     let mut rig = small_topics_rig("onceunread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));

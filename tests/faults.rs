@@ -187,6 +187,7 @@ fn connection_cut_within_a_row_delivers_the_row_once() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn silent_connection_is_abandoned_and_replaced() {
     for is_half_open in [false, true] {
         let (proxy, rig) = behind_a_proxy("silent");

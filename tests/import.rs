@@ -413,6 +413,7 @@ fn partial_position_survives_a_second_import_a_kill_and_a_copy() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn refuses_an_offset_while_an_open_transaction_may_hide_a_newer_one() {
     let handover = Handover::new("handed_hidden");
     let rig = &handover.rig;

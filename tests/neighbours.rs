@@ -9,6 +9,7 @@ use crate::exactly_once::{assert_exactly_once, rig};
 use crate::rig::{LIMIT, eventually};
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn checkpoint_hidden_by_an_open_transaction_is_not_mistaken_for_an_older_one() {
     let rig = rig(shared_kafka(), "hidden");
     let relay = rig.start_streaming();

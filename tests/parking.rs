@@ -214,6 +214,7 @@ fn dropped_entry_is_never_sent_and_parked_entries_follow() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn failed_replay_returns_to_waiting_and_keeps_its_key_parked() {
     let rig = small_topics_rig("returned");
     let relay = rig.start_streaming();

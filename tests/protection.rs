@@ -13,6 +13,7 @@ const BREAKER: &str = "walpost_circuit_breaker_state";
 
 /// A load can only slow the relay down, so the lower bounds on the time hold on any machine.
 #[test]
+#[ignore = "slow: publishes at a limited rate"]
 fn rate_limits_hold_with_and_without_transactions() {
     for (label, key, limit) in [("rate_events", "events_per_second", "100"), ("rate_bytes", "bytes_per_second", "5000")]
     {

@@ -436,6 +436,7 @@ fn events_arrive_by_client_certificate() {
 }
 
 #[test]
+#[ignore = "slow: starts its own broker"]
 fn events_arrive_by_sasl_over_tls() {
     for (label, mechanism) in [("sasl_plain", "PLAIN"), ("scram256", "SCRAM-SHA-256"), ("scram512", "SCRAM-SHA-512")] {
         let rig = by_sasl(label, mechanism, "pearl-of-kafka");

@@ -81,6 +81,7 @@ fn takes_over_with_checkpoint_table() {
 }
 
 #[test]
+#[ignore = "slow: repeats a default test with another store"]
 fn takes_over_with_shared_checkpoint_file() {
     let mut rig = Rig::with_tables("over_file", &["public.outbox"]);
     let path = rig.walpost.folder().join("checkpoint").display().to_string();

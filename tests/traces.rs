@@ -65,6 +65,7 @@ fn context_becomes_headers_and_a_malformed_one_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn silent_receiver_delays_no_event_and_reconcile_ignores_span_ids() {
     let (mut rig, _) = rig("trace_silent");
     // The kernel accepts connections, but nothing reads them.

@@ -601,6 +601,7 @@ fn kills_during_dlq_writes_and_replays_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn row_stays_pending_while_the_dlq_topic_rejects_writes() {
     let kafka = breakable_kafka();
     let mut rig = small_topics_rig(kafka.endpoint(), "topicshut");

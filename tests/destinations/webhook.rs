@@ -239,6 +239,7 @@ impl Drop for Killed {
 }
 
 #[test]
+#[ignore = "slow: installs the reference library"]
 fn reference_library_verifies_signatures_over_mutual_tls_through_a_rotation() {
     let [right, wrong] = ["R", "W"].map(|letter| format!("whsec_{}", letter.repeat(32)));
     let (mut shop, _) = shop_and_receiver("poll");

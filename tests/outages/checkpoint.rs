@@ -56,6 +56,7 @@ fn assert_survives_failed_writes(rig: &mut Rig, relay: &Relay, words: &str, heal
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn full_or_missing_checkpoint_disk_is_reported_while_delivery_continues() {
     let (mut rig, path) = file_store_rig("full");
     let relay = start_ready(&mut rig);

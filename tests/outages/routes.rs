@@ -93,6 +93,7 @@ fn allow_any_age(rig: &Rig) {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn rows_too_old_for_the_topic_hold_delivery_without_dead_lettering() {
     let mut rig = Rig::ready("aged", &["public.outbox"]);
     insert_too_old(&rig, "1");

@@ -151,6 +151,7 @@ fn bad_row_with_a_null_key_parks_nothing() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn missing_topic_holds_delivery_unless_configured_to_dead_letter() {
     for is_hold in [true, false] {
         let mut rig = four_outboxes("closed");

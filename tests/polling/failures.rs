@@ -75,6 +75,7 @@ fn other_policies_let_later_rows_overtake_or_stop_the_relay() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn missing_topic_is_retried_until_its_rows_are_dead_and_blocks_no_other_topic() {
     let mut rig = Polling::ready("poll_topic");
     rig.set("poll", "max_attempts", "2");

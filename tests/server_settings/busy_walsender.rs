@@ -9,6 +9,7 @@ use crate::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
 use crate::telemetry::metrics;
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn relay_keeps_a_silent_walsender_that_waits_for_a_lock() {
     // After autovacuum has processed a catalog, a new session opens all catalogs, and would wait for the lock too.
     let postgres = Postgres::builder().setting("autovacuum", "off").start().unwrap();

@@ -55,6 +55,7 @@ fn init_names_the_database_that_has_the_slot() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn waits_for_slot_that_is_being_created() {
     // Use a dedicated server, because creating any slot waits for all open transactions.
     let postgres = Postgres::start().unwrap();

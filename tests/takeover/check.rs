@@ -85,6 +85,7 @@ fn exactly_once_standby_outlasts_a_rejected_kafka_login() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts or retries"]
 fn standby_that_loses_its_postgres_login_reports_that_and_no_lag() {
     let (mut rig, role) = guarded("check_postgres");
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());

@@ -22,8 +22,11 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
         &[
             "crash::",
             "describing::",
+            "engine::",
             "faults::",
+            "import::",
             "kafka_client::",
+            "neighbours::",
             "outages::",
             "postgres_faults::",
             "security::",
@@ -37,7 +40,17 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Commands, &["adoption::", "cli::", "compat::", "polling::", "protection::", "repair::"]),
     (
         Suite::Records,
-        &["cloudevents::", "languages::", "latency::", "limits::", "parity::", "redaction::", "registry::", "traces::"],
+        &[
+            "cloudevents::",
+            "delivery::",
+            "languages::",
+            "latency::",
+            "limits::",
+            "parity::",
+            "redaction::",
+            "registry::",
+            "traces::",
+        ],
     ),
     (Suite::Packages, &["bench::", "config_schema::", "deploy::", "dist::", "packages::", "status_page::"]),
 ];
