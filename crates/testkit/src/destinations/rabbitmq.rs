@@ -228,6 +228,9 @@ impl Server for RabbitMq {
     fn kill(&mut self) -> Result<(), Error> {
         // What the consumers have prefetched goes back to the queues, which must keep it.
         lock(&self.consumers).clear();
+        // RabbitMQ writes a new quorum queue's name to disk only after a delay. If it is killed before that, the queue
+        // comes back without a leader, and never answers again (rabbitmq-server issue 15725).
+        self.control(&["eval", "[rpc:multicall(dets, sync, [Table]) || Table <- dets:all()]."])?;
         let leader = if self.nodes.len() == 1 { 0 } else { retry(|| self.leader())? };
         Ok(self.nodes[leader].kill()?)
     }
