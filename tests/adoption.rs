@@ -3,10 +3,13 @@
 mod archive;
 mod backfill;
 mod beside;
+mod dropped;
 mod erased;
+mod explain;
 mod filters;
 mod generated;
 mod history;
+mod moves;
 mod proof;
 mod prune;
 mod reconcile;
@@ -15,7 +18,11 @@ mod retry_limits;
 mod setup;
 mod shadow;
 mod shapes;
+mod states;
+mod statistics;
+mod switches;
 mod tail;
+mod verification;
 
 use walpost_testkit::consumer::Received;
 use walpost_testkit::exposition::Page;

@@ -48,6 +48,7 @@ const PRODUCT: &[&str] = &[
     "crates/postgres/src",
     "crates/kafka/src",
     "crates/sink/src",
+    "crates/import/src",
     "crates/rabbitmq/src",
     "crates/nats/src",
     "crates/redis/src",

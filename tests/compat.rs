@@ -10,6 +10,7 @@ mod polling;
 mod progress;
 mod published_column;
 mod relocation;
+mod row_facts;
 mod rust_paths;
 mod stored;
 mod support_tables;

@@ -116,6 +116,12 @@ enum Command {
     /// See docs/replay.md.
     #[command(after_long_help = events::REPLAY_EXAMPLES)]
     Replay(events::Replay),
+    /// Show what became of an event, or of the events of a key
+    ///
+    /// Prints each row's state, the reason, its topic and the next command, oldest first. Prints no payload, changes
+    /// nothing, and works without a running relay. See docs/explain.md.
+    #[command(after_long_help = events::EXPLAIN_EXAMPLES)]
+    Explain(events::Explain),
     /// List who replayed, dropped, erased, filled or pruned events
     History(events::History),
     /// Check the JSON Schemas of event contracts
@@ -190,7 +196,7 @@ struct Run {
     /// Exit once all transactions before this LSN are published and checkpointed
     #[arg(long, value_name = "LSN")]
     until: Option<Lsn>,
-    /// Allow a switch from Kafka to the stdout or null sink; events published there never reach Kafka
+    /// Allow a switch to the stdout or null sink, or a change of sink or mode that abandons a slot or dead letters
     #[arg(long)]
     confirm_sink_change: bool,
 }
@@ -367,9 +373,9 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 
 fn perform(command: Command) -> Exit {
     match command {
-        Command::Run(Run { config, until, confirm_sink_change }) => with_log(&config, async |settings| {
+        Command::Run(Run { config, until, confirm_sink_change }) => with_log(&config, async |mut settings| {
             if confirm_sink_change {
-                destination::confirm(&settings).await?;
+                destination::confirm(&mut settings).await?;
             }
             commands::run(settings, until).await
         }),
@@ -392,6 +398,10 @@ fn perform(command: Command) -> Exit {
         Command::Prune(prune) => with_options(prune.into_options(), commands::prune),
         Command::Tail(tail) => with_options(tail.into_options(), commands::tail),
         Command::Replay(replay) => with_options(replay.into_options(), commands::replay),
+        Command::Explain(explain) => {
+            let (config, options) = explain.into_options();
+            inspecting(&config, |settings| commands::explain(settings, options))
+        }
         Command::History(history) => {
             let (config, options) = history.into_options();
             inspecting(&config, |settings| commands::history(settings, options))

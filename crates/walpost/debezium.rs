@@ -1,13 +1,17 @@
-//! Debezium's configuration options, and the importer that converts them.
-//!
-//! One table has an entry for each option. Both `docs/debezium.md` and the importer use that table, so they cannot
-//! disagree. The router's options and their old names are defined in `walpost-core` instead.
+//! Debezium's configuration options, and the importer that converts them. The crate `walpost-import` implements both.
 
 pub(crate) mod import;
-pub mod options;
-pub mod page;
+
+/// Debezium's options, and what walpost does with each.
+pub mod options {
+    pub use walpost_import::options::*;
+
+    #[doc(hidden)]
+    pub use crate::compat::in_debezium_options::*;
+}
 
 pub use options::{Entry, Group, Support};
+pub use walpost_import::page;
 
 #[doc(hidden)]
 pub use crate::compat::in_debezium::*;

@@ -4,16 +4,18 @@ pub(crate) mod backfill;
 pub(crate) mod coverage;
 pub(crate) mod destination;
 pub(crate) mod dlq_listing;
-pub(crate) mod filtered_updates;
+
 pub(crate) mod history;
-pub(crate) mod horizon;
+
 pub(crate) mod long_reads;
 pub(crate) mod orphaned_dlq;
 pub(crate) mod patterns;
 pub(crate) mod polled;
 pub(crate) mod preview;
+pub(crate) mod profile;
 pub(crate) mod prune;
 pub(crate) mod registry_check;
+pub(crate) mod rows;
 pub(crate) mod schema_check;
 pub(crate) mod selection;
 pub(crate) mod setup;
@@ -21,5 +23,6 @@ pub(crate) mod sink_check;
 pub(crate) mod slot_copy;
 pub(crate) mod status_words;
 pub(crate) mod support;
-pub(crate) mod tables;
+pub(crate) mod switch;
+
 pub(crate) mod trial;

@@ -39,15 +39,18 @@ fn resends_only_published_rows() {
     call(&rig, "dlq erase --key erased --yes").assert_success();
     stop(relay);
     insert(&rig, "a", 1, "0");
-    let skipped = ["1 row: not published yet", "1 row: not proven", "2 rows: dead-lettered", "1 row: erased"];
+    let skipped =
+        ["1 row: not confirmed", "1 row: not proven", "1 row: waiting in the DLQ", "1 row: dropped", "1 row: erased"];
     call(&rig, "replay --since 1h").assert_said(0, &skipped);
     assert!(replayed(&rig).is_empty());
-    call(&rig, "replay --since 1h --yes").assert_said(0, &["resent 3 events", "[replay_erasures_unknown]"]);
+    call(&rig, "replay --since 1h --yes").assert_said(0, &["resent 3 events"]);
     assert_eq!(ids(&replayed(&rig)), ["3", "4", "5"]);
     let reconciled = counts(&call(&rig, "reconcile --since 1h --json"));
     assert_eq!(reconciled, "dead_lettered=2 erased=1 in_flight=1 matching=3 missing=1");
     rig.catch_up();
-    call(&rig, "replay --since 9d --until 1h --key a").assert_said(0, &["1 event to resend", "[replay_drops_unknown]"]);
+    rig.sql("UPDATE walpost.origin SET created_at = now() + '7 days', written_by = pg_current_xact_id()::text::int8");
+    call(&rig, "replay --since 9d --until 1h --key a")
+        .assert_said(0, &["1 event to resend", "[replay_drops_unknown]", "[replay_erasures_unknown]"]);
     call(&rig, "replay --since 1h --include-unproven").assert_said(0, &["5 events to resend"]);
     assert_eq!(ids(&call(&rig, "tail --last 9 --no-follow --key erased --key open").records().unwrap()), ["-1"]);
 }
@@ -108,7 +111,7 @@ fn archive_gives_the_original_records_in_the_named_order() {
     call(&rig, &replay).assert_said(0, &["resent 3 events", "[replay_null_payloads]"]);
     let file = directory.path().read_dir().unwrap().next().unwrap().unwrap().path();
     std::fs::copy(file, directory.path().join("public.events-20990101T000000Z-9-0.v1.jsonl.gz")).unwrap();
-    call(&rig, &replay).assert_said(2, &["[archive_mismatch]", "row count 9"]);
+    call(&rig, &replay).assert_said(2, &["[archive_mismatch]", "row count and checksum 9-0"]);
     rig.sql("ALTER TABLE events RENAME payload TO body");
     rig.configure(|config| config.outbox("public.events", &[("table.field.event.payload", "body")]));
     call(&rig, &replay).assert_said(2, &["[archive_mismatch]", "no column \"body\""]);

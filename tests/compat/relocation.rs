@@ -54,6 +54,14 @@ SET system_identifier = (SELECT system_identifier FROM pg_control_system()),
     files = ARRAY[pg_relation_filenode('outbox')];
 UPDATE walpost.erased SET outbox = 'outbox'::regclass";
 
+/// The fixtures of 870d52ee and earlier lack this table.
+const MOVE_ORIGIN: &str = "
+UPDATE walpost.origin
+SET system_identifier = (SELECT system_identifier FROM pg_control_system()),
+    position = pg_current_wal_insert_lsn(),
+    written_by = pg_current_xact_id()::text::int8,
+    settled_xid = (SELECT settled_xid FROM walpost.horizon)";
+
 const MOVE_PUBLICATION: &str = r"
 UPDATE walpost.coverage
 SET setup = regexp_replace(setup, '\d+/\d+/\d+/\d+/', format('%s/%s/%s/%s/', p.oid, p.xmin, r.prrelid::oid, r.oid))
@@ -101,6 +109,9 @@ pub(super) fn restore(dump: &[String]) -> Rig {
     } else {
         rig.sql(MOVE_TRANSACTIONS);
         rig.sql(MOVE_TABLE);
+    }
+    if rig.value("SELECT to_regclass('walpost.origin') IS NOT NULL") == "t" {
+        rig.sql(MOVE_ORIGIN);
     }
     rig.sql(MOVE_PUBLICATION);
     rig.sql(MOVE_CHECKPOINT);

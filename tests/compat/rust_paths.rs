@@ -15,6 +15,7 @@ macro_rules! items {
 /// Methods and associated constants of a type.
 macro_rules! members {
     ($owner:ty: $($name:ident),+) => {
+        #[allow(clippy::disallowed_methods, reason = "a released method stays")]
         const _: fn() = || { $(let _ = <$owner>::$name;)+ };
     };
 }

@@ -330,7 +330,7 @@ fn init_creates_the_dlq_table_when_needed_and_restores_a_missing_index() {
     rig.configure(|config| config.set("dead_letter", "on_bad_row", &toml_string("stop")));
     let dry = rig.call(&["init", "--dry-run"]);
     dry.assert_success();
-    assert!(!dry.output.contains("dead_letter"), "{}", dry.output);
+    assert!(!dry.output.contains("walpost.dead_letter"), "{}", dry.output);
     rig.init();
     rig.call(&["check"]).assert_said(0, &[wording::CHECK_PASSED]);
     rig.configure(|config| config.unset("dead_letter", "on_bad_row"));

@@ -42,7 +42,7 @@ fn to_poll(rig: &mut Polling, relay: Relay) -> Relay {
         config.outbox_key("layout", r#""walpost""#).set("source", "mode", r#""poll""#)
     });
     eventually("the walsender to exit", || rig.walsender().is_none());
-    rig.call(&["check"]).assert_said(0, &["[poll_slot_unused]"]);
+    rig.call(&["check"]).assert_said(5, &["[mode_change_unconfirmed]", "[poll_slot_unused]"]);
     rig.sql(&own(documented_sql("pg_drop_replication_slot")));
     rig.init();
     rig.start_polling()

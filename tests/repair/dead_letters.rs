@@ -50,7 +50,7 @@ fn assert_fill_skips_dead_letters(label: &str, store: &str, keep: &str) {
         [&["repair", "--fill", "--yes"][..], &["repair", "--fill", "--since", "2020-01-01T00:00:00Z", "--yes"]]
     {
         let filled = rig.call(arguments);
-        filled.assert_said(0, &["6 … published … 3"]);
+        filled.assert_said(0, &["6 rows published, 2 skipped"]);
         assert_eq!((published(&rig, "open"), published(&rig, "dropped")), (0, 0));
         assert_eq!(open(&rig, &[]).len(), 2);
     }

@@ -57,7 +57,7 @@ mod tests {
             names
         };
         let destinations = ["aws", "nats", "rabbitmq", "redis", "webhook"];
-        let libraries = ["core", "events", "http", "kafka", "postgres", "shell", "sink"];
+        let libraries = ["core", "events", "http", "import", "kafka", "postgres", "shell", "sink"];
         let mut all: Vec<_> = libraries.iter().chain(&destinations).map(|name| format!("walpost-{name}")).collect();
         all.sort();
         assert_eq!(workspace("walpost"), all);
@@ -65,6 +65,7 @@ mod tests {
         assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
         assert_eq!(workspace("walpost-sink"), ["walpost-core", "walpost-http"]);
+        assert_eq!(workspace("walpost-import"), ["walpost-core", "walpost-http", "walpost-sink"]);
         for name in destinations {
             assert_eq!(workspace(&format!("walpost-{name}")), ["walpost-core", "walpost-http", "walpost-sink"]);
         }

@@ -21,6 +21,11 @@ pub mod matching {
     pub use crate::matching::*;
 }
 
+/// The state and the order of outbox rows.
+pub mod rows {
+    pub use crate::rows::*;
+}
+
 /// Kafka's rule for topic names.
 pub mod topic_name {
     pub use crate::util::topic_name::*;

@@ -33,6 +33,7 @@ pub mod position;
 pub mod protocol;
 pub mod record;
 pub mod router;
+mod rows;
 pub mod table;
 pub mod time;
 pub mod trace;

@@ -44,6 +44,9 @@ pub struct Stored {
     pub started_at: Timestamp,
     /// Whether all rows are published.
     pub is_finished: bool,
+    /// Unstable. Whether a condition has excluded rows.
+    #[doc(hidden)]
+    pub is_partial: bool,
 }
 
 /// The right to write the progress of a backfill, until another process claims it.
@@ -72,6 +75,7 @@ pub async fn load(session: &Session, relay: &str, table: &TableName) -> Result<O
             rows: field::<i64>(row, "rows")?.unsigned_abs(),
             started_at: field::<ServerTime>(row, "started_at")?.0,
             is_finished: field(row, "is_finished")?,
+            is_partial: field(row, "is_partial")?,
         })
     };
     session.query(LOAD, &[&relay, &table.schema, &table.table]).await?.first().map(stored).transpose()

@@ -3,8 +3,7 @@
 use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::{Session, field};
-use crate::horizon::BACKGROUND_WRITE;
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 
 const FORMAT_VERSION: i32 = 1;
 

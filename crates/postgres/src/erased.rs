@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 
 use sha2::{Digest as _, Sha256};
 use walpost_core::dlq::admin::Listed;
-use walpost_core::position::{Identity, SystemIdentifier};
+use walpost_core::position::{Identity, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
+use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::{Session, field, lsn};
-use crate::retention::event_id;
+use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
+use crate::json_fields::event_id;
 use crate::snapshot::Table;
 
 const FORMAT_VERSION: i32 = 1;
@@ -27,7 +28,7 @@ ON CONFLICT (relay, system_identifier, commit_lsn, ordinal, timeline) DO UPDATE 
 
 const ACCESS: &str = "
 SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname = 'erased'";
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname::text = $1";
 
 const IN_STREAM: &str = "
 SELECT timeline, commit_lsn, ordinal FROM walpost.erased
@@ -48,7 +49,7 @@ impl ErasedIds {
     /// # Errors
     /// The session has ended.
     pub async fn load(session: &Session, table: &Table) -> Result<Self, Error> {
-        if access(session).await? != Some(true) {
+        if may_read(session, "erased").await? != Some(true) {
             return Ok(Self::default());
         }
         let rows = session.query(&hashes_of(table), &[]).await?;
@@ -68,12 +69,12 @@ impl ErasedIds {
     }
 }
 
-/// Returns whether the role may read the table, or `None` if it does not exist.
+/// Returns whether the role may read a table in the schema `walpost`, or `None` if it does not exist.
 ///
 /// # Errors
 /// The session has ended.
-pub async fn access(session: &Session) -> Result<Option<bool>, Error> {
-    session.query(ACCESS, &[]).await?.first().map(|row| field(row, 0)).transpose()
+pub async fn may_read(session: &Session, table: &str) -> Result<Option<bool>, Error> {
+    session.query(ACCESS, &[&table]).await?.first().map(|row| field(row, 0)).transpose()
 }
 
 /// Returns the number of erased events that the role can see.
@@ -81,7 +82,7 @@ pub async fn access(session: &Session) -> Result<Option<bool>, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn count(session: &Session) -> Result<i64, Error> {
-    if access(session).await? != Some(true) {
+    if may_read(session, "erased").await? != Some(true) {
         return Ok(0);
     }
     field(&session.query_one("SELECT count(*) FROM walpost.erased", &[]).await?, 0)
@@ -136,7 +137,7 @@ pub async fn in_stream(
     server: &ServerState,
     position: Lsn,
 ) -> Result<Vec<Identity>, Error> {
-    if access(session).await? != Some(true) {
+    if may_read(session, "erased").await? != Some(true) {
         return Ok(Vec::new());
     }
     identities(session, IN_STREAM, relay, server, position).await
@@ -164,12 +165,10 @@ async fn identities(
 ) -> Result<Vec<Identity>, Error> {
     let mut identities = Vec::new();
     for row in session.query(query, &[&relay, &server.system.0.to_string(), &position.to_string()]).await? {
-        let timeline: i64 = field(&row, "timeline")?;
+        let timeline = Timeline(field::<i64>(&row, "timeline")?.try_into().unwrap_or_default());
         let commit_lsn = lsn(&row, "commit_lsn")?.unwrap_or(Lsn::INVALID);
-        // After the end of an earlier timeline, the same position belongs to another transaction.
-        let mut ancestors = server.history.iter().flatten();
-        let is_inherited = ancestors.any(|switch| i64::from(switch.timeline.0) == timeline && commit_lsn < switch.end);
-        if timeline == i64::from(server.timeline.0) || is_inherited {
+        // From the end of an earlier timeline on, the same position belongs to another transaction.
+        if server.has_in_history(timeline, Lsn::new(commit_lsn.get().saturating_add(1))) {
             let ordinal = field::<i64>(&row, "ordinal")?.cast_unsigned();
             identities.push(Identity { timeline: server.timeline, commit_lsn, ordinal });
         }
@@ -177,35 +176,58 @@ async fn identities(
     Ok(identities)
 }
 
-/// Makes every read of this table leave out the erased events, unless the role cannot read `walpost.erased`.
+/// Returns the condition that the row `o` was erased, unless the role cannot read `walpost.erased`.
 ///
 /// # Errors
 /// The session has ended.
-pub async fn exclude(session: &Session, table: &mut Table, id_column: &str) -> Result<(), Error> {
-    if access(session).await? != Some(true) {
-        return Ok(());
-    }
+pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Result<Option<String>, Error> {
     let hashes = hashes_of(table);
-    let id = event_id(id_column);
-    // The first condition saves hashing the IDs of a table that has no erased event.
-    let is_kept = format!("NOT EXISTS ({hashes}) OR sha256(convert_to({id}, 'UTF8')) NOT IN ({hashes})");
-    table.filter = Some(match table.filter.take() {
-        Some(filter) => format!("({filter}) AND ({is_kept})"),
-        None => is_kept,
-    });
+    // The first test saves hashing the IDs of a table that has no erased event.
+    let condition = format!("(EXISTS ({hashes}) AND {} IN ({hashes}))", hash_sql(&event_id(id_column)));
+    Ok((may_read(session, "erased").await? == Some(true)).then_some(condition))
+}
+
+/// Gives the records of erasures and drops the current names of their tables, which a later restore needs.
+///
+/// # Errors
+/// The session has ended.
+pub async fn follow_renames(session: &Session) -> Result<(), Error> {
+    for records in [SupportTable::Erased, SupportTable::Dropped] {
+        if records.is_usable(session).await? {
+            let update = format!(
+                "{BACKGROUND_WRITE};
+                 UPDATE walpost.{} SET outbox_schema = nspname, outbox_table = relname
+                 FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+                 WHERE pg_class.oid = outbox AND relkind IN ('r', 'p')
+                   AND NOT EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = (outbox_schema, outbox_table))",
+                records.name()
+            );
+            session.execute_batch(&update).await?;
+        }
+    }
     Ok(())
 }
 
 fn hashes_of(table: &Table) -> String {
+    let is_of_table = is_of_table("erased", table);
+    format!("SELECT erased.id_sha256 FROM walpost.erased WHERE erased.id_sha256 IS NOT NULL AND {is_of_table}")
+}
+
+/// Returns the condition that a row of `records` is about this outbox, by its OID or by its name.
+pub(crate) fn is_of_table(records: &str, table: &Table) -> String {
     format!(
-        "SELECT erased.id_sha256 FROM walpost.erased WHERE erased.id_sha256 IS NOT NULL
-         AND (erased.outbox = {} OR (erased.outbox_schema, erased.outbox_table) = ({}, {}))",
+        "({records}.outbox = {} OR ({records}.outbox_schema, {records}.outbox_table) = ({}, {}))",
         table.id,
         quote_literal(&table.name.schema),
         quote_literal(&table.name.table)
     )
 }
 
-fn hash(id: &str) -> Vec<u8> {
+/// Like [`hash`], for an SQL expression.
+pub(crate) fn hash_sql(id: &str) -> String {
+    format!("sha256(convert_to({id}, 'UTF8'))")
+}
+
+pub(crate) fn hash(id: &str) -> Vec<u8> {
     Sha256::digest(id).to_vec()
 }

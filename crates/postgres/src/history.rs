@@ -7,8 +7,7 @@ use walpost_core::time::Timestamp;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field};
-use crate::horizon::BACKGROUND_WRITE;
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 
 const FORMAT_VERSION: i32 = 1;
 
@@ -126,6 +125,16 @@ pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Re
 pub async fn progress(session: &Session, relay: &str, id: i64) -> Result<Option<String>, Error> {
     let query = "SELECT max(progress::text) FROM walpost.history WHERE (id, relay, format_version) = ($1, $2, $3)";
     field(&session.query_one(query, &[&id, &relay, &FORMAT_VERSION]).await?, 0)
+}
+
+/// Returns the newest entry of a relay's operation whose subject starts with this text.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn latest(session: &Session, relay: &str, operation: &str, subject: &str) -> Result<Option<Entry>, Error> {
+    let query = "SELECT * FROM walpost.history WHERE (relay, operation) = ($1, $2) AND starts_with(subject, $3)
+                 ORDER BY started_at DESC, id DESC LIMIT 1";
+    session.query(query, &[&relay, &operation, &subject]).await?.first().map(entry).transpose()
 }
 
 /// Returns the time before which a prune may have removed rows of a table. A prune's subject starts with that name.

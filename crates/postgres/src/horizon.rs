@@ -1,26 +1,23 @@
 //! Stores in `walpost.horizon` up to which transaction a relay has settled the events.
 //!
 //! The checkpoint is a WAL position, which a table row does not show. The horizon is a transaction ID, which it does.
-//! The table is replicated and restored together with the outbox, so the horizon is valid on any timeline of its
-//! cluster.
+//! It counts only on a server that has its [origin](crate::origin) in its history.
 
 use walpost_core::position::SystemIdentifier;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::startup::ServerState;
 
 use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::sql::{Session, field, lsn};
-use crate::xid;
+use crate::{origin, xid};
 
 /// The format version of a row. A row of another version proves nothing.
 pub(crate) const FORMAT_VERSION: i32 = 1;
 
-/// The settings of a transaction that may be lost in a failover, and must not wait for a standby or a lock.
-pub(crate) const BACKGROUND_WRITE: &str = "SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '1s'";
-
 const LOAD: &str = "
-SELECT settled_xid, files FROM walpost.horizon WHERE (relay, format_version, system_identifier) = ($1, $2, $3)";
+SELECT settled_xid, released_xid, files FROM walpost.horizon WHERE (relay, format_version, system_identifier) = ($1, $2, $3)";
 
 /// A transaction ID, and a WAL position before which all older transactions have ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,8 +26,8 @@ pub struct Sample {
     pub xid: i64,
     /// Once the relay has settled all events before this position, `xid` is its horizon.
     pub position: Lsn,
-    /// Whether a later transaction has already ended.
-    pub is_held_back: bool,
+    /// The transaction after the last one that has ended.
+    pub next_xid: i64,
 }
 
 /// A relay's progress, in terms that a table shows.
@@ -40,6 +37,8 @@ pub struct Horizon {
     pub xid: i64,
     /// The `relfilenode` of each outbox table and partition at that time.
     pub files: Vec<u32>,
+    /// Whether other relays may prune the older rows. They may not while the relay has open dead letters in Kafka.
+    pub is_released: bool,
 }
 
 /// Takes a sample.
@@ -53,11 +52,11 @@ pub async fn sample(session: &Session) -> Result<Sample, Error> {
         xid::NEXT
     );
     let row = session.query_one(&query, &[]).await?;
-    let oldest: i64 = field(&row, "oldest")?;
+
     Ok(Sample {
-        xid: oldest,
+        xid: field(&row, "oldest")?,
         position: lsn(&row, "position")?.unwrap_or(Lsn::new(u64::MAX)),
-        is_held_back: oldest < field(&row, "next")?,
+        next_xid: field(&row, "next")?,
     })
 }
 
@@ -71,40 +70,35 @@ pub async fn load(session: &Session, relay: &str, system: SystemIdentifier) -> R
     }
     let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION, &system.0.to_string()]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
-    Ok(Some(Horizon { xid: field(row, "settled_xid")?, files: field(row, "files")? }))
+    let xid = field(row, "settled_xid")?;
+    let is_released = field::<i64>(row, "released_xid")? >= xid;
+    Ok(Some(Horizon { xid, files: field(row, "files")?, is_released }))
 }
 
-/// Stores the relay's horizon, unless the role cannot use the table. With `releases`, other relays may then prune the
-/// older rows.
+/// Stores the relay's horizon, unless the role cannot use the table.
 ///
 /// # Errors
 /// The session has ended, or the table is locked.
-pub async fn store(
-    session: &Session,
-    relay: &str,
-    system: SystemIdentifier,
-    horizon: &Horizon,
-    releases: bool,
-) -> Result<(), Error> {
+pub async fn store(session: &Session, relay: &str, server: &ServerState, horizon: &Horizon) -> Result<(), Error> {
     if !SupportTable::Horizon.is_usable(session).await? {
         return Ok(());
     }
-    let relay = quote_literal(relay);
-    let system = system.0;
+    let name = quote_literal(relay);
+    let system = server.system.0;
     let xid = horizon.xid;
+    let releases = horizon.is_released;
     let released = if releases { xid } else { 0 };
     let files = horizon.files.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let statements = format!(
-        "{BACKGROUND_WRITE};
-         INSERT INTO walpost.horizon AS stored
-         VALUES ({relay}, {FORMAT_VERSION}, '{system}', {xid}, {released}, '{{{files}}}')
+        "INSERT INTO walpost.horizon AS stored
+         VALUES ({name}, {FORMAT_VERSION}, '{system}', {xid}, {released}, '{{{files}}}')
          ON CONFLICT (relay) DO UPDATE
          SET format_version = excluded.format_version, system_identifier = excluded.system_identifier,
              settled_xid = excluded.settled_xid, files = excluded.files,
              released_xid = CASE WHEN {releases} OR stored.system_identifier <> excluded.system_identifier
                                  THEN excluded.released_xid ELSE stored.released_xid END"
     );
-    session.execute_batch(&statements).await
+    origin::record(session, relay, server, &statements).await
 }
 
 /// What a slot shows about the transactions that its reader has not confirmed.

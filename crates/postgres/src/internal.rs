@@ -20,6 +20,31 @@ pub mod erased {
     pub use crate::erased::*;
 }
 
+/// The rows that an operator has dropped.
+pub mod dropped {
+    pub use crate::dropped::*;
+}
+
+/// The server on which a relay stored its transaction IDs.
+pub mod origin {
+    pub use crate::origin::*;
+}
+
+/// How each relay last published.
+pub mod publisher {
+    pub use crate::publisher::*;
+}
+
+/// The sequences of walpost's own tables.
+pub mod sequences {
+    pub use crate::sequences::*;
+}
+
+/// The periods for which the server's counters are complete.
+pub mod statistics {
+    pub use crate::statistics::*;
+}
+
 /// The audit trail.
 pub mod history {
     pub use crate::history::*;
@@ -28,7 +53,9 @@ pub mod history {
 /// The rows and the changes that `tail` and `replay` read.
 pub mod stored {
     pub use crate::poll::arrivals::Arrivals;
+    pub use crate::row_state::StateSql;
     pub use crate::snapshot::stored::*;
+    pub use crate::snapshot::writers::Writers;
     pub use crate::wal::temporary::follower::Follower;
 }
 
@@ -65,7 +92,7 @@ pub mod retention {
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
     pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
-    pub use crate::retention::proof::Proof;
+    pub use crate::retention::proof::{Confirmed, Proof};
     pub use crate::retention::prune::{pruner, try_lock, unlock};
     pub use crate::retention::ranges::{Gap, Ranges, Subject, Update};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
@@ -73,9 +100,9 @@ pub mod retention {
 
 /// The table reads that the released types lack.
 pub mod reads {
-    pub use crate::snapshot::gap::{GapTable, Sequence, Surplus};
+    pub use crate::snapshot::gap::{GapTable, Surplus};
     pub use crate::snapshot::held::HeldRows;
-    pub use crate::snapshot::local_time::{earliest_from, has_repeated_hour, wall_time};
+    pub use crate::snapshot::local_time::{earliest_from, has_repeated_hour};
     pub use crate::snapshot::preparation::estimated_rows;
 }
 

@@ -52,6 +52,11 @@ pub fn column_path(router: &Router, name: &str) -> String {
     }
 }
 
+/// Returns whether a [`column_path`] names a whole column.
+pub(crate) fn is_column(path: &str) -> bool {
+    !path.contains(SEPARATOR)
+}
+
 /// Returns the expression for a [`column_path`]. `qualifier` is empty, or a table's alias and a dot.
 pub(crate) fn expression(qualifier: &str, path: &str) -> String {
     let mut parts = path.split(SEPARATOR);

@@ -20,16 +20,22 @@ pub mod client;
 mod compat;
 mod destination;
 pub mod dlq;
+mod dropped;
 mod erased;
 mod history;
 mod horizon;
 #[doc(hidden)]
 pub mod internal;
 mod json_fields;
+mod origin;
 pub mod poll;
+mod publisher;
 pub mod retention;
+mod row_state;
 mod sample;
+mod sequences;
 pub mod snapshot;
+mod statistics;
 pub mod wal;
 mod xid;
 

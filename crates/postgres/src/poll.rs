@@ -46,11 +46,12 @@ use sql::Sql;
 pub use sweep::Sweep;
 use time::TimeColumn;
 use walpost_core::connect::postgres_text::Kind;
+use walpost_core::internal::rows::Reason;
 use walpost_core::poll::Settings;
 use walpost_core::router::outbox::Outbox;
 
 use crate::admin::inspect::Table;
-use crate::snapshot::stored::RowQuery;
+use crate::row_state::StateSql;
 
 /// The names of the columns that hold a row's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -194,17 +195,23 @@ impl PolledTable {
         &self.shape
     }
 
+    /// Unstable. Returns each row's state by its status column.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn state(&self) -> StateSql {
+        let Sql { is_open, is_timed, is_new, is_parked, is_dead, is_sent, columns, .. } = &self.sql;
+        StateSql::all(Reason::OtherStatus)
+            .except(is_open, Reason::Ready)
+            .except(format!("{is_timed} AND {is_new} AND NOT ({})", self.sql.is_due("now()")), Reason::Scheduled)
+            .except(format!("{is_timed} AND {} > 0", columns.attempt_count), Reason::Retrying)
+            .except(is_parked, Reason::BehindFailedRow)
+            .except(is_dead, Reason::Failed)
+            .except(is_sent, Reason::Settled)
+    }
+
     /// Returns the outbox.
     #[must_use]
     pub fn outbox(&self) -> &Outbox {
         &self.outbox
-    }
-}
-
-impl RowQuery {
-    /// Takes each row's state from its status column.
-    pub fn use_status(&mut self, table: &PolledTable) {
-        self.state =
-            format!("CASE WHEN {} THEN 'S' WHEN {} THEN 'D' ELSE 'P' END", table.sql.is_sent, table.sql.is_dead);
     }
 }

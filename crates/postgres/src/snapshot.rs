@@ -31,6 +31,7 @@ mod reader;
 mod rows;
 mod scan;
 pub(crate) mod stored;
+pub(crate) mod writers;
 
 use std::time::Duration;
 

@@ -11,17 +11,22 @@ use walpost_core::router::outbox::Outboxes;
 #[cfg(feature = "kafka")]
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
 use walpost_postgres::client::error::Class;
+use walpost_postgres::client::sql;
 use walpost_postgres::dlq;
 use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
 use walpost_postgres::internal::dlq::with_current_columns;
+use walpost_postgres::internal::dropped::{DroppedRow, Owner};
+use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
-use crate::backends::sink::{AnySink, SelectedSink};
+use crate::backends::sink::{AnySink, SelectedSink, Transactional};
 use crate::config::settings::{self, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::telemetry::events;
 
 /// The number of bytes of source rows after which a batch of marked entries is returned.
 const FETCHED_BYTES: usize = 16 << 20;
+
+const STATEMENT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// How long read-only commands wait for other producers' open transactions.
 #[cfg(feature = "kafka")]
@@ -34,6 +39,8 @@ pub struct AnyDlq {
     rows: RowReader,
     /// An outbox's `table.field.event.id` column identifies a row if the table has no primary key.
     outboxes: Outboxes,
+    connection: ConnectionSettings,
+    owner: Owner,
 }
 
 #[derive(Debug)]
@@ -157,18 +164,21 @@ impl AnyDlq {
     /// store only reads them.
     #[must_use]
     pub fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
-        Self {
-            store: Store::of_sink(settings, sink, cache),
-            rows: reader(settings),
-            outboxes: settings.all_outboxes().clone(),
-        }
+        Self::with_store(settings, Store::of_transactions(settings, sink.transactions(), cache))
     }
 
     /// Like [`of_sink`](Self::of_sink), for any sink.
     pub(crate) fn of_relay(settings: &Settings, sink: &SelectedSink, cache: &AnyDlqCache) -> Self {
-        match sink.released() {
-            Some(sink) => Self::of_sink(settings, sink, cache),
-            None => Self { store: Store::with_cache(settings, cache), ..Self::new(settings) },
+        Self::with_store(settings, Store::of_transactions(settings, sink.transactions(), cache))
+    }
+
+    fn with_store(settings: &Settings, store: Store) -> Self {
+        Self {
+            store,
+            rows: reader(settings),
+            outboxes: settings.all_outboxes().clone(),
+            connection: settings.source().connection().clone(),
+            owner: drop_owner(settings),
         }
     }
 
@@ -184,23 +194,18 @@ impl AnyDlq {
     /// Opens the DLQ store for a caller without a sink that writes dead letters.
     #[must_use]
     pub fn new(settings: &Settings) -> Self {
-        Self {
-            store: Store::with_cache(settings, &AnyDlqCache::new(settings)),
-            rows: reader(settings),
-            outboxes: settings.all_outboxes().clone(),
-        }
+        Self::with_store(settings, Store::with_cache(settings, &AnyDlqCache::new(settings)))
     }
 
     /// Opens the DLQ store for a read-only command, which waits only briefly for other producers' open transactions.
     #[must_use]
     pub fn with_short_timeout(settings: &Settings) -> Self {
-        let Self { store, rows, outboxes } = Self::new(settings);
-        let store = match store {
+        let store = match Self::new(settings).store {
             Store::Table(table) => Store::Table(table),
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Store::Topic(topic.with_timeout(READ_ONLY_TIMEOUT)),
         };
-        Self { store, rows, outboxes }
+        Self::with_store(settings, store)
     }
 
     /// Creates the DLQ topic if the store needs one. Returns its description if this call created it.
@@ -235,6 +240,17 @@ impl AnyDlq {
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Ok(topic.catch_up().await?),
         }
+    }
+
+    /// Records the rows that the relay is about to drop, because the store forgets their dead letters.
+    async fn record_drops(&self, marked: &[Marked]) -> Result<(), PostgresError> {
+        let dropped = marked.iter().filter(|entry| entry.request == Request::Drop);
+        let rows: Vec<DroppedRow> = dropped.filter_map(|entry| DroppedRow::of_dead_letter(&entry.letter)).collect();
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let sql = sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
+        self.owner.record(&sql, &rows).await
     }
 
     /// Fetches the source rows that these entries need. Entries beyond [`FETCHED_BYTES`] stay marked for the next poll.
@@ -309,6 +325,12 @@ pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
     }
 }
 
+/// Returns the relay, as the records of drops name it.
+pub(crate) fn drop_owner(settings: &Settings) -> Owner {
+    let slot = (!settings.is_polling()).then(|| settings.source().slot().to_string());
+    Owner { relay: settings.name().to_owned(), slot }
+}
+
 /// Returns a reader for the source rows that dead letters refer to.
 pub fn reader(settings: &Settings) -> RowReader {
     RowReader::new(settings.source().connection().clone())
@@ -334,15 +356,14 @@ pub fn changed(id: i64, entry: &DeadLetter) -> String {
 }
 
 impl Store {
-    fn of_sink(settings: &Settings, sink: &AnySink, cache: &AnyDlqCache) -> Self {
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink has transactions"))]
+    fn of_transactions(settings: &Settings, sink: Option<&Transactional>, cache: &AnyDlqCache) -> Self {
         #[cfg(feature = "kafka")]
-        if let (AnySink::Transactional(sink), settings::DlqStoreKind::Kafka(kafka)) =
-            (sink, settings.dead_letter().store())
+        if let (Some(sink), settings::DlqStoreKind::Kafka(kafka)) = (sink, settings.dead_letter().store())
             && let Some(topic) = sink.dlq_topic(kafka, settings.dead_letter().keep_ended())
         {
             return Self::Topic(topic);
         }
-        let _ = sink;
         Self::with_cache(settings, cache)
     }
 
@@ -391,7 +412,9 @@ impl DeadLetters for AnyDlq {
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => topic.marked(limit, is_overtaking).await?,
         };
-        self.fetch(marked).await
+        let marked = self.fetch(marked).await?;
+        self.record_drops(&marked).await.map_err(dlq::Error::from)?;
+        Ok(marked)
     }
 
     async fn conclude(&mut self, conclusions: &[(DeadLetterId, Conclusion)]) -> Result<(), Error> {

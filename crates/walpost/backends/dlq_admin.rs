@@ -1,17 +1,14 @@
 //! Administrative access to the DLQ, independent of its store.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, State, Unreadable};
-use walpost_core::table::TableName;
+use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
+
 #[cfg(feature = "kafka")]
 use walpost_kafka::DlqAdmin as Topic;
 use walpost_postgres::dlq::admin::DlqAdmin as Table;
 
 use crate::backends::dlq::Error;
 use crate::config::settings::{DlqStoreKind, Settings};
-use crate::exit::{CommandError, Exit};
 
 /// The admin client for the configured DLQ store.
 #[derive(Debug)]
@@ -106,6 +103,25 @@ impl AnyDlqAdmin {
         }
     }
 
+    /// Passes each matching dead letter to `visit`, in ID order. The filter's limit is ignored.
+    pub(crate) async fn visit(&self, filter: &Filter, mut visit: impl FnMut(Listed)) -> Result<(), Error> {
+        let page = Filter { limit: Some(10_000), ..filter.clone() };
+        let mut after_id = -1;
+        loop {
+            let listed = self.list(&page, after_id).await?;
+            let Some(last) = listed.last() else { return Ok(()) };
+            after_id = last.id;
+            listed.into_iter().for_each(&mut visit);
+        }
+    }
+
+    /// Returns all matching dead letters, in ID order.
+    pub(crate) async fn all(&self, filter: &Filter) -> Result<Vec<Listed>, Error> {
+        let mut entries = Vec::new();
+        self.visit(filter, |entry| entries.push(entry)).await?;
+        Ok(entries)
+    }
+
     /// Counts the matching dead letters, ignoring the filter's limit.
     pub(crate) async fn count(&self, filter: &Filter) -> Result<i64, Error> {
         match self {
@@ -136,32 +152,6 @@ impl AnyDlqAdmin {
             Self::Table(admin) => Ok(admin.mark(selection, mark, by).await?),
             #[cfg(feature = "kafka")]
             Self::Topic(admin) => Ok(admin.mark(selection, mark, by).await?),
-        }
-    }
-}
-
-/// The event IDs of dead letters, by outbox. A NULL is an empty ID, and a long one is truncated to 100 characters.
-pub(crate) type EventIds = BTreeMap<TableName, BTreeSet<String>>;
-
-/// Returns the event IDs of all dead letters in these states. Fails unless the whole DLQ is readable.
-pub(crate) async fn event_ids(settings: &Settings, states: &[State]) -> Result<EventIds, CommandError> {
-    let mut ids = EventIds::new();
-    if !settings.dead_letter().is_used() {
-        return Ok(ids);
-    }
-    let admin = AnyDlqAdmin::open(settings).await?;
-    if !admin.unreadable().is_empty() || !admin.warnings().is_empty() {
-        let message = "[dlq_entry_unreadable] cannot determine which rows are dead letters: part of the DLQ is \
-                       unreadable; for details, run: walpost dlq list";
-        return Err(CommandError::with_message(Exit::CheckpointRefused, message));
-    }
-    let (filter, mut after_id) = (Filter { states: states.to_vec(), limit: Some(10_000), ..Filter::default() }, -1);
-    loop {
-        let listed = admin.list(&filter, after_id).await?;
-        let Some(last) = listed.last() else { return Ok(ids) };
-        after_id = last.id;
-        for entry in listed {
-            ids.entry(entry.outbox).or_default().insert(entry.event_id.unwrap_or_default());
         }
     }
 }

@@ -78,15 +78,30 @@ pub(super) struct Reconcile {
     #[arg(long, requires = "publish_missing")]
     yes: bool,
     #[command(flatten)]
+    note: super::events::Note,
+    #[command(flatten)]
     comparison: Comparison,
 }
 
 impl Reconcile {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Reconcile) {
-        let Self { since, by, margin, publish_missing, include_unverifiable, yes, comparison } = self;
+        let Self { since, by, margin, publish_missing, include_unverifiable, yes, note, comparison } = self;
         let (ignored, publishes) = (comparison.ignored(), publish_missing.then_some(yes));
         let Comparison { config, topic: topics, json: is_json, .. } = comparison;
-        (config, commands::Reconcile { since, margin, by, topics, ignored, is_json, publishes, include_unverifiable })
+        (
+            config,
+            commands::Reconcile {
+                since,
+                margin,
+                by,
+                topics,
+                ignored,
+                is_json,
+                publishes,
+                include_unverifiable,
+                note: note.text,
+            },
+        )
     }
 }
 

@@ -1,8 +1,8 @@
-//! The arguments of `tail`, `replay` and `history`.
+//! The arguments of `tail`, `replay`, `explain` and `history`.
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use walpost_core::internal::topic_name;
 use walpost_core::time::Timestamp;
 
@@ -24,6 +24,11 @@ Examples:
   walpost replay --since 1d --type OrderPlaced --yes                resend one type of event
   walpost replay --since 90d --archive /srv/archive --to rebuild    preview a replay into another topic
   walpost replay --resume 12 --yes                                  continue after an interruption";
+
+pub(super) const EXPLAIN_EXAMPLES: &str = "\
+Examples:
+  walpost explain --key order-1017    show what became of each event of one key
+  walpost explain --id 42 --json      show one event as a JSON line";
 
 /// The option that every recorded operation has.
 #[derive(Debug, Args)]
@@ -158,6 +163,28 @@ pub(super) struct History {
 impl History {
     pub(super) fn into_options(self) -> (ConfigFile, commands::History) {
         (self.config, commands::History { since: self.since, limit: self.limit, is_json: self.json })
+    }
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("sought").args(["id", "key"]).required(true).multiple(true))]
+pub(super) struct Explain {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Explain the event with this value in the ID column; repeat it for several
+    #[arg(long, allow_hyphen_values = true, value_parser = not_empty)]
+    id: Vec<String>,
+    /// Explain the events with this value in the key column; repeat it for several
+    #[arg(long, allow_hyphen_values = true, value_parser = not_empty)]
+    key: Vec<String>,
+    /// Print one JSON object per line
+    #[arg(long)]
+    json: bool,
+}
+
+impl Explain {
+    pub(super) fn into_options(self) -> (ConfigFile, commands::Explain) {
+        (self.config, commands::Explain { ids: self.id, keys: self.key, is_json: self.json })
     }
 }
 

@@ -6,8 +6,8 @@ use clap::{Args, Subcommand};
 
 use super::{finish, load};
 use crate::commands;
-use crate::debezium::import::snapshot::Purpose;
 use crate::exit::Exit;
+use walpost_import::snapshot::Purpose;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Import {

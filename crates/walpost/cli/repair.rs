@@ -77,9 +77,9 @@ impl Repair {
     pub(super) fn perform(self) -> Exit {
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
-        with_options(self.into_options(), async |settings, request| {
+        with_options(self.into_options(), async |mut settings, request| {
             if confirms_sink {
-                destination::confirm(&settings).await?;
+                destination::confirm(&mut settings).await?;
             }
             commands::repair_with(settings, request, note).await
         })

@@ -1,14 +1,11 @@
 //! `walpost archive read`: prints the rows of archive files.
 
-use std::fs::File;
-use std::io::{BufRead as _, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-
-use walpost_events::Key;
 
 use crate::config::{Process, key_file};
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::prune::archive::{self, OpenError};
+use crate::operations::prune::archive::{OpenError, Rows};
 
 /// Prints the JSON Lines of each file, and stops at the first error.
 pub(crate) fn read(files: &[PathBuf], key_files: &[PathBuf]) -> Outcome {
@@ -16,16 +13,14 @@ pub(crate) fn read(files: &[PathBuf], key_files: &[PathBuf]) -> Outcome {
     let keys = key_files.iter().map(|path| key_file::read(path, &Process)).collect::<Result<Vec<_>, _>>();
     let keys = keys.map_err(usage)?;
     for path in files {
-        print_rows(path, &keys).map_err(|error| usage(describe(path, &error)))?;
+        let unreadable = |error: OpenError| usage(describe(path, &error));
+        let mut rows = Rows::open(path, &keys).map_err(unreadable)?;
+        for row in &mut rows {
+            say!("{}", row.map_err(|error| unreadable(error.into()))?);
+        }
+        rows.verify().map_err(|mismatch| CommandError::because(Exit::Usage, mismatch))?;
     }
     Ok(Exit::Success)
-}
-
-fn print_rows(path: &Path, keys: &[Key]) -> Result<(), OpenError> {
-    for line in archive::read(File::open(path)?, keys)?.lines() {
-        say!("{}", line?);
-    }
-    Ok(())
 }
 
 pub(super) fn describe(path: &Path, error: &OpenError) -> String {

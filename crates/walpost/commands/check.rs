@@ -24,14 +24,15 @@ use crate::backends::checkpoint::AnyStore;
 #[cfg(feature = "kafka")]
 use crate::backends::dlq::AnyDlq;
 use crate::backends::factory;
-use crate::config::settings::{self, Settings, Sink};
+use crate::config::settings::{self, Settings, SinkSettings};
 use crate::exit::Exit;
 use crate::operations::polled::Polled;
-use crate::operations::tables::time_column;
+use crate::operations::rows::tables::time_column;
+use crate::operations::rows::{changes, origin};
+use crate::operations::switch;
 use crate::operations::trial::Trial;
 use crate::operations::{
-    backfill, destination, filtered_updates, orphaned_dlq, patterns, prune, registry_check, schema_check, sink_check,
-    support,
+    backfill, destination, orphaned_dlq, patterns, prune, registry_check, schema_check, sink_check, support,
 };
 use crate::telemetry::{events, lock_wait};
 
@@ -143,7 +144,7 @@ async fn source_findings(settings: &Settings, with_start: bool) -> Result<Vec<Fi
         findings.extend(patterns::unpublished(&sql, configured).await?);
         findings.extend(backfill_findings(configured, &sql, &inspection).await?);
         findings.extend(prune::findings(&sql, configured).await?);
-        findings.extend(filtered_updates::findings(&sql, configured).await?);
+        findings.extend(changes::findings(&sql, configured).await?);
         let is_pruned = settings.retention().older_than.is_some();
         for (outbox, _) in
             configured.outboxes().iter().zip(&inspection.tables).filter(|(_, table)| table.found.is_some())
@@ -162,8 +163,11 @@ async fn progress_findings(
 ) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = support::findings(sql, settings).await?;
     findings.extend(ambiguous_enqueue(sql, settings.outboxes()).await?);
+    findings.extend(origin::sequence_findings(sql).await?);
+    findings.extend(backfill::changed_conditions(sql, settings).await?);
     if with_start {
-        findings.extend(destination::change(sql, settings).await?);
+        findings.extend(destination::changes(sql, settings).await?);
+        findings.extend(switch::active_instance(sql, settings).await?);
     }
     Ok(findings)
 }
@@ -294,13 +298,11 @@ async fn sink_findings(settings: &Settings, topics: BTreeSet<String>) -> Vec<Fin
     let mut topics: Vec<String> = only_topics.map(str::to_owned).chain(topics).collect();
     topics.sort();
     topics.dedup();
-    if let Some(destination) = settings.destination() {
-        return sink_check::findings(destination, topics).await;
-    }
-    match settings.sink() {
-        Sink::Stdout | Sink::Null => Vec::new(),
+    match settings.sink_settings() {
+        SinkSettings::Destination(destination) => sink_check::findings(destination, topics).await,
+        SinkSettings::Stdout | SinkSettings::Null => Vec::new(),
         #[cfg(feature = "kafka")]
-        Sink::Kafka(kafka) => {
+        SinkSettings::Kafka(kafka) => {
             let mut findings = walpost_kafka::check(kafka, &topics).await;
             if let AnyStore::Kafka(topic) = factory::store(settings) {
                 findings.extend(topic.check().await);
@@ -311,6 +313,6 @@ async fn sink_findings(settings: &Settings, topics: BTreeSet<String>) -> Vec<Fin
             findings
         }
         #[cfg(not(feature = "kafka"))]
-        Sink::Kafka(never) => match *never {},
+        SinkSettings::Kafka(never) => match *never {},
     }
 }

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use walpost_core::position::Checkpoint as Stored;
 use walpost_core::wal::startup;
-use walpost_core::wal::startup::{ServerState, SlotState};
+use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 
 use super::Outcome;
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::config::settings::{Sink, Store as StoreKind};
+use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage;
+
+use crate::operations::rows::origin;
 use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::telemetry::events;
 
@@ -53,9 +54,9 @@ impl Target {
         match self {
             Self::Postgres => Ok(StoreKind::Postgres),
             Self::File(path) => Ok(StoreKind::File(path.clone())),
-            Self::Kafka => match settings.sink() {
-                Sink::Kafka(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
-                Sink::Stdout | Sink::Null => {
+            Self::Kafka => match settings.kafka() {
+                Some(kafka) => Ok(StoreKind::Kafka(kafka.clone())),
+                None => {
                     let message = "[config_conflict] cannot copy the checkpoint to Kafka: the store uses the sink's \
                                    brokers, and the sink is not Kafka; set type = \"kafka\" under [sink]";
                     Err(CommandError::with_message(Exit::Configuration, message))
@@ -123,7 +124,12 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
         let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
-    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
+    let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));
+    if matches!(state, StartState::WrongDatabase { .. }) {
+        let message = events::with_remedy(&state.message(), state.remedy().as_deref());
+        return Err(CommandError::with_message(Exit::of_start(&state), message));
+    }
+    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     let adopted =
         store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;

@@ -14,6 +14,7 @@ mod table;
 
 use std::io::IsTerminal as _;
 
+pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
 pub(super) use table::{age, printable};
 use walpost_core::dlq::DeadLetter;

@@ -17,13 +17,14 @@ pub use offsets::Offsets;
 
 use super::Outcome;
 use crate::config::{self, Process, Settings};
-use crate::debezium::import::connector::Imported;
-use crate::debezium::import::given::InputFiles;
-use crate::debezium::import::snapshot::Purpose;
-pub use crate::debezium::import::version::Version;
-use crate::debezium::import::{connector, given};
+use crate::debezium::import::convert;
 use crate::exit::{CommandError, Exit};
 use crate::input;
+use walpost_import::connector::Imported;
+use walpost_import::given;
+use walpost_import::given::InputFiles;
+use walpost_import::snapshot::Purpose;
+pub use walpost_import::version::Version;
 
 /// A generous limit: a real configuration is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -65,7 +66,7 @@ pub(crate) async fn import_for(import: Import, purpose: Purpose) -> Outcome {
     let everything = read(&import.files)?;
     let mut imported = Vec::new();
     for connector in &everything.connectors {
-        match connector::import_for(connector, &everything, import.version, purpose) {
+        match convert(connector, &everything, import.version, purpose) {
             Ok(done) => imported.push(validation::with_errors_marked(done)),
             Err(reason) => complain!(
                 "[import_connector_skipped] {}: skipping connector {:?}: {reason}",

@@ -82,6 +82,7 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
         Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => say!("the checkpoint is unchanged"),
     }
+    preparation.ensure_no_abandoned_dead_letters(settings).await?;
     finish(settings).await;
     Ok(Exit::Success)
 }

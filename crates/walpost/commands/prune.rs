@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use walpost_core::dlq::admin::State;
+use walpost_core::internal::rows::Reason;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -12,7 +12,9 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
-use crate::backends::dlq_admin;
+use crate::operations::rows::changes;
+use crate::operations::rows::dead_letters::DeadLetters;
+
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::Audit;
@@ -20,7 +22,7 @@ use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
-use crate::operations::{filtered_updates, long_reads, orphaned_dlq, slot_copy};
+use crate::operations::{long_reads, orphaned_dlq, slot_copy};
 use crate::progress;
 
 /// The options of `walpost prune`.
@@ -88,7 +90,7 @@ async fn run_polled(
     if is_agreed {
         let entry = audit.begin_prune(&polled.outbox.table, request).await;
         let bar = progress::start("removing rows", Some(count));
-        let rows = target.prune(polled.settings.retention(), |rows| bar.set_position(rows)).await;
+        let rows = target.prune(polled.settings, |rows| bar.set_position(rows)).await;
         entry.end(bar.position(), rows.is_ok()).await;
         drop(bar);
         print_removed(Pruned { rows: rows?, partitions: 0 }, request);
@@ -100,12 +102,22 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let spinner = progress::wait("finding the unconfirmed transactions");
     mark(&sql).await?;
-    let horizon = slot_copy::horizon(&sql, settings).await?;
+    let confirmed = slot_copy::confirmed(&sql, settings).await?;
     orphaned_dlq::ensure_none(&sql, settings).await?;
-    let settled = Settled { horizon, dead_letters: dlq_admin::event_ids(settings, &State::OPEN).await? };
+    let settled = Settled { confirmed, dead_letters: DeadLetters::open(settings).await? };
+    if is_agreed {
+        let mut note =
+            Some("note: waiting for the open transactions, whose sessions may have updated a filtered table");
+        changes::await_counters(&sql, settings, || {
+            if let Some(note) = note.take() {
+                complain!("{note}");
+            }
+        })
+        .await?;
+    }
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
-    for finding in filtered_updates::findings(&sql, settings).await? {
+    for finding in changes::findings(&sql, settings).await? {
         say!("warning: {}", finding.without_severity());
     }
     // One refusal stops the command before it changes any table.
@@ -148,17 +160,20 @@ fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
 fn print_tally(target: &Target, tally: &Tally) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
     print_count(target.name(), tally.published.unsigned_abs(), target.cutoff);
-    let unproven = "not proven to be published, because the relay was not following the table, or had another sink, \
-                    when they were written; see docs/retention.md";
+
     let other_relay = target.slowest_relay.as_ref().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
-        (tally.unconfirmed, "not confirmed by the relay yet"),
-        (tally.dead_letters, "waiting in the DLQ"),
-        (tally.filtered, "excluded by the publication's row filter or the outbox's filters"),
+        (tally.unconfirmed, Reason::Unconfirmed.phrase()),
+        (tally.dead_letters, Reason::Failed.phrase()),
+        (tally.filtered, Reason::Excluded.phrase()),
         (tally.for_other_relays, other_relay.as_str()),
-        (tally.unproven, unproven),
+        (tally.unproven - tally.filter_unproven, Reason::NotFollowed.phrase()),
+        (tally.filter_unproven, Reason::FilterUnproven.phrase()),
     ];
     for (count, reason) in kept.into_iter().filter(|(count, _)| *count > 0) {
         say!("  keeping {}: {reason}", rows(count));
+    }
+    if tally.unproven > 0 {
+        say!("  to verify and remove the rows that are not proven, see docs/retention.md");
     }
 }

@@ -11,46 +11,39 @@
 //! Poll mode has no slot and no DLQ. Each row's status says whether it must be in the topics.
 
 mod buckets;
+mod collect;
 mod matching;
-mod poll;
 mod publish;
 pub(super) mod scheduled;
 mod topics;
+mod unrepaired;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use buckets::{Buckets, Entry, Source};
+use collect::{Collector, Table};
 use matching::Matcher;
 use tokio::task::LocalSet;
 use topics::Topics;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::dlq::admin::State;
-use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
-use walpost_core::wal::inserts::RowKey;
-use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased::ErasedIds;
-use walpost_postgres::internal::reads::wall_time;
-use walpost_postgres::snapshot::Scan;
-use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::counted;
-use crate::backends::dlq_admin;
-use crate::backends::dlq_admin::EventIds;
-use crate::compare::{self, Fingerprint, Ignored, Kind, Report};
+use crate::compare::{Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::polled::Polled;
+use crate::operations::rows::state::{Evidence, States};
+use crate::operations::rows::tables;
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
-use crate::operations::tables::Readable;
-use crate::operations::{backfill, coverage, long_reads, patterns, preview, slot_copy, support};
-use crate::progress;
+use crate::operations::{backfill, coverage, long_reads, orphaned_dlq, patterns, slot_copy, support};
+
+/// A client's clock can be this far ahead of the server's, if it is in another time zone.
+const ZONE_DIFFERENCE: Duration = Duration::from_hours(26);
 
 /// The options of `walpost reconcile`.
 #[derive(Debug, Clone)]
@@ -65,6 +58,7 @@ pub(crate) struct Reconcile {
     pub(crate) publishes: Option<bool>,
     /// Whether a row counts as missing even if the broker may have removed its record.
     pub(crate) include_unverifiable: bool,
+    pub(crate) note: Option<String>,
 }
 
 /// Prints the comparison, and publishes the missing events on request.
@@ -77,54 +71,61 @@ pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome
 struct Comparison {
     sql: sql::Session,
     settings: Settings,
-    tables: Vec<Readable>,
+    tables: Vec<Table>,
     matched: matching::Matched,
+    /// The sought event IDs that no row and no record has.
+    not_found: BTreeSet<String>,
 }
 
-async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Comparison, SetupError> {
+async fn compare(
+    configured: &Settings,
+    mut options: Reconcile,
+    sought: BTreeSet<String>,
+) -> Result<Comparison, SetupError> {
     let mut reader = Topics::open(configured).await?;
     reader.require_existing(&options.topics).await?;
     let expanded = patterns::expand(configured.clone()).await?;
     let settings = &expanded;
     let session = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let sql = &session;
-    let tables = open_tables(sql, settings, options.by.as_deref()).await?;
-    if options.publishes.is_some()
-        && let Some(finding) = support::hidden_erasures(sql).await?
-    {
-        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+    let mut states = States::new(sql, settings, Evidence::Topics).await?;
+    let tables = open_tables(sql, settings, &states, options.by.as_deref()).await?;
+    if options.publishes.is_some() {
+        ensure_discards_are_known(sql, settings).await?;
     }
-    let (unknown_since, note) = unknown_since(settings, &options, repair::now(sql).await?);
+    let now = repair::now(sql).await?;
+    let (unknown_since, note) = unknown_since(settings, &options, now);
     options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
     let options = &options;
-    let polled = Polled::of(settings);
-    let slot = if polled.is_none() { Some(slot_copy::create(sql, settings).await?) } else { None };
-    let mut collector = Collector::new(sql, settings, options)?;
+    let slot = if settings.is_polling() { None } else { Some(slot_copy::create(sql, settings).await?) };
+    let mut collector = Collector::new(sql, settings, options, sought)?;
     collector.read_rows(&tables, Some(options.since)).await?;
-    let dead_letters = match polled {
-        Some(_) => std::mem::take(&mut collector.dead_rows),
-        None => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
-    };
-    // An erasure is recorded before its dead letters are deleted, so it is read after them.
-    let mut erased = Vec::new();
-    for readable in &tables {
-        erased.push(ErasedIds::load(sql, &readable.table).await?);
+    states.read_dead_letters().await?;
+    let mut of_tables = Vec::new();
+    for table in &tables {
+        of_tables.push((table.outbox.table.clone(), states.of_table(&table.query.table).await?));
     }
     collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis)).await?;
     if let Some(slot) = slot {
         collector.read_slot(slot).await?;
     }
     let topics = collector.topic_names();
-    let mut matcher =
-        Matcher { tables: &tables, topics, dead_letters, erased, unverifiable_until: BTreeMap::new(), options };
+    let mut matcher = Matcher { tables: of_tables, topics, unverifiable_until: BTreeMap::new(), options };
     let mut result = matcher.run(&mut collector.buckets)?;
     if result.report.count(Kind::Unknown) > 0 {
         // Such a record may belong to a row that is much older, such as a backfilled or replayed one.
         collector.read_rows(&tables, None).await?;
         result = matcher.run(&mut collector.buckets)?;
     }
+    let lead = collector.lead(repair::now(sql).await?);
+    if result.report.count(Kind::Missing) > 0 {
+        // A row's time can be later than its commit, and so than its record. A used reader would only continue.
+        reader = Topics::open(configured).await?;
+        collector.read_earlier_records(&mut reader, lead.saturating_add(ZONE_DIFFERENCE)).await?;
+        result = matcher.run(&mut collector.buckets)?;
+    }
     if result.report.count(Kind::Missing) > 0 && !options.include_unverifiable {
-        let unverifiable = reader.unverifiable(&matcher.topics, options.margin).await?;
+        let unverifiable = reader.unverifiable(&matcher.topics, options.margin.saturating_add(lead)).await?;
         if !unverifiable.until.is_empty() {
             matcher.unverifiable_until = unverifiable.until;
             result = matcher.run(&mut collector.buckets)?;
@@ -134,11 +135,24 @@ async fn compare(configured: &Settings, mut options: Reconcile) -> Result<Compar
         }
     }
     result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
-    Ok(Comparison { sql: session, settings: expanded, tables, matched: result })
+    let not_found = collector.sought;
+    Ok(Comparison { sql: session, settings: expanded, tables, matched: result, not_found })
+}
+
+/// Fails if an event could count as missing although it is a dead letter, or was dropped or erased.
+async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    if let Some(finding) = support::hidden_erasures(sql).await? {
+        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+    }
+    if !settings.is_polling() {
+        orphaned_dlq::ensure_none(sql, settings).await?;
+    }
+    Ok(())
 }
 
 async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {
-    let Comparison { sql, settings, tables, matched } = compare(configured, options.clone()).await?;
+    let Comparison { sql, settings, tables, matched, .. } =
+        compare(configured, options.clone(), BTreeSet::new()).await?;
     let matching::Matched { report, missing } = matched;
     if options.is_json {
         report.print_json();
@@ -154,10 +168,10 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
         );
     }
     let published = match options.publishes {
-        Some(is_agreed) => publish::missing(&sql, &settings, (&tables, missing), options.since, is_agreed).await?,
+        Some(is_agreed) => publish::missing(&sql, &settings, &tables, missing, options, is_agreed).await?,
         None => 0,
     };
-    Ok(conclude(&report, published, poll::requeuing(&settings).is_some()))
+    Ok(conclude(&report, published, publish::requeuing(&settings).is_some()))
 }
 
 /// Prints how many differences are left after publishing, and returns the exit code.
@@ -188,30 +202,33 @@ async fn notes(sql: &sql::Session, settings: &Settings, report: &Report) -> Resu
     Ok(notes)
 }
 
-async fn open_tables(sql: &sql::Session, settings: &Settings, by: Option<&str>) -> Result<Vec<Readable>, SetupError> {
-    let usage = |message: String| CommandError::with_message(Exit::Usage, message);
+async fn open_tables(
+    sql: &sql::Session,
+    settings: &Settings,
+    states: &States<'_>,
+    by: Option<&str>,
+) -> Result<Vec<Table>, SetupError> {
+    let usage = |message: &str| Err(CommandError::with_message(Exit::Usage, message).into());
     if !backfill::pending(sql, settings, true).await?.is_empty() {
-        let message = "[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first";
-        return Err(usage(message.to_owned()).into());
+        return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");
     }
-    let mut tables = Vec::new();
+    if settings.outboxes().is_empty() {
+        return usage("cannot reconcile this configuration: it has no outbox table");
+    }
     let publications = match Polled::of(settings) {
-        Some(polled) => poll::check(polled, sql).await.map(|()| Vec::new())?,
+        Some(polled) if polled.options.deletes => {
+            return usage("cannot reconcile: the relay deletes each published row; set poll.after_publish = \"mark\"");
+        }
+        Some(polled) => polled.open(sql, None).await.map(|_| Vec::new())?,
         None => coverage::publications(sql, settings).await?,
     };
+    let mut opened = Vec::new();
     for outbox in settings.outboxes().iter() {
-        let refused = |message| CommandError::with_message(Exit::SourceRefused, message);
-        let readable = Readable::open(sql, outbox, &publications).await?;
-        let mut readable = readable.map_err(|finding| refused(finding.without_severity()))?;
-        if !readable.choose_time(settings, outbox, by).map_err(usage)? {
-            return Err(usage(readable.no_time_column()).into());
-        }
-        tables.push(readable);
+        let readable = tables::open(sql, settings, outbox, &publications, by).await?;
+        readable.require_time()?;
+        opened.push(Table::new(sql, settings, states, outbox, &readable).await?);
     }
-    if tables.is_empty() {
-        return Err(usage("cannot reconcile this configuration: it has no outbox table".to_owned()).into());
-    }
-    Ok(tables)
+    Ok(opened)
 }
 
 /// Returns the time from which every record must have a row, if there is one, and a note if it is not `--since`.
@@ -231,139 +248,5 @@ fn unknown_since(settings: &Settings, options: &Reconcile, now: Timestamp) -> (O
             )
         }
         _ => (Some(options.since), None),
-    }
-}
-
-/// Writes an entry for each row, record and event in flight.
-struct Collector<'a> {
-    sql: &'a sql::Session,
-    settings: &'a Settings,
-    options: &'a Reconcile,
-    /// Each topic's number in entries, and the earliest timestamp that one of its records may have.
-    topics: BTreeMap<Arc<str>, (u32, i64)>,
-    buckets: Buckets,
-    /// In poll mode, the event IDs of the dead rows.
-    dead_rows: EventIds,
-}
-
-impl<'a> Collector<'a> {
-    fn new(sql: &'a sql::Session, settings: &'a Settings, options: &'a Reconcile) -> Result<Self, CommandError> {
-        let mut collector = Self {
-            sql,
-            settings,
-            options,
-            topics: BTreeMap::new(),
-            buckets: Buckets::new()?,
-            dead_rows: EventIds::new(),
-        };
-        for topic in compare::known_topics(settings, &options.topics) {
-            collector.topic(&topic.into(), None);
-        }
-        Ok(collector)
-    }
-
-    fn topic(&mut self, name: &Arc<str>, timestamp_ms: Option<i64>) -> u32 {
-        let next = (u32::try_from(self.topics.len()).unwrap_or(u32::MAX), self.options.since.unix_millis());
-        let (number, earliest) = self.topics.entry(Arc::clone(name)).or_insert(next);
-        *earliest = timestamp_ms.unwrap_or(i64::MAX).min(*earliest);
-        *number
-    }
-
-    fn topic_names(&self) -> BTreeMap<u32, String> {
-        self.topics.iter().map(|(name, (number, _))| (*number, name.to_string())).collect()
-    }
-
-    /// Reads the rows to compare, and notes those within the margin before `since`. Without it, only notes all rows.
-    async fn read_rows(&mut self, tables: &[Readable], since: Option<Timestamp>) -> Result<(), SetupError> {
-        let (connection, bar) = (self.settings.source().connection(), progress::start("reading rows", None));
-        let mut preview = Preview::new(self.settings.outboxes().clone());
-        for ((readable, outbox), table) in tables.iter().zip(self.settings.outboxes().iter()).zip(0..) {
-            let id_source = outbox.router.source(&outbox.router.options().table_field_event_id);
-            let id = readable.table.columns.iter().position(|column| id_source.column() == Some(&column.name));
-            preview::route(&mut preview, self.sql, &readable.table.relation()).await?;
-            let polled = Polled::of(self.settings).and_then(|polled| poll::Columns::of(polled, readable));
-            // The rows have local times if their column has no time zone.
-            let local_since = wall_time(self.sql, self.options.since, readable.zone.as_deref()).await?;
-            let offset_ms = local_since.unix_millis() - self.options.since.unix_millis();
-            let since = since.map(|_| local_since);
-            let first = since.map(|since| since.before(self.options.margin).max(Timestamp::default()));
-            let mut scan = Scan::open(connection, self.sql.endpoint(), &readable.table, first).await?;
-            while let Some((time, insert)) = scan.next().await? {
-                bar.inc(1);
-                let Some(routed) = preview::route(&mut preview, self.sql, &insert).await? else { continue };
-                let routed = routed.map(|record| topics::as_stored(self.settings, record));
-                if since.is_none_or(|since| time < since) {
-                    routed.iter().try_for_each(|record| self.buckets.push(&Entry::mark(Source::OtherRow, record)))?;
-                    continue;
-                }
-                let Ok(Message::Insert(insert)) = Message::parse(&insert) else { continue };
-                let cell = |index: &usize| insert.new.cells.get(*index).copied().unwrap_or(Cell::Null);
-                let polled = polled.as_ref().map(|columns| columns.read(&insert.new.cells));
-                let requeued = polled.filter(|_| poll::requeuing(self.settings).is_some());
-                let key = requeued.map_or_else(|| RowKey::of(readable.key.iter().map(cell)), |(key, _)| key);
-                let event_id = id.as_ref().map(cell).and_then(|id| id_source.scalar(id.bytes()?));
-                let label = compare::label(&event_id.unwrap_or_default());
-                let entry = match routed {
-                    Ok(record) => {
-                        let fingerprint = Fingerprint::expected(&record);
-                        let topic = self.topic(&record.topic, fingerprint.timestamp_ms);
-                        let time_ms = time.unix_millis() - offset_ms;
-                        Entry { source: Source::Row { table, key, time_ms }, fingerprint, topic, label }
-                    }
-                    Err(_) => {
-                        let identity = compare::identity((table, key.to_bytes()));
-                        let fingerprint = Fingerprint { identity, ..Fingerprint::default() };
-                        Entry { source: Source::BadRow { table }, fingerprint, topic: u32::MAX, label }
-                    }
-                };
-                match polled.map(|(_, status)| status) {
-                    Some(poll::Status::Dead) => {
-                        self.dead_rows.entry(outbox.table.clone()).or_default().insert(entry.label.clone());
-                    }
-                    Some(poll::Status::Unsent) => {
-                        self.buckets.push(&Entry { source: Source::InFlight, ..entry.clone() })?;
-                    }
-                    Some(poll::Status::Sent) | None => {}
-                }
-                self.buckets.push(&entry)?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn read_topics(&mut self, reader: &mut Topics, unknown_since_ms: i64) -> Result<(), CommandError> {
-        let bar = progress::start("reading records", None);
-        let margin_ms = i64::try_from(self.options.margin.as_millis()).unwrap_or(i64::MAX);
-        for (name, &(topic, earliest)) in &self.topics {
-            let mut written = Ok(());
-            let read = reader.read(name, earliest.saturating_sub(margin_ms), |record| {
-                bar.inc(1);
-                let source = match compare::is_replay(record.headers) {
-                    true => Source::Replay,
-                    false => {
-                        Source::Record { offset: record.offset, needs_row: record.timestamp_ms >= unknown_since_ms }
-                    }
-                };
-                let label = compare::event_id(record.headers);
-                if written.is_ok() {
-                    written = self.buckets.push(&Entry { source, fingerprint: record.fingerprint, topic, label });
-                }
-            });
-            read.await?;
-            written?;
-        }
-        Ok(())
-    }
-
-    async fn read_slot(&mut self, mut slot: TemporarySlot) -> Result<(), SetupError> {
-        let bar = progress::start("reading the events in flight", None);
-        let (mut preview, mut changes) = (Preview::new(self.settings.all_outboxes().clone()), slot.read().await?);
-        while let Some(message) = changes.next().await? {
-            if let Some(Ok(record)) = preview::route(&mut preview, self.sql, &message).await? {
-                bar.inc(1);
-                self.buckets.push(&Entry::mark(Source::InFlight, &topics::as_stored(self.settings, record)))?;
-            }
-        }
-        Ok(slot.close().await?)
     }
 }

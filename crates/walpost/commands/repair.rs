@@ -28,7 +28,7 @@ use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::setup::Facts;
 use walpost_postgres::admin::{failover, inspect, preflight, setup};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::{self, Horizon};
+use walpost_postgres::internal::horizon::Horizon;
 
 use super::Outcome;
 use crate::backends::checkpoint::AnyStore;
@@ -37,6 +37,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
 use crate::operations::history::Audit;
+use crate::operations::rows::origin;
 use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::operations::{coverage, long_reads, patterns};
 
@@ -137,6 +138,8 @@ struct Diagnosis {
     /// Why a newer checkpoint than `stored` may exist.
     stale_warning: Option<String>,
     state: StartState,
+    /// The state without the checkpoint, whose problems would hide those of the slot.
+    slot_alone: StartState,
     /// Whether the checkpoint table exists or is not needed.
     can_store_checkpoint: bool,
 }
@@ -164,7 +167,8 @@ impl Diagnosis {
         };
         let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
         let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-        let horizon = horizon::load(&sql, settings.name(), server.system).await.map_err(refused)?;
+        let slot_alone = startup::compare(&server, slot.as_ref(), None, &factory::wanted(settings));
+        let horizon = origin::horizon(&sql, settings, &server, stored.as_ref()).await.map_err(refused)?;
         let horizon = horizon.filter(|_| stored.is_some());
         let configured = configured.clone();
         Ok(Self {
@@ -178,21 +182,15 @@ impl Diagnosis {
             horizon,
             stale_warning,
             state,
+            slot_alone,
             can_store_checkpoint,
         })
     }
 
     /// Returns the checkpoint, unless it belongs to a WAL history other than this server's.
     fn checkpoint_in_this_history(&self) -> Option<&Checkpoint> {
-        let is_elsewhere = matches!(
-            self.state,
-            StartState::Future { .. }
-                | StartState::TimelineBehind { .. }
-                | StartState::Promoted { .. }
-                | StartState::OtherSystem { .. }
-                | StartState::OtherCheckpoint { .. }
-        );
-        self.stored.as_ref().filter(|_| !is_elsewhere)
+        let is_elsewhere = matches!(self.state, StartState::Promoted { .. } | StartState::OtherCheckpoint { .. });
+        self.stored.as_ref().filter(|stored| !is_elsewhere && self.server.has_checkpoint(stored))
     }
 
     /// Returns the WAL range of the gap, if both ends are known.
@@ -216,26 +214,25 @@ impl Diagnosis {
 
     /// Returns the reason why no recovery option may change the slot, if there is one.
     fn slot_blocker(&self) -> Option<String> {
-        let slot = match &self.state {
+        let message = self.slot_alone.message();
+        match &self.slot_alone {
             StartState::SlotBusy { in_creation: true, .. } => {
-                return Some(format!("{}; wait until the slot has been created", self.state.message()));
+                Some(format!("{message}; wait until the slot has been created"))
             }
-            StartState::SlotBusy { .. } => {
-                return Some(format!("{}; stop it first", self.state.message()));
+            StartState::SlotBusy { .. } => Some(format!("{message}; stop it first")),
+            StartState::InRecovery => Some(message),
+            StartState::WrongDatabase { .. } => {
+                Some(format!("{message}; a copy of a database needs its own source.slot"))
             }
-            StartState::InRecovery | StartState::WrongDatabase { .. } => return Some(self.state.message()),
             StartState::SlotPhysical { .. } | StartState::SlotTemporary { .. } | StartState::WrongPlugin { .. } => {
-                return Some(format!(
-                    "{}, so it belongs to another application; set source.slot to a different name",
-                    self.state.message()
-                ));
+                Some(format!("{message}, so it belongs to another application; set source.slot to a different name"))
             }
-            _ => self.slot.as_ref()?,
-        };
-        // `startup::compare` reports checkpoint problems first, so the slot may be in use in other states too.
-        slot.active_pid.map(|pid| {
-            format!("[slot_busy] the slot \"{}\" is in use by server process {pid}; stop it first", slot.name)
-        })
+            _ => {
+                let slot = self.slot.as_ref()?;
+                let pid = slot.active_pid?;
+                Some(format!("[slot_busy] the slot \"{}\" is in use by server process {pid}; stop it first", slot.name))
+            }
+        }
     }
 
     /// Fails if the slot must not be changed.
@@ -264,6 +261,9 @@ impl Diagnosis {
                 format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\""),
             )
         })?;
+        origin::claim(&self.sql, &self.configured, &self.server, self.stored.as_ref())
+            .await
+            .map_err(|error| postgres_error(&error))?;
         let updated = match may_skip_rows {
             true => coverage::end_all(&self.sql, settings).await,
             false => coverage::update(&self.sql, &self.configured, Occasion::Change).await,

@@ -9,22 +9,23 @@ mod collect;
 mod plan;
 mod request;
 mod send;
-mod spool;
+
 #[cfg(feature = "kafka")]
 mod topics;
 
 use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
-use spool::{Sorted, Spool};
+
 use tokio::task::LocalSet;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
+use walpost_postgres::internal::{erased, origin};
 
 use super::counted;
+use super::resend::{Sorted, Spool};
 use crate::config::Settings;
-use crate::config::settings::Sink;
+
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::{Audit, Entry};
 use crate::operations::setup::SetupError;
@@ -42,13 +43,14 @@ pub(crate) async fn replay(settings: Settings, options: Replay) -> Outcome {
 
 async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     // The stdout sink reserves standard output for records.
-    let is_quiet = options.is_agreed && *settings.sink() == Sink::Stdout;
+    let is_quiet = options.is_agreed && settings.prints_records();
     let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
     let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
     let progress = Progress::load(&sql, settings, options).await?;
     let request = &progress.request;
     request.validate(settings)?;
     let erasures = erased::count(&sql).await?;
+    let drops_recorded_since = origin::first_recorded(&sql, settings.name()).await?;
     let plans = plan::outboxes(&sql, settings, request).await?;
     let is_sorted = options.is_agreed || progress.position.events > 0;
     let spool = is_sorted.then(Spool::new).transpose()?;
@@ -62,7 +64,8 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     if tally.events() > 0 {
         #[cfg(feature = "kafka")]
         topics::check(settings, request, &tally).await?;
-        plan::warn_about_events(settings, request, &plans);
+        plan::warn_about_order(settings, request, &plans);
+        tally.warn_about_unknown_discards(settings, drops_recorded_since);
         tally.warn_about_null_payloads();
     }
     match spool {

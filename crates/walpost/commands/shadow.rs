@@ -23,7 +23,6 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 use super::counted;
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
-use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::preview;
 use crate::operations::setup::SetupError;
@@ -76,10 +75,7 @@ async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>
     let remedy = "name the other relay's publication in source.publication, or create one with the SQL from: \
                   walpost init --dry-run";
     let slot = preview::new_slot(&sql, settings, remedy).await?;
-    let partitioner = match settings.sink() {
-        Sink::Kafka(kafka) => partitioner_name(kafka),
-        _ => "",
-    };
+    let partitioner = settings.kafka().map_or("", partitioner_name);
     let topics = compare::known_topics(settings, &options.topics);
     let tally = Tally::new(repair::now(&sql).await?, topics, options, partitioner);
     let preview = Preview::new(settings.all_outboxes().clone());

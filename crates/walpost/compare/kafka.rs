@@ -4,7 +4,7 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_kafka::{Consumed, ReadError, TopicReader};
 
 use super::{Fingerprint, Header, ID_HEADER, comparable, hash, hashes, header, identity};
-use crate::config::settings::{Settings, Sink};
+use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 
 impl Fingerprint {
@@ -34,7 +34,7 @@ pub(crate) fn hash_without_id(headers: &[Header<'_>]) -> u64 {
 
 /// Returns a reader for the sink's topics.
 pub(crate) fn topic_reader(settings: &Settings) -> Result<TopicReader, CommandError> {
-    let Sink::Kafka(kafka) = settings.sink() else {
+    let Some(kafka) = settings.kafka() else {
         let message = "[config_conflict] there are no topics to compare with: sink.type is not \"kafka\"";
         return Err(CommandError::with_message(Exit::Configuration, message));
     };

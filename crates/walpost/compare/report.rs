@@ -80,6 +80,11 @@ impl Report {
         self.counts.get(&kind).copied().unwrap_or_default()
     }
 
+    /// Returns the event IDs of the listed differences of a kind.
+    pub(crate) fn ids(&self, kind: Kind) -> impl Iterator<Item = &String> {
+        self.differences.iter().filter(move |listed| listed.kind == kind).map(|listed| &listed.difference.event_id)
+    }
+
     /// Returns the JSON name and the count of each result, and whether it is a difference.
     pub(crate) fn results(&self) -> impl Iterator<Item = (String, u64, bool)> {
         self.counts.iter().map(|(kind, count)| (json_name(kind), *count, *kind >= Kind::Missing))

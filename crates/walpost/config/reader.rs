@@ -8,7 +8,7 @@ use super::environment::Environment;
 use super::finding::{Findings, Place};
 use super::interpolate::{self, ExpandError, expand};
 use super::overrides;
-use crate::debezium::options::DECIDE_PREFIX;
+use walpost_import::options::DECIDE_PREFIX;
 
 /// The state of reading one file: its text, its environment and the findings so far.
 pub(super) struct TomlReader<'a> {

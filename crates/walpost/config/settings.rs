@@ -22,7 +22,7 @@ use std::time::Duration;
 pub use adapters::KafkaSettings;
 pub(super) use conversion::from_file;
 pub(crate) use conversion::password_of;
-pub(crate) use destination::Destination;
+pub(crate) use destination::{Destination, SinkSettings};
 pub(crate) use guard::Guard;
 pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
@@ -51,6 +51,8 @@ pub struct Settings {
     /// If there is a `destination`, this is a placeholder, which the public loaders never return.
     sink: Sink,
     destination: Option<Destination>,
+    /// Whether the operator has passed `--confirm-sink-change`.
+    pub(crate) confirms_change: bool,
     dead_letter: DeadLetter,
     retention: Retention,
     reconcile: Reconcile,

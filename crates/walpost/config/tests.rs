@@ -14,7 +14,7 @@ use std::time::Duration;
 use walpost_postgres::client::connection::TlsMode;
 
 use super::fake::Fake;
-use super::settings::{LogFormat, Sink, Store};
+use super::settings::{LogFormat, Store};
 use super::*;
 
 const MINIMAL: &str =
@@ -55,7 +55,7 @@ fn minimal_configuration_uses_defaults() {
         (Duration::from_secs(1), Duration::from_secs(10))
     );
     assert_eq!((checkpoint.idle().bytes(), checkpoint.idle().max_age()), (1 << 20, Duration::from_secs(300)));
-    assert_eq!(settings.sink(), &Sink::Stdout);
+    assert!(settings.prints_records());
     assert_eq!((settings.limits().in_flight_records(), settings.limits().in_flight_bytes()), (50_000, 32 << 20));
     assert_eq!(
         (settings.retry().initial(), settings.retry().max()),
@@ -99,7 +99,7 @@ fn parses_a_full_configuration() {
     let tables: Vec<_> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
     assert_eq!(tables, ["public.outbox", r#""Order"."Outbox""#]);
     assert_eq!(settings.checkpoint().store().path(), Some(Path::new("/var/lib/walpost/checkpoint")));
-    assert!(matches!(settings.sink(), Sink::Kafka(_)));
+    assert!(settings.kafka().is_some());
 }
 
 #[test]

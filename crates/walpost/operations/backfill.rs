@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect;
@@ -18,7 +20,8 @@ use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 
 use crate::config::Settings;
 use crate::config::settings::Backfill;
-use crate::operations::tables::{Readable, kind_of};
+use crate::operations::history;
+use crate::operations::rows::tables::{Readable, kind_of};
 use crate::operations::{coverage, long_reads};
 
 /// The next step for a table whose existing rows would not be published.
@@ -30,7 +33,7 @@ pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with
 pub(crate) struct Pending {
     pub(crate) backfill: Backfill,
     pub(crate) readable: Readable,
-    pub(crate) id_column: String,
+    pub(crate) outbox: Outbox,
     /// `None` if it has not started.
     pub(crate) stored: Option<Stored>,
 }
@@ -83,10 +86,10 @@ pub(crate) async fn pending(
         found.push(match Readable::open(sql, outbox, &coverage::publications(sql, settings).await?).await? {
             Ok(mut readable) => {
                 // The other columns may differ between the table and the stream.
-                let id_column = super::tables::id_path(outbox);
+                let id_column = super::rows::tables::id_path(outbox);
                 let id = readable.table.columns.iter().position(|column| column.name == id_column);
                 readable.key = id.filter(|_| !readable.has_identity).map_or(readable.key, |id| vec![id]);
-                let pending = Pending { backfill: backfill.clone(), readable, id_column, stored };
+                let pending = Pending { backfill: backfill.clone(), readable, outbox: outbox.clone(), stored };
                 let subject = format!("outbox {}", backfill.table);
                 mark(sql).await?;
                 let problem =
@@ -159,6 +162,33 @@ impl Pending {
         }
         Ok(None)
     }
+}
+
+/// Warns about each finished backfill whose `where` has changed since, because that publishes no further row.
+pub(crate) async fn changed_conditions(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = Vec::new();
+    if settings.backfills().is_empty() || inspect::may_write(sql, "backfill").await? != Some(true) {
+        return Ok(findings);
+    }
+    for configured in settings.backfills() {
+        let table = &configured.table;
+        if !backfill::load(sql, settings.name(), table)
+            .await?
+            .is_some_and(|stored| stored.is_finished && stored.is_partial)
+        {
+            continue;
+        }
+        if configured.selection.condition.is_none() || history::backfill_differs(sql, settings, configured).await? {
+            let message = format!(
+                "{} the backfill finished with another `where`, so the rows that it excluded are not published",
+                codes::BACKFILL_WHERE_CHANGED
+            );
+            let restart = restart_statement(settings, table);
+            let remedy = format!("remove [outbox.backfill], or start again, with duplicates, by running: {restart}");
+            findings.push(Finding::warning(format!("outbox {table}"), message, remedy));
+        }
+    }
+    Ok(findings)
 }
 
 /// Returns whether a backfill has started and not finished.

@@ -16,6 +16,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::admin::preflight::Coverage;
+use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::retention::{Attachments, Gap, Ranges, Subject, Update, has_moved_during, leaves};
@@ -23,7 +24,7 @@ use walpost_postgres::retention::coverage::{Period, Periods};
 
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::tables;
+use crate::operations::rows::tables;
 
 /// How long one update may spend on listing unproven rows, because it can delay the start of the stream.
 const LISTING_LIMIT: Duration = Duration::from_secs(5);
@@ -78,10 +79,14 @@ pub(crate) async fn is_unchanged(
     Ok(period.setup == setup_of(settings, publications, outbox) && !has_moved_during(sql, period).await?)
 }
 
+/// Returns the slot with which a period was begun.
+pub(crate) fn slot_of(period: &Period) -> Option<SlotName> {
+    SlotName::new(period.setup.split(' ').next()?).ok()
+}
+
 /// Returns the sink type of a period, if it was begun with the configured slot.
 pub(crate) fn sink_of<'a>(period: &'a Period, settings: &Settings) -> Option<&'a str> {
-    let mut words = period.setup.split(' ');
-    words.next().filter(|slot| *slot == settings.source().slot().as_str()).and(words.next())
+    period.setup.split(' ').nth(1).filter(|_| slot_of(period).as_ref() == Some(settings.source().slot()))
 }
 
 /// Describes an outbox for its ranges. Returns `None` unless it is published.
@@ -259,8 +264,10 @@ pub(crate) async fn end_all(sql: &sql::Session, settings: &Settings) -> Result<(
     Ok(())
 }
 
-/// Like [`end_all`], for a caller without a session.
-pub(crate) async fn connect_and_end_all(settings: &Settings) -> Result<(), PostgresError> {
-    let connection = settings.source().connection();
-    end_all(&sql::Session::connect(connection, connection.connect_timeout()).await?, settings).await
+/// Returns the relay's periods. There are none if the role cannot use the table.
+pub(crate) async fn periods(sql: &sql::Session, settings: &Settings) -> Result<Vec<Period>, PostgresError> {
+    match Periods::open(sql, settings.name()).await? {
+        Some(periods) => periods.load().await,
+        None => Ok(Vec::new()),
+    }
 }

@@ -6,37 +6,60 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::table::TableName;
+
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
-use walpost_postgres::retention::coverage::Periods;
 
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
 use crate::operations::setup::postgres_error;
+use crate::operations::switch::{self, source};
 use crate::operations::{backfill, coverage};
 use crate::telemetry::events;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns an error if the sink must not be used without a confirmation, and a warning if it has changed otherwise.
-pub(crate) async fn change(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+/// Returns an error for each change of the sink or the mode that needs a confirmation, and a warning for any other.
+pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let previous = previous(sql, settings).await?;
+    let has_left_kafka = has_left_kafka(settings, previous.as_ref());
+    let mut findings = Vec::from_iter(sink_change(settings, previous));
+    findings.extend(switch::findings(sql, settings, has_left_kafka).await?);
+    for finding in findings.iter_mut().filter(|_| settings.confirms_change) {
+        finding.severity = Severity::Warning;
+        finding.remedy.clear();
+    }
+    Ok(findings)
+}
+
+/// Returns the error for open dead letters in Kafka that this configuration cannot reach.
+pub(crate) async fn abandoned_dead_letters(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<Option<Finding>, PostgresError> {
+    let has_left_kafka = has_left_kafka(settings, previous(sql, settings).await?.as_ref());
+    switch::abandoned_topic(sql, settings, has_left_kafka).await
+}
+
+fn has_left_kafka(settings: &Settings, previous: Option<&Destination>) -> bool {
+    settings.kafka().is_none() && previous.is_some_and(|previous| previous.sink == "kafka")
+}
+
+fn sink_change(settings: &Settings, previous: Option<Destination>) -> Option<Finding> {
     let current = current(settings);
-    let Some(previous) = previous(sql, settings).await?.filter(|previous| *previous != current) else {
-        return Ok(None);
-    };
+    let previous = previous.filter(|previous| *previous != current)?;
     let source = source(settings);
     let moved = format!("the events of {source} went to {}, and would now go to {}", previous.place, current.place);
     if is_broker(&previous) && !is_broker(&current) {
         let message = format!("[sink_change_unconfirmed] {moved}, so the broker would never receive them");
         let remedy = "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at \
                       records, run: walpost tail";
-        return Ok(Some(Finding::error("sink.type", message, remedy)));
+        return Some(Finding::error("sink.type", message, remedy));
     }
     let message = format!("[sink_changed] {moved}, and earlier events are not published again");
-    Ok(Some(Finding::warning("sink", message, backfill_remedy(settings))))
+    Some(Finding::warning("sink", message, backfill_remedy(settings)))
 }
 
 /// A backfill keeps its progress, so the new sink lacks the rows that it has already published.
@@ -51,17 +74,21 @@ fn backfill_remedy(settings: &Settings) -> String {
 
 /// Returns the error for a change that needs a confirmation.
 pub(crate) async fn refusal(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
-    Ok(change(sql, settings).await?.filter(|finding| finding.severity == Severity::Error))
+    Ok(changes(sql, settings).await?.into_iter().find(|finding| finding.severity == Severity::Error))
 }
 
-/// Records the sink of a relay that is about to publish, and logs a change. The caller has checked for a [`refusal`].
-pub(crate) async fn adopt(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    match change(sql, settings).await? {
-        Some(finding) => events::finding(&finding),
-        None if destination::load(sql, &source(settings)).await?.is_some() => return Ok(()),
-        None => {}
+/// Records the sink and the mode of a relay that is about to publish, and logs a change. The caller has checked for a
+/// [`refusal`]. `walsender` is the process that streams to it.
+pub(crate) async fn adopt(
+    sql: &sql::Session,
+    settings: &Settings,
+    walsender: Option<u32>,
+) -> Result<(), PostgresError> {
+    changes(sql, settings).await?.iter().for_each(events::finding);
+    if destination::load(sql, &source(settings)).await? != Some(current(settings)) {
+        destination::store(sql, &source(settings), &current(settings)).await?;
     }
-    destination::store(sql, &source(settings), &current(settings)).await
+    switch::adopt(sql, settings, walsender).await
 }
 
 /// Records the sink during setup. A source that is not new keeps the one that it had.
@@ -70,13 +97,14 @@ pub(crate) async fn set_up(sql: &sql::Session, settings: &Settings, is_new: bool
     destination::store(sql, &source(settings), &previous.unwrap_or_else(|| current(settings))).await
 }
 
-/// Records the configured sink, whatever the previous one was.
-pub(crate) async fn confirm(settings: &Settings) -> Result<(), CommandError> {
+/// Records the configured sink, whatever the previous one was, and lets this process make any other change.
+pub(crate) async fn confirm(settings: &mut Settings) -> Result<(), CommandError> {
+    settings.confirms_change = true;
     let confirm = async {
         let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
         destination::store(&sql, &source(settings), &current(settings)).await?;
         // Without walpost.destination, the periods are the only record.
-        if !settings.is_polling() && refusal(&sql, settings).await?.is_some() {
+        if !settings.is_polling() && sink_change(settings, previous(&sql, settings).await?).is_some() {
             coverage::end_all(&sql, settings).await?;
         }
         Ok(())
@@ -94,8 +122,7 @@ async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Dest
         return Ok(stored);
     }
     // Earlier releases recorded the sink type only in walpost.coverage.
-    let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(None) };
-    let periods = periods.load().await?;
+    let periods = coverage::periods(sql, settings).await?;
     let sink = periods.iter().find_map(|period| coverage::sink_of(period, settings));
     let other = sink.filter(|sink| *sink != settings.sink_type());
     Ok(other.map(|sink| Destination { sink: sink.to_owned(), place: sink.to_owned() }))
@@ -103,17 +130,4 @@ async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Dest
 
 fn is_broker(destination: &Destination) -> bool {
     ![Sink::Stdout.word(), Sink::Null.word()].contains(&destination.sink.as_str())
-}
-
-/// Names what holds the position. The relay's name does not, because a renamed relay continues from its slot.
-fn source(settings: &Settings) -> String {
-    match settings.outboxes().first().filter(|_| settings.is_polling()) {
-        Some(outbox) => polled_source(&outbox.table),
-        None => format!("slot {}", settings.source().slot()),
-    }
-}
-
-/// Returns the name under which a polled table's destination is stored.
-pub(crate) fn polled_source(table: &TableName) -> String {
-    format!("table {table}")
 }

@@ -15,13 +15,17 @@ use walpost_postgres::internal::history::{self, Start};
 use walpost_postgres::internal::support::SupportTable;
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
+use crate::config::settings::Backfill;
 use crate::config::{Environment, Process, Settings};
+use crate::operations::profile;
 use crate::operations::prune::Request;
 use crate::operations::support;
 use crate::output;
 use crate::wall_clock::wall_clock;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const BACKFILL: &str = "backfill";
 
 /// Stands for a key, which is never recorded because it may be erased later.
 pub(crate) const HIDDEN_KEY: &str = "[key]";
@@ -57,24 +61,33 @@ impl<'a> Audit<'a> {
         self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
     }
 
-    /// Adds a round of `[retention]` to the entry of this day. The relay has already warned about a missing table.
+    /// Adds a round of `[retention]` to the entry of this day.
     pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, rows: u64) {
+        if rows > 0 {
+            self.add_to_today(self.prune_start("retention", &prune_subject(table, request), request), rows).await;
+        }
+    }
+
+    /// Records a backfill that has finished.
+    pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
+        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows).await;
+    }
+
+    /// Records work of the running relay, which has already warned about a missing table.
+    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64) {
         let add = async {
             let sql = connect(self.settings.source().connection()).await?;
             if !SupportTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
-            let subject = prune_subject(table, request);
-            history::add_to_today(&sql, self.prune_start("retention", &subject, request), rows).await
+            history::add_to_today(&sql, start, events).await
         };
-        if rows > 0
-            && let Err(error) = add.await
-        {
+        if let Err(error) = add.await {
             crate::telemetry::events::warning(&not_recorded().cause(chain(&error)).to_string());
         }
     }
 
-    fn start<'s>(&'s self, operation: &'s str, subject: &'s str) -> Start<'s> {
+    pub(crate) fn start<'s>(&'s self, operation: &'s str, subject: &'s str) -> Start<'s> {
         let relay = self.settings.name();
         Start { relay, operation, subject, note: self.note.as_deref(), operator: &self.operator, pruned_before: None }
     }
@@ -128,6 +141,27 @@ pub(crate) async fn pruned_before(sql: &sql::Session, table: &TableName) -> Resu
         return Ok(None);
     }
     history::pruned_before(sql, &table.to_string()).await
+}
+
+/// Returns whether the last recorded backfill of a table had another `where`.
+pub(crate) async fn backfill_differs(
+    sql: &sql::Session,
+    settings: &Settings,
+    backfill: &Backfill,
+) -> Result<bool, PostgresError> {
+    if !SupportTable::History.is_usable(sql).await? {
+        return Ok(false);
+    }
+    let last = history::latest(sql, settings.name(), BACKFILL, &format!("{}, ", backfill.table)).await?;
+    Ok(last.is_some_and(|last| last.subject != backfill_subject(backfill)))
+}
+
+/// The condition is hashed, because it may name a key.
+fn backfill_subject(backfill: &Backfill) -> String {
+    match &backfill.selection.condition {
+        Some(condition) => format!("{}, the rows of condition {}", backfill.table, profile::digest(condition.trim())),
+        None => format!("{}, all rows", backfill.table),
+    }
 }
 
 fn prune_subject(table: &TableName, request: Request<'_>) -> String {

@@ -3,15 +3,16 @@
 //! The relay no longer sees these entries, so it would publish later rows with the same key ahead of them.
 
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::dlq::admin::State;
+
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
 
-use crate::backends::{dlq, dlq_admin};
+use crate::backends::dlq;
 use crate::config::settings::{DlqStoreKind, Settings, Store};
 use crate::exit::{CommandError, Exit};
+use crate::operations::rows::dead_letters::DeadLetters;
 
 /// An error from the search for orphaned dead letters.
 #[derive(Debug)]
@@ -48,14 +49,14 @@ pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<F
 pub(crate) async fn of_renamed_tables(settings: &Settings, tables: &[TableName]) -> Result<Vec<Finding>, CommandError> {
     // A message prefix or a partition is not among the tables.
     let is_configured = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
-    let mut names = dlq_admin::event_ids(settings, &State::OPEN).await?;
-    names.retain(|name, _| !tables.contains(name) && !is_configured(name));
+    let dead_letters = DeadLetters::open(settings).await?;
+    let names = dead_letters.tables().filter(|name| !tables.contains(name) && !is_configured(name));
     let finding = |name: &TableName| {
         let message = "[dlq_table_renamed] the table has open dead letters, but no longer exists under this name: if it \
                        was renamed, its new rows overtake them";
         Finding::warning(format!("outbox {name}"), message, "replay or drop them; to list them, run: walpost dlq list")
     };
-    Ok(names.keys().map(finding).collect())
+    Ok(names.map(finding).collect())
 }
 
 /// Finds this relay's dead letters in a store that it no longer uses.

@@ -11,16 +11,18 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::support::{self, Wanted};
-use walpost_postgres::poll::internal::{Conflict, SharedSettings, hazards, records_settings};
+use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, hazards, profiles, records_settings};
 use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::profile::Profile;
+use crate::operations::rows::tables;
+use crate::operations::schema_check;
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
 use crate::operations::trial::statuses;
-use crate::operations::{schema_check, tables};
 
 /// The timeout for each statement of a relay, and of the commands that read only unsent rows.
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -94,7 +96,8 @@ impl<'a> Polled<'a> {
         if inspect::slot_state(sql, slot).await?.as_ref().is_some_and(is_left) {
             let message = format!("[poll_slot_unused] poll mode does not read the slot {slot}, which retains WAL");
             let remedy = format!(
-                "if WAL mode left it behind, run: SELECT pg_drop_replication_slot({})",
+                "if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: \
+                 SELECT pg_drop_replication_slot({})",
                 quote_literal(slot.as_str())
             );
             findings.push(Finding::warning("source.slot", message, remedy));
@@ -121,11 +124,34 @@ impl<'a> Polled<'a> {
         {
             findings.push(Finding::warning(format!("outbox {}", self.outbox.table), describe(&conflict), STOP_ALL));
         }
+        findings.extend(
+            self.differences(sql, &table)
+                .await?
+                .into_iter()
+                .map(|(_, finding)| finding)
+                .max_by_key(|finding| finding.severity),
+        );
         Ok(findings)
     }
 
     pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {
-        SharedSettings::new(table, self.settings.sink_type())
+        SharedSettings::new(table, self.settings.sink_type(), Profile::of(self.settings).to_json())
+    }
+
+    /// Compares this instance with each running one.
+    pub(crate) async fn differences(
+        self,
+        sql: &sql::Session,
+        table: &PolledTable,
+    ) -> Result<Vec<(Running, Finding)>, PostgresError> {
+        let mut differences = Vec::new();
+        if records_settings(sql).await? {
+            let profile = Profile::of(self.settings);
+            for running in profiles(sql, table).await? {
+                differences.extend(profile.compare(&running.profile).map(|finding| (running, finding)));
+            }
+        }
+        Ok(differences)
     }
 
     /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.

@@ -1,6 +1,6 @@
 //! Removes the expired outbox rows that are proven to be published. `walpost prune` and `[retention]` both use it.
 //!
-//! [`walpost_postgres::retention`] describes the proof.
+//! [`rows`](super::rows) says which those are.
 
 pub(crate) mod archive;
 mod other_readers;
@@ -14,31 +14,30 @@ use std::time::Duration;
 use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::{Diagnostic, codes};
-use walpost_core::position::SystemIdentifier;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
-use walpost_postgres::admin::{inspect, preflight, repair};
+use walpost_postgres::admin::inspect::Publication;
+use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::reads::earliest_from;
-use walpost_postgres::internal::retention::{self, OtherRelay, Proof, Ranges, SideEffects, Subject, Upcoming};
-use walpost_postgres::retention::coverage::{Period, Periods};
+use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, SideEffects, Upcoming};
+use walpost_postgres::retention::coverage::Periods;
 use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
 
-use crate::backends::dlq_admin::EventIds;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::rows::dead_letters::DeadLetters;
+use crate::operations::rows::discarded::Expiring;
+use crate::operations::rows::proof::{Prover, SET_UP, unproven};
+use crate::operations::rows::tables::{self, Readable};
 use crate::operations::setup::SetupError;
-use crate::operations::tables::Readable;
 use crate::operations::{coverage, support};
-
-const SET_UP: &str = "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";
 
 const DAY: Duration = Duration::from_hours(24);
 const DAY_MICROS: i64 = 24 * 3600 * 1_000_000;
@@ -56,10 +55,9 @@ pub(crate) struct Request<'a> {
 /// What the relay is known to have settled.
 #[derive(Debug)]
 pub(crate) struct Settled {
-    /// The relay has confirmed every transaction that is older than this one.
-    pub(crate) horizon: i64,
+    pub(crate) confirmed: Confirmed,
     /// The open dead letters. They must be read after the horizon.
-    pub(crate) dead_letters: EventIds,
+    pub(crate) dead_letters: DeadLetters,
 }
 
 /// What a prune has removed.
@@ -76,16 +74,12 @@ pub(crate) async fn targets(
     request: Request<'_>,
     settled: &Settled,
 ) -> Result<Vec<Result<Target, CommandError>>, PostgresError> {
-    let periods = match Periods::open(sql, settings.name()).await? {
-        Some(periods) => periods.load().await?,
-        None => Vec::new(),
-    };
-    let publications = coverage::publications(sql, settings).await?;
+    let prover = Prover::load(sql, settings).await?;
     let outboxes: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     let side_effects = SideEffects::watch(sql, &outboxes).await?;
-    let system = inspect::server_state(sql, settings.source().connection()).await?.system;
+    let server = inspect::server_state(sql, settings.source().connection()).await?;
     let now = repair::now(sql).await?;
-    let inspector = Inspector { sql, settings, request, settled, periods, publications, side_effects, system, now };
+    let inspector = Inspector { sql, settings, request, settled, prover, side_effects, server, now };
     let mut targets = Vec::new();
     for outbox in settings.outboxes().iter() {
         targets.push(inspector.target(outbox).await.map_err(CommandError::from));
@@ -99,7 +93,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     let request = Request { older_than, by: None, archive: None };
     let (publications, mut messages) = (coverage::publications(sql, settings).await?, Vec::new());
     for outbox in settings.outboxes().iter() {
-        match open(sql, (settings, outbox), &publications, request).await {
+        match open(sql, settings, outbox, &publications, request).await {
             Err(SetupError::Postgres(error)) => return Err(error),
             opened => messages.extend(opened.err().map(|error| CommandError::from(error).to_string())),
         }
@@ -165,23 +159,20 @@ pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
     )
 }
 
-/// Checks the privileges and the time column. Also returns whether the table has such a column.
+/// Checks the privileges and the time column.
 async fn open(
     sql: &sql::Session,
-    (settings, outbox): (&Settings, &Outbox),
+    settings: &Settings,
+    outbox: &Outbox,
     publications: &[Publication],
     request: Request<'_>,
-) -> Result<(Readable, bool), SetupError> {
-    let refused = |message| CommandError::with_message(Exit::SourceRefused, message);
-    let usage = |message| CommandError::with_message(Exit::Usage, message);
-    let readable = Readable::open(sql, outbox, publications).await?;
-    let mut readable = readable.map_err(|finding| refused(finding.without_severity()))?;
+) -> Result<Readable, SetupError> {
+    let readable = tables::open(sql, settings, outbox, publications, request.by).await?;
     require_delete(sql, outbox).await?;
-    let has_time = readable.choose_time(settings, outbox, request.by).map_err(usage)?;
-    if !has_time && !request.older_than.is_zero() {
-        return Err(usage(readable.no_time_column()).into());
+    if !request.older_than.is_zero() {
+        readable.require_time()?;
     }
-    Ok((readable, has_time))
+    Ok(readable)
 }
 
 async fn require_delete(sql: &sql::Session, outbox: &Outbox) -> Result<(), SetupError> {
@@ -219,62 +210,23 @@ fn cascade_error(table: &TableName) -> SetupError {
     CommandError::with_message(Exit::SourceRefused, message).into()
 }
 
-fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
-    let what = format!("cannot prove that the rows of {table} were published");
-    CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
-        .into()
-}
-
-/// Describes the outbox, if the relay follows it and its period is valid.
-pub(crate) async fn followed(
-    sql: &sql::Session,
-    settings: &Settings,
-    publications: &[Publication],
-    periods: &[Period],
-    outbox: &Outbox,
-) -> Result<Subject, SetupError> {
-    const START: &str = "start the relay with this configuration";
-    let table = &outbox.table;
-    let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
-    let bypasses = preflight::bypasses(&paths, publications);
-    if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
-        return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
-    }
-    let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
-        None if !settings.checkpoint().is_beside_the_slot() => {
-            ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
-        }
-        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
-        Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
-            ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", START)
-        }
-        Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
-        Some(period) => match coverage::subject(sql, settings, publications, outbox, period.clone()).await? {
-            Some(subject) => return Ok(subject),
-            None => ("no publication has the table", "run: walpost check"),
-        },
-    };
-    Err(unproven(table, cause, remedy))
-}
-
 struct Inspector<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
     request: Request<'a>,
     settled: &'a Settled,
-    periods: Vec<Period>,
-    publications: Vec<Publication>,
+    prover: Prover<'a>,
     side_effects: SideEffects,
-    system: SystemIdentifier,
+    server: ServerState,
     now: Timestamp,
 }
 
 impl Inspector<'_> {
     async fn target(&self, outbox: &Outbox) -> Result<Target, SetupError> {
         let Self { sql, settings, request, settled, .. } = *self;
-        let (readable, has_time) = open(sql, (settings, outbox), &self.publications, request).await?;
-        let subject = followed(sql, settings, &self.publications, &self.periods, outbox).await?;
-        let Readable { table, zone, .. } = readable;
+        let readable = open(sql, settings, outbox, &self.prover.publications, request).await?;
+        let state = self.prover.proof(outbox, &readable).await?.state(settled.confirmed);
+        let Readable { table, zone, .. } = &readable;
         let drops_partitions = table.time == Time::Column(partitions::COLUMN.to_owned())
             && partitions::is_maintained(sql, &table.name).await?
             && retention::can_drop(sql).await?;
@@ -285,20 +237,19 @@ impl Inspector<'_> {
         let has_cutoff = !request.older_than.is_zero();
         let mut criteria = Criteria::default();
         criteria.cutoff = has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?);
-        criteria.has_time = has_time;
-        criteria.id_column.clone_from(&subject.id_column);
+        criteria.id_column = tables::id_path(outbox);
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
-        let slowest_relay = self.slowest_relay(&table).await?;
+        let slowest_relay = self.slowest_relay(table).await?;
         other_readers::in_wal_mode(sql, settings, &table.name, slowest_relay.as_ref()).await?;
-        criteria.dead_letters = self.dead_letters(&table, slowest_relay.as_ref()).await?;
-        let ranges = Ranges::open(sql, settings.name()).await?;
+        criteria.dead_letters = self.dead_letters(table, slowest_relay.as_ref()).await?;
+
         let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
         Ok(Target {
-            proof: Proof::of(sql, ranges, &subject, &table, zone.as_deref()).await?,
+            state,
+            expiring: Expiring::new(sql, settings, outbox, &readable, criteria.cutoff).await?,
             archive: request.archive.map(open).transpose()?,
-            table,
+            table: table.clone(),
             criteria,
-            horizon: settled.horizon,
             side_effects: self.side_effects.clone(),
             cutoff: has_cutoff.then_some(cutoff),
             slowest_relay,
@@ -307,21 +258,16 @@ impl Inspector<'_> {
     }
 
     async fn slowest_relay(&self, table: &Table) -> Result<Option<OtherRelay>, PostgresError> {
-        let Self { sql, settings, system, .. } = *self;
-        let others = retention::other_relays(sql, settings.name(), settings.source().slot(), system, table).await?;
+        let Self { sql, settings, .. } = *self;
+        let others =
+            retention::other_relays(sql, settings.name(), settings.source().slot(), &self.server, table).await?;
         Ok(others.into_iter().min_by_key(|relay| relay.released_xid))
     }
 
     /// Returns the event IDs of the open dead letters of this relay and of others.
     async fn dead_letters(&self, table: &Table, other: Option<&OtherRelay>) -> Result<Vec<String>, SetupError> {
-        let mut ids = self.settled.dead_letters.get(&table.name).cloned().unwrap_or_default();
-        // A dead letter has the name that its table had then, which no configured outbox may have now.
-        let is_known = |name: &TableName| {
-            self.settings.pattern_of(name).is_some()
-                || self.settings.all_outboxes().iter().any(|outbox| outbox.table == *name)
-        };
-        let of_renamed = self.settled.dead_letters.iter().filter(|(name, _)| !is_known(name));
-        ids.extend(of_renamed.flat_map(|(_, ids)| ids).cloned().collect::<BTreeSet<_>>());
+        let mut ids: BTreeSet<String> =
+            self.settled.dead_letters.of_table(self.settings, &table.name).into_keys().collect();
         match (retention::open_event_ids(self.sql, &table.name, table.id).await?, other) {
             (Some(in_table), _) => ids.extend(in_table),
             (None, None) => {}

@@ -11,8 +11,8 @@ use walpost_postgres::internal::stored::RowQuery;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::rows::tables::{self, Readable};
 use crate::operations::setup::SetupError;
-use crate::operations::tables::{self, Readable};
 use crate::operations::{coverage, support};
 
 /// An event must have one of the values of each list that is not empty.
@@ -85,21 +85,6 @@ pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<V
         return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
     }
     if settings.is_polling() { Ok(Vec::new()) } else { Ok(coverage::publications(sql, settings).await?) }
-}
-
-/// Describes an outbox table. Its time is the column `by`, or the configured or usual one, if it has any.
-pub(crate) async fn open_table(
-    sql: &sql::Session,
-    settings: &Settings,
-    outbox: &Outbox,
-    publications: &[Publication],
-    by: Option<&str>,
-) -> Result<Readable, SetupError> {
-    let readable = Readable::open(sql, outbox, publications).await?;
-    let mut readable =
-        readable.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?;
-    readable.choose_time(settings, outbox, by).map_err(|message| CommandError::with_message(Exit::Usage, message))?;
-    Ok(readable)
 }
 
 /// Returns a query for the columns that the router reads.

@@ -31,7 +31,8 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
-use crate::operations::{backfill, coverage, destination, horizon, patterns, schema_check, support};
+use crate::operations::rows::{discarded, origin};
+use crate::operations::{backfill, coverage, destination, patterns, schema_check, support};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -273,6 +274,12 @@ impl Preparation {
         Ok(support::findings(&self.sql, settings).await?)
     }
 
+    /// Fails if the relay would refuse to start because of its dead letters. The setup is needed to confirm that change.
+    pub(crate) async fn ensure_no_abandoned_dead_letters(&self, settings: &Settings) -> Result<(), SetupError> {
+        let Some(finding) = destination::abandoned_dead_letters(&self.sql, settings).await? else { return Ok(()) };
+        Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into())
+    }
+
     /// Checks each router against its table, or against the reference table if the plan creates it.
     fn router_errors(&self, settings: &Settings) -> Vec<Finding> {
         let reference = self.setup.with_outbox.then(setup::reference_table);
@@ -381,6 +388,11 @@ impl Preparation {
             failover::carry_over(settings.source().connection(), self.sql.endpoint(), &self.setup.slot).await?;
         }
         self.create_checkpoint_topic().await?;
+        let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
+        origin::claim(&self.sql, settings, &server, self.checkpoint.as_ref()).await?;
+        if self.has_checkpoint && settings.dead_letter().is_used() && self.caller != Caller::Relay {
+            discarded::record_earlier_drops(&self.sql, settings).await?;
+        }
         if self.has_checkpoint || !self.store.keeps_a_checkpoint() {
             // A relay that is reading the slot keeps the periods itself.
             let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
@@ -390,12 +402,11 @@ impl Preparation {
             }
             return Ok((applied, None));
         }
-        let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
         let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
         coverage::update(&self.sql, settings, occasion).await?;
         if is_new_slot {
-            horizon::store(&self.sql, settings, server.system, before_slot.xid, false).await?;
+            origin::store_horizon(&self.sql, settings, &server, before_slot.xid, false).await?;
         }
         self.store.claim(&first).await?;
         Ok((applied, Some(first.position)))

@@ -1,16 +1,19 @@
 //! Copies the relay's slot, to find out which transactions the relay has not confirmed.
 
 use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon;
+use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::rows::origin;
 use crate::operations::setup::SetupError;
 use crate::telemetry::events;
 
@@ -25,14 +28,14 @@ pub(crate) async fn create(sql: &sql::Session, settings: &Settings) -> Result<Te
     copy
 }
 
-/// Returns a transaction ID before which the relay has settled all events. Fails unless a checkpoint confirms the
-/// slot's position.
-pub(crate) async fn horizon(sql: &sql::Session, settings: &Settings) -> Result<i64, SetupError> {
+/// Returns how far the relay has settled the events. Fails unless a checkpoint confirms the slot's position, and the
+/// stored progress is this server's.
+pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result<Confirmed, SetupError> {
     let backlog = horizon::backlog(sql, settings.source().slot()).await?;
     let is_small = backlog.is_some_and(|backlog| backlog.bytes <= MAX_DECODED_BYTES);
     // The copy comes first, but its error last, because the start state explains a missing slot better.
     let copy = if is_small { Some(copy(sql, settings).await) } else { None };
-    let (state, server) = start_state(sql, settings).await?;
+    let (state, server, checkpoint) = start_state(sql, settings).await?;
     let lacks_checkpoint = matches!(state, StartState::SlotOnly { .. });
     if lacks_checkpoint && settings.checkpoint().is_beside_the_slot() {
         let place = factory::store(settings).place();
@@ -41,15 +44,34 @@ pub(crate) async fn horizon(sql: &sql::Session, settings: &Settings) -> Result<i
             .hint("run this command where it can read the relay's checkpoint, or start the relay first");
         return Err(CommandError::because(Exit::SourceRefused, refusal).into());
     }
+    if settings.checkpoint().is_beside_the_slot()
+        && !origin::is_own(sql, settings, &server, checkpoint.as_ref()).await?
+    {
+        let refusal = Diagnostic::new(codes::PRUNE_UNPROVEN, "cannot prove that any row was published")
+            .cause("the relay's progress was copied from another server")
+            .hint("start the relay, which then proves the rows that follow");
+        return Err(CommandError::because(Exit::SourceRefused, refusal).into());
+    }
     let Some(copy) = copy.transpose()? else {
         let stored = horizon::load(sql, settings.name(), server.system).await?;
         let stored_xid = stored.map_or(0, |stored| stored.xid);
         let slot_xid = backlog.map_or(0, |backlog| backlog.oldest_xid);
-        return Ok(stored_xid.max(slot_xid));
+        return Ok(Confirmed::before(stored_xid.max(slot_xid)));
     };
-    let oldest = copy.oldest_pending_xid().await?;
+    let sample = horizon::sample(sql).await?;
+    let oldest_waiting = copy.oldest_waiting_xid(sample.next_xid).await?;
     copy.close().await?;
-    Ok(horizon::widen(sql, oldest).await?)
+    let oldest_waiting = horizon::widen(sql, oldest_waiting).await?;
+    Ok(Confirmed { horizon: oldest_waiting.min(sample.xid), oldest_waiting })
+}
+
+/// Returns the progress that the relay stored last, if it counts on this server. It needs no slot.
+pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
+    let server = inspect::server_state(sql, settings.source().connection()).await?;
+    // Only the progress of an earlier release needs the checkpoint, and proves nothing without it.
+    let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
+    let horizon = origin::horizon(sql, settings, &server, checkpoint.as_ref()).await?;
+    Ok(horizon.map(|horizon| Confirmed::before(horizon.xid)))
 }
 
 async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
@@ -60,7 +82,10 @@ async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, 
 }
 
 /// Compares the slot with the checkpoint, and fails if the relay could not start.
-async fn start_state(sql: &sql::Session, settings: &Settings) -> Result<(StartState, ServerState), SetupError> {
+async fn start_state(
+    sql: &sql::Session,
+    settings: &Settings,
+) -> Result<(StartState, ServerState, Option<Checkpoint>), SetupError> {
     let source = settings.source();
     // A running relay writes the checkpoint before it advances the slot, so the checkpoint is read last.
     let slot = inspect::slot_state(sql, source.slot()).await?;
@@ -70,7 +95,7 @@ async fn start_state(sql: &sql::Session, settings: &Settings) -> Result<(StartSt
     let wanted = factory::wanted(settings);
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &wanted);
     if state.start().is_some() {
-        return Ok((state, server));
+        return Ok((state, server, stored));
     }
     if let Some(warning) = stale_warning {
         return Err(CommandError::with_message(Exit::Unreachable, warning).into());

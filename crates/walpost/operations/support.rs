@@ -12,12 +12,13 @@ use crate::config::Settings;
 
 /// Returns the tables that this relay uses. `has_coverage` is whether `walpost.coverage` exists or is being created.
 pub(crate) fn tables(settings: &Settings, has_coverage: bool) -> Vec<SupportTable> {
-    let mut tables = vec![SupportTable::Destination, SupportTable::History];
+    let mut tables = vec![SupportTable::Destination, SupportTable::Publisher, SupportTable::History];
+    tables.extend((settings.is_polling() || settings.dead_letter().is_used()).then_some(SupportTable::Dropped));
     if settings.is_polling() {
         return tables;
     }
     if settings.checkpoint().is_beside_the_slot() {
-        tables.push(SupportTable::Horizon);
+        tables.extend([SupportTable::Horizon, SupportTable::Origin, SupportTable::Statistics]);
         tables.extend(has_coverage.then_some(SupportTable::CoverageRange));
     }
     tables.extend(settings.dead_letter().is_used().then_some(SupportTable::Erased));
@@ -53,16 +54,20 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     Ok(findings)
 }
 
-/// Returns an error if events may have been erased, and the role cannot see which.
+/// Returns an error if events may have been erased or dropped, and the role cannot see which.
 pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
-    if erased::access(sql).await? != Some(false) {
-        return Ok(None);
+    for table in ["erased", "dropped"] {
+        if erased::may_read(sql, table).await? == Some(false) {
+            let role = quote_identifier(&inspect::role(sql).await?.name);
+            let message =
+                format!("[support_table_missing] the role cannot read the table, so it could publish {table} events");
+            let remedy = format!(
+                "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.{table} TO {role}"
+            );
+            return Ok(Some(Finding::error(format!("walpost.{table}"), message, remedy)));
+        }
     }
-    let role = quote_identifier(&inspect::role(sql).await?.name);
-    let message = "[support_table_missing] the role cannot read the table, so it could publish erased events";
-    let remedy =
-        format!("as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.erased TO {role}");
-    Ok(Some(Finding::error("walpost.erased", message, remedy)))
+    Ok(None)
 }
 
 /// Returns the next step for a table that the role cannot use.

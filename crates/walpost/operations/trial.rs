@@ -23,7 +23,8 @@ use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication, Table};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::sample::{Unsampled, has_large_object, newest_rows};
 
-use super::{coverage, schema_check, tables};
+use super::rows::tables;
+use super::{coverage, schema_check};
 use crate::config::Settings;
 
 /// No further table is tried after this time, and no schema is awaited.
@@ -221,7 +222,7 @@ impl TableTrial<'_> {
         super::sink_check::validate(self.settings, &record)?;
         let parts = [&record.key, &record.value];
         let bytes: usize = parts.into_iter().flatten().map(bytes::Bytes::len).sum();
-        match rows::size_limit(self.settings.sink()).filter(|limit| bytes > *limit) {
+        match rows::size_limit(self.settings.sink_settings()).filter(|limit| bytes > *limit) {
             None => Ok(record),
             Some(limit) => {
                 let reason = format!("[record_too_large] a record has {bytes} bytes, but message.max.bytes is {limit}");

@@ -29,10 +29,13 @@ use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::destination;
 use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::rows::origin;
 use crate::operations::setup::{SetupError, postgres_error};
+use crate::operations::switch;
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
+use crate::telemetry::events;
 use crate::telemetry::log::instance;
 use crate::telemetry::recorder::Recorder;
 use crate::telemetry::server::wall_clock;
@@ -70,6 +73,8 @@ pub(crate) async fn run(
         stop_by: None,
     };
     let outcome = driver.run(sink).await;
+    let dead_letters = driver.reporter.recorder.status().lock().letters.as_ref().map_or(0, |dlq| dlq.open);
+    events::open_dead_letters(dead_letters);
     driver.reporter.recorder.stopping();
     if let Ok(Err(error)) = timeout(LEAVE_TIMEOUT, driver.database.leave()).await {
         tracing::debug!(%error, "cannot give up the leases");
@@ -91,8 +96,11 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::with_message(Exit::SourceRefused, refusal.without_severity()).into());
             }
+            // Before this instance joins, because a running poller shows that the switch has been made.
+            switch::apply_discards(&sql, polled, &table).await?;
             let membership = Membership::start(polled, &sql, &table).await?;
-            destination::adopt(&sql, polled.settings).await?;
+            destination::adopt(&sql, polled.settings, None).await?;
+            origin::advance_sequences(&sql).await?;
             Ok((table, membership))
         };
         let reason = match attempt.await {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::dlq::admin::State;
+use walpost_postgres::internal::retention::Confirmed;
+
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon;
@@ -17,14 +18,16 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::background;
-use crate::backends::dlq_admin::{self, EventIds};
+use crate::operations::rows::changes;
+use crate::operations::rows::dead_letters::DeadLetters;
+
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::history::Audit;
+use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::setup::SetupError;
-use crate::operations::{filtered_updates, long_reads};
 use crate::telemetry::events;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
@@ -66,7 +69,7 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
 async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {
     let target = PolledTarget::open(polled, request).await?;
     let mut removed = 0;
-    let pruned = target.prune(polled.settings.retention(), |rows| removed = rows).await;
+    let pruned = target.prune(polled.settings, |rows| removed = rows).await;
     Audit::new(polled.settings, None, &[]).add_retention(&polled.outbox.table, request, removed).await;
     let rows = pruned?;
     if rows > 0 {
@@ -84,8 +87,9 @@ async fn round(
     let connection = settings.source().connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
+    changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for an open transaction")).await?;
     mark(&sql).await?;
-    warnings.log_updates(&filtered_updates::findings(&sql, settings).await?);
+    warnings.log_updates(&changes::findings(&sql, settings).await?);
     let mut kept = KeptRows::default();
     for target in prune::targets(&sql, settings, request, &settled).await? {
         let Ok(target) = target.inspect_err(log_failure) else { continue };
@@ -136,11 +140,11 @@ async fn await_settled(
         match status.durable() {
             None => return Ok(None),
             Some((durable, _)) if durable < sample.position => sleep(POLL_INTERVAL).await,
-            Some((_, 0)) => break EventIds::new(),
-            Some(_) => break dlq_admin::event_ids(settings, &State::OPEN).await?,
+            Some((_, 0)) => break DeadLetters::default(),
+            Some(_) => break DeadLetters::open(settings).await?,
         }
     };
-    Ok(Some(Settled { horizon: sample.xid, dead_letters }))
+    Ok(Some(Settled { confirmed: Confirmed::before(sample.xid), dead_letters }))
 }
 
 /// Warns about expired rows that stay until an operator acts, and about updates of filtered tables.

@@ -44,8 +44,8 @@ use crate::exit::Outcome;
 use crate::operations::long_reads;
 use crate::runtime::driver::Clock;
 use crate::runtime::signals::Stop;
-use crate::telemetry::lock_wait;
 use crate::telemetry::recorder::Recorder;
+use crate::telemetry::{events, lock_wait};
 
 /// The longest delay between checks of a slot that another process holds.
 const STAND_BY_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,6 +96,10 @@ pub struct Supervisor {
     busy_limit: Duration,
     /// Set while the relay uses protocol 1 for a transaction, to a position within that transaction.
     fallback_position: Option<Lsn>,
+    /// The number of open dead letters at the end of the last session.
+    open_dead_letters: u64,
+    /// Whether a difference from the active instance was logged.
+    has_logged_difference: bool,
 }
 
 impl Supervisor {
@@ -111,7 +115,7 @@ impl Supervisor {
         seed: u64,
         recorder: Recorder,
     ) -> Self {
-        Self::of_sink(settings, until, SelectedSink::Released(sink), stop, clock, seed, recorder)
+        Self::of_sink(settings, until, sink.into(), stop, clock, seed, recorder)
     }
 
     /// Like [`new`](Self::new), for any sink. Run the result with [`supervise`](Self::supervise).
@@ -154,6 +158,8 @@ impl Supervisor {
             last_conflict: None,
             busy_limit: busy::INITIAL_LIMIT,
             fallback_position: None,
+            open_dead_letters: 0,
+            has_logged_difference: false,
         }
     }
 
@@ -162,10 +168,8 @@ impl Supervisor {
     ///
     /// Returns the sink with the outcome, and the caller must close it.
     pub async fn run(self, on_first_stream: impl Fn()) -> (AnySink, Outcome) {
-        match self.supervise(on_first_stream).await {
-            (SelectedSink::Released(sink), outcome) => (sink, outcome),
-            (SelectedSink::Destination(_), _) => unreachable!("the public constructor takes an AnySink"),
-        }
+        let (sink, outcome) = self.supervise(on_first_stream).await;
+        (sink.try_into().expect("the public constructor takes an AnySink"), outcome)
     }
 
     pub(crate) async fn supervise(mut self, on_first_stream: impl Fn()) -> (SelectedSink, Outcome) {
@@ -181,6 +185,7 @@ impl Supervisor {
             }
             match self.retry_login(&ending).unwrap_or_else(|| decide(ending, self.relay())) {
                 Decision::End(outcome) => {
+                    events::open_dead_letters(self.open_dead_letters);
                     self.recorder.stopping();
                     return (self.sink, outcome);
                 }
@@ -203,6 +208,7 @@ impl Supervisor {
                     if is_fenced {
                         self.recorder.reconnecting(cause, &reason);
                     }
+                    self.open_dead_letters = 0;
                     self.recorder.standing_by(&reason);
                     if self.is_new_reason(&reason) {
                         tracing::warn!(code = "standing_by", reason, "standing by");

@@ -139,6 +139,18 @@ pub fn ended(session: &Session, end: &End) {
     );
 }
 
+/// Warns that a stopping relay leaves dead letters, which its slot or its successor does not send again.
+pub(crate) fn open_dead_letters(count: u64) {
+    if count > 0 {
+        tracing::warn!(
+            code = "stopped_with_dead_letters",
+            open = count,
+            "stopping with open dead letters, which only this relay can publish. Before you replace it, replay or drop \
+             them; to list them, run: walpost dlq list"
+        );
+    }
+}
+
 /// Logs a preflight finding at the level that matches its severity.
 pub fn finding(finding: &Finding) {
     let Finding { subject, sentence: text, remedy, .. } = finding;

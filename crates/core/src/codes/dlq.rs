@@ -37,6 +37,10 @@ section! {
     DLQ_TABLE_DENIED = "dlq_table_denied": "The role lacks privileges on `walpost.dead_letter`. Grant them.";
     DLQ_TOPIC_CHANGED = "dlq_topic_changed": "The DLQ topic changed unexpectedly, and is reread.";
     DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
+    STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters":
+        "The relay has stopped with open dead letters. No other relay or connector publishes them.";
+    SEQUENCE_BEHIND = "sequence_behind":
+        "A sequence of walpost is behind its table. Run the `setval` statement of the message.";
     DLQ_ORPHANED_NAME = "dlq_orphaned_name": "Open dead letters belong to the relay's previous name.";
     DLQ_ORPHANED_STORE = "dlq_orphaned_store": "Open dead letters are in a store that is no longer configured.";
     DLQ_FORMAT_NEWER = "dlq_format_newer": "A newer walpost wrote the dead letter.";

@@ -33,6 +33,8 @@ section! {
         "Outbox rows were updated, which affects their order. See [Updated rows](repair.md#updated-rows).";
     FILL_ROWS_DELETED = "fill_rows_deleted":
         "Outbox rows were deleted, so the gap may be incomplete. If none was in the gap, add `--rows-are-kept`.";
+    FILL_DELETIONS_UNKNOWN = "fill_deletions_unknown":
+        "The statistics were reset, so they cannot rule out that rows of the gap were deleted.";
     FILL_ROWS_MAYBE_DELETED = "fill_rows_maybe_deleted":
         "A deletion, a truncation or a dropped partition cannot be ruled out. If no row of the gap is gone, add \
          `--rows-are-kept`.";
@@ -55,6 +57,8 @@ section! {
     BACKFILL_INVALID = "backfill_invalid": "The backfill cannot run. Correct `[outbox.backfill]`.";
     BACKFILL_WHERE_REMOVED = "backfill_where_removed":
         "A backfill resumed without the `where` that it began with, so it has skipped rows. Follow the hint.";
+    BACKFILL_WHERE_CHANGED = "backfill_where_changed":
+        "The `where` of a finished backfill has changed, which publishes no further row. Follow the hint.";
     BACKFILL_TABLE_MISSING = "backfill_table_missing":
         "The role cannot use `walpost.backfill`. Run `walpost init --grant-to ROLE`.";
     READ_YIELDED = "read_yielded":
@@ -79,7 +83,7 @@ section! {
     PRUNE_UNPROVEN = "prune_unproven":
         "walpost cannot prove that the rows were published, so it neither removes nor resends them. Follow the hint.";
     FILTERED_TABLE_UPDATED = "filtered_table_updated":
-        "An update may have made an excluded row look published. See [Filters](outboxes.md#filters).";
+        "An update may have made an excluded row pass the filter, so earlier rows are unproven. See [Filters](outboxes.md#filters).";
     PRUNE_CASCADE = "prune_cascade":
         "Deleting published rows would delete or change other events. Remove the foreign key's action, or the \
          trigger.";
@@ -112,6 +116,8 @@ section! {
     RECONCILE_DIFFERS = "reconcile_differs": "The last scheduled reconciliation found differences.",
         Advice::reason(Severity::Warning, "The topics differ from the outbox", "reconciliation-fails",
             "Run `walpost reconcile --since 1d` to list the events.");
+    RECONCILE_NOTHING_COMPARED = "reconcile_nothing_compared":
+        "A prune removes the rows before a scheduled reconciliation can compare them.";
     RECONCILE_FAILED = "reconcile_failed": "The last scheduled reconciliation did not finish.",
         Advice::reason(Severity::Warning, "The topics cannot be verified", "reconciliation-fails",
             "Run `walpost reconcile --since 1h` to see the error.");
@@ -140,12 +146,17 @@ section! {
     REPLAY_ERASURES_UNKNOWN = "replay_erasures_unknown":
         "Nothing records the events that an earlier version erased, so they may be sent.";
     REPLAY_DROPS_UNKNOWN = "replay_drops_unknown":
-        "The DLQ forgets a dropped event after `dead_letter.keep_ended_days`, so it may be sent.";
+        "An earlier version forgot a drop after `dead_letter.keep_ended_days`, so that event may be sent.";
     REPLAY_NULL_PAYLOADS = "replay_null_payloads": "An archive does not distinguish JSON's `null` from SQL NULL.";
     REPLAY_INTERRUPTED = "replay_interrupted": "The replay stopped early. Fix the cause, and resume it.";
     REPLAY_NOT_RESUMABLE = "replay_not_resumable": "The ID is no unfinished replay, or its keys or rows differ.";
     REPLAY_SPOOL_FAILED = "replay_spool_failed": "The temporary file failed. Set `TMPDIR` to a directory with room.";
-    ARCHIVE_MISMATCH = "archive_mismatch": "The archive has no file of the outbox, or its rows do not fit the table.";
+    ARCHIVE_MISMATCH = "archive_mismatch":
+        "The archive has no file of the outbox, or its rows do not fit the table or the name of their file.";
+    EXPLAIN_SCANS = "explain_scans":
+        "No index finds the rows, so `explain` reads the whole table.";
+    EXPLAIN_PROGRESS_STORED = "explain_progress_stored":
+        "`explain` cannot read the slot, so recently published rows count as pending.";
     HISTORY_NOT_RECORDED = "history_not_recorded":
         "The operation is missing from `walpost history`. Run `walpost init --grant-to ROLE`.";
 }

@@ -187,12 +187,15 @@ pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Optio
     Ok(Err(rows.first().map(|row| field(row, 0)).transpose()?))
 }
 
-/// Drops the slot.
+/// Drops the slot, if it belongs to this database.
 ///
 /// # Errors
 /// The slot is active, or the session has ended.
 pub async fn drop_slot(session: &Session, slot: &SlotName) -> Result<(), Error> {
-    session.query("SELECT pg_drop_replication_slot($1)", &[&slot.as_str()]).await.map(drop)
+    // Slot names are unique in a server, so a copy of the database has the same name in its configuration.
+    let statement = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+                     WHERE slot_name = $1 AND database = current_database()";
+    session.query(statement, &[&slot.as_str()]).await.map(drop)
 }
 
 /// Returns the server's current time.

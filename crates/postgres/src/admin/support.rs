@@ -5,11 +5,14 @@ use crate::admin::setup::{Plan, Step, StepKind, add_step};
 use crate::client::error::Error;
 use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
-use crate::json_fields;
+use crate::{json_fields, sequences};
 
 const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
 
 const PARTITION_DROP: &str = include_str!("../../../../migrations/0016_partition_drop.sql");
+
+/// Lets a relay advance a [sequence](crate::sequences) that a move has left behind.
+const GRANT_SEQUENCES: &str = "GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA walpost";
 
 const STATE: &str = "
 SELECT n.oid IS NOT NULL AS has_schema,
@@ -39,6 +42,14 @@ pub enum SupportTable {
     Erased,
     /// See [`history`](crate::history).
     History,
+    /// See [`origin`](crate::origin).
+    Origin,
+    /// See [`statistics`](crate::statistics).
+    Statistics,
+    /// See [`dropped`](crate::dropped).
+    Dropped,
+    /// See [`publisher`](crate::publisher).
+    Publisher,
 }
 
 impl SupportTable {
@@ -51,6 +62,10 @@ impl SupportTable {
             Self::Destination => "destination",
             Self::Erased => "erased",
             Self::History => "history",
+            Self::Origin => "origin",
+            Self::Statistics => "statistics",
+            Self::Dropped => "dropped",
+            Self::Publisher => "publisher",
         }
     }
 
@@ -63,6 +78,10 @@ impl SupportTable {
             Self::Destination => "notice a changed sink",
             Self::Erased => "keep erased events unpublished",
             Self::History => "keep an audit trail",
+            Self::Origin => "keep its proof through a failover",
+            Self::Statistics => "notice a reset of the statistics",
+            Self::Dropped => "keep dropped events unpublished",
+            Self::Publisher => "notice a changed mode or a copied relay",
         }
     }
 
@@ -73,6 +92,10 @@ impl SupportTable {
             Self::Destination => include_str!("../../../../migrations/0014_destination.sql"),
             Self::Erased => include_str!("../../../../migrations/0015_erased.sql"),
             Self::History => include_str!("../../../../migrations/0022_history.sql"),
+            Self::Origin => include_str!("../../../../migrations/0024_origin.sql"),
+            Self::Statistics => include_str!("../../../../migrations/0025_statistics.sql"),
+            Self::Dropped => include_str!("../../../../migrations/0026_dropped.sql"),
+            Self::Publisher => include_str!("../../../../migrations/0027_publisher.sql"),
         }
     }
 
@@ -112,6 +135,7 @@ impl Wanted {
         let migration = |sql: &str| if has_schema { sql.replace(CREATE_SCHEMA, "") } else { sql.to_owned() };
         let mut steps = Vec::new();
         let mut grants = Vec::new();
+        let mut creates_origin = false;
         for table in &self.tables {
             let name = table.name();
             let exists = inspect::may_write(session, name).await?.is_some();
@@ -120,12 +144,16 @@ impl Wanted {
             }
             if !exists {
                 let mut sql = migration(table.sql());
+                creates_origin |= *table == SupportTable::Origin;
                 for role in writers(session).await? {
                     sql.push_str(&format!("{} TO {};\n", grant(name), quote_identifier(&role)));
                 }
                 steps.push(step(sql, format!("creates walpost.{name}, to {}", table.purpose())));
             }
             grants.push(grant(name));
+        }
+        if creates_origin && has_schema {
+            steps.extend(sequence_step(session).await?);
         }
         if self.reads_json && may_create && !json_fields::has_functions(session).await? {
             steps.push(step(migration(json_fields::FUNCTIONS), json_fields::PURPOSE.to_owned()));
@@ -141,6 +169,7 @@ impl Wanted {
         }
         if let Some(name) = self.grant_to.as_ref().filter(|_| !grants.is_empty()) {
             grants.push("GRANT USAGE ON SCHEMA walpost".to_owned());
+            grants.push(GRANT_SEQUENCES.to_owned());
             let role = quote_identifier(name);
             let sql = grants.iter().map(|grant| format!("{grant} TO {role}")).collect::<Vec<_>>().join(";\n");
             steps.push(step(sql, format!("lets the role \"{name}\" use walpost's other objects")));
@@ -180,4 +209,12 @@ fn grant(table: &str) -> String {
 async fn writers(session: &Session) -> Result<Vec<String>, Error> {
     let tables = ["checkpoint", "dead_letter", "coverage", "backfill", "lease"].as_slice();
     session.query(WRITERS, &[&tables]).await?.iter().map(|row| field(row, "name")).collect()
+}
+
+/// Returns the step that gives the roles of an earlier release the privileges on walpost's sequences.
+async fn sequence_step(session: &Session) -> Result<Option<Step>, Error> {
+    let roles: Vec<String> = writers(session).await?.iter().map(|role| quote_identifier(role)).collect();
+    let sql = format!("{GRANT_SEQUENCES} TO {}", roles.join(", "));
+    let is_needed = !roles.is_empty() && sequences::are_owned(session).await?;
+    Ok(is_needed.then(|| step(sql, "lets the relays advance walpost's sequences after a move".to_owned())))
 }

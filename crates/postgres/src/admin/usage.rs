@@ -18,7 +18,9 @@ use crate::client::sql::{Session, field};
 
 // A transaction without an id has written nothing, so it retains no WAL.
 const USAGE: &str = "
-SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS flushed,
+SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()
+            -- Aurora rejects this function.
+            WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END AS flushed,
        s.slot_name IS NOT NULL AS exists, CASE WHEN s.active THEN coalesce(s.active_pid, 0) END AS active_pid,
        s.restart_lsn AS restart, s.confirmed_flush_lsn AS confirmed, s.wal_status, s.safe_wal_size,
        age(s.catalog_xmin)::int8 AS catalog_age, pg_size_bytes(setting.keep_size) AS limit_bytes,

@@ -165,6 +165,8 @@ pub struct ConnectionSettings {
     /// Warnings about ignored environment variables, logged at the first connection.
     ignored: Vec<String>,
     pub(crate) is_stateless: bool,
+    /// Whether `target_session_attrs` is `read-write`.
+    pub(crate) needs_writable: bool,
 }
 
 impl ConnectionSettings {
@@ -189,6 +191,7 @@ impl ConnectionSettings {
             require_auth: RequireAuth::default(),
             ignored: Vec::new(),
             is_stateless: false,
+            needs_writable: false,
         }
     }
 

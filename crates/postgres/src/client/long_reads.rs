@@ -121,7 +121,7 @@ pub async fn end_all(session: &Session) -> Result<bool, Error> {
 /// The session has ended.
 pub async fn end_slot_creation(session: &Session, slot: &SlotName) -> Result<(), Error> {
     let query = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
-                 WHERE slot_name = $1 AND confirmed_flush_lsn IS NULL";
+                 WHERE slot_name = $1 AND database = current_database() AND confirmed_flush_lsn IS NULL";
     session.query(query, &[&slot.as_str()]).await.map(drop)
 }
 

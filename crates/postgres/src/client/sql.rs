@@ -44,6 +44,9 @@ pub(crate) const NO_TRANSACTION_TIMEOUT: &str = "SELECT pg_catalog.set_config('t
 /// server meanwhile.
 pub const BULK_TIMEOUT: Duration = Duration::from_hours(7 * 24);
 
+/// The settings of a transaction that may be lost in a failover, and must not wait for a standby or a lock.
+pub(crate) const BACKGROUND_WRITE: &str = "SET LOCAL synchronous_commit = local; SET LOCAL lock_timeout = '1s'";
+
 /// An open SQL session.
 pub struct Session {
     client: Client,
@@ -126,6 +129,7 @@ impl Session {
         let session = Self { client, endpoint, end, statement_timeout, local_settings, prepared: Mutex::default() };
         if !settings.is_stateless {
             session.undo_defaults().await?;
+            session.reject_fenced(settings).await?;
         }
         Ok(session)
     }
@@ -142,6 +146,29 @@ impl Session {
         // upserts rely on READ COMMITTED.
         let more = "SET lock_timeout = 0; SET default_transaction_isolation = 'read committed'";
         self.execute_batch(&format!("{NO_TRANSACTION_TIMEOUT}; {undo}; {more}")).await
+    }
+
+    /// Unstable. With `target_session_attrs=read-write`, fails if `default_transaction_read_only` fences the primary or
+    /// its database. A role's own default is no fence.
+    ///
+    /// # Errors
+    /// The primary is fenced, or the session has ended.
+    #[doc(hidden)]
+    pub async fn reject_fenced(&self, settings: &ConnectionSettings) -> Result<(), Error> {
+        const FENCE: &str = "
+            SELECT FROM pg_settings
+            WHERE name = 'default_transaction_read_only' AND reset_val = 'on' AND NOT pg_is_in_recovery() AND NOT EXISTS (
+                SELECT FROM pg_db_role_setting
+                WHERE setrole = (SELECT oid FROM pg_roles WHERE rolname = session_user)
+                  AND setconfig::text ~ 'default_transaction_read_only')";
+        if !settings.needs_writable || self.query(FENCE, &[]).await?.is_empty() {
+            return Ok(());
+        }
+        Err(Error::Unreachable {
+            servers: self.endpoint.to_string(),
+            reason: "default_transaction_read_only is on, and target_session_attrs is read-write".to_owned(),
+            remedy: "point source.url at the new primary. To publish the rest of this server's events, remove that parameter",
+        })
     }
 
     async fn is_in_recovery(&self) -> Result<bool, Error> {

@@ -83,7 +83,8 @@ FROM with_marks ORDER BY batch_index
 ON CONFLICT (relay, system_identifier, timeline, commit_lsn, ordinal) DO UPDATE
 SET attempts = stored.attempts + 1, last_at = now()
 WHERE stored.state IN ('waiting', 'replay', 'drop')
-RETURNING id, timeline, commit_lsn, ordinal, attempts = 1 AS is_new";
+RETURNING id, timeline, commit_lsn, ordinal, attempts = 1 AS is_new,
+          id < (SELECT coalesce(max(id), 0) FROM walpost.dead_letter) AS is_before_others";
 
 /// Summarizes the open entries of each key.
 ///

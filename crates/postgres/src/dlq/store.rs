@@ -222,10 +222,19 @@ impl DeadLetters for DlqTable {
             statements.push((INSERT_ENTRIES, parameters));
         }
         let mut new = BTreeSet::new();
+        let mut is_sequence_behind = false;
         for row in self.execute(&statements).await? {
             if field(&row, "is_new")? {
                 new.insert(row::identity(&row)?);
+                is_sequence_behind |= field::<bool>(&row, "is_before_others")?;
             }
+        }
+        if is_sequence_behind {
+            tracing::error!(
+                code = "sequence_behind",
+                "new dead letters got lower IDs than earlier ones, so a replay may reorder a key. As the owner, run: \
+                 walpost init"
+            );
         }
         if self.is_for_standbys {
             self.wait_for_standbys(!new.is_empty()).await?;

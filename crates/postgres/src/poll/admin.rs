@@ -10,9 +10,11 @@ use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, TextRow};
+use crate::retention::coverage::Period;
+use crate::xid;
 
 /// Matches the messages that report a closed topic.
-const ROUTE_CODES: &str = r"'^\[(topic_missing|topic_not_authorized)\]'";
+const ROUTE_CODES: &str = r"'^\[(topic_missing|topic_not_authorized|destination_route_closed)\]'";
 
 /// The unsent rows and the instances of a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -181,6 +183,50 @@ impl PolledTable {
             self.selected(filter)
         );
         session.text_row(&statement).await?.number(0)
+    }
+
+    /// Unstable. Returns a view in which no filter matches a retrying row.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_retrying(&self) -> Self {
+        let mut table = self.clone();
+        table.sql.may_block = format!("({}) AND ({}) IS NOT TRUE", self.sql.may_block, self.sql.is_timed);
+        table
+    }
+
+    /// Unstable. Marks the unsent rows `o` that meet a condition as sent, and returns their number.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn mark_sent(&self, session: &Session, condition: &str) -> Result<u64, Error> {
+        let Sql { table, set_sent, is_open, is_dead, .. } = &self.sql;
+        let update = format!("UPDATE {table} AS o SET {set_sent} WHERE (({is_open}) OR {is_dead}) AND ({condition})");
+        changed(&self.sql, session, &update).await
+    }
+
+    /// Unstable. Counts the rows that have failed or are parked, and the unsent rows from before a period of WAL mode.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn count_left(&self, session: &Session, period: Option<&Period>) -> Result<u64, Error> {
+        let Sql { table, may_block, is_open, .. } = &self.sql;
+        let is_older = format!("{} < {}", xid::of_row(), period.map_or(0, |period| period.since_xid));
+        session
+            .text_row(&format!("SELECT count(*) FROM {table} AS o WHERE ({may_block}) OR (({is_open}) AND {is_older})"))
+            .await?
+            .number(0)
+    }
+
+    /// Unstable. Returns whether an instance has ever polled the table.
+    ///
+    /// # Errors
+    /// The statement failed.
+    #[doc(hidden)]
+    pub async fn was_polled(&self, session: &Session) -> Result<bool, Error> {
+        let exists = format!("SELECT EXISTS (SELECT FROM walpost.lease WHERE outbox = {})", self.sql.name);
+        Ok(session.text_row(&exists).await?.is_true(0))
     }
 
     /// Returns the name and the text of each column of a row, or nothing if no row has this ID.

@@ -2,7 +2,7 @@
 
 pub use super::hazards::{cascade_to_events, hazards};
 pub use super::held::{HeldOutcomes, WriteError};
-pub use super::join::{Conflict, SharedSettings, records_settings};
+pub use super::join::{Conflict, Running, SharedSettings, profiles, records_settings};
 pub use super::old_snapshot::old_snapshot;
 pub use super::progress::stuck_row;
 pub use super::rejected::RejectedRows;

@@ -15,6 +15,8 @@ const VERSION: u32 = 1;
 #[derive(Debug, Clone)]
 pub struct SharedSettings {
     values: BTreeMap<&'static str, String>,
+    /// The JSON by which an instance recognizes another relay.
+    profile: String,
 }
 
 /// A running instance that another must not join.
@@ -26,6 +28,17 @@ pub struct Conflict {
     pub difference: String,
     /// When it expires. This changes for as long as it runs.
     pub expires_at: String,
+}
+
+/// A running instance.
+#[derive(Debug, Clone)]
+pub struct Running {
+    /// Its name.
+    pub instance: String,
+    /// When it expires.
+    pub expires_at: String,
+    /// The JSON by which an instance recognizes another relay.
+    pub profile: String,
 }
 
 /// Returns whether `walpost.poller` has the column for the settings.
@@ -44,7 +57,7 @@ pub async fn records_settings(session: &Session) -> Result<bool, Error> {
 impl SharedSettings {
     /// Collects the settings of an instance.
     #[must_use]
-    pub fn new(table: &PolledTable, sink_type: &str) -> Self {
+    pub fn new(table: &PolledTable, sink_type: &str, profile: String) -> Self {
         let ordering = if table.options.settings.is_ordered { "key" } else { "none" };
         let router = &table.outbox.router;
         let key = router.source(&router.options().table_field_event_key).to_string();
@@ -56,7 +69,7 @@ impl SharedSettings {
             ("poll.columns.status", status),
             ("table.field.event.key", &key),
         ];
-        Self { values: values.into_iter().map(|(key, value)| (key, value.to_owned())).collect() }
+        Self { values: values.into_iter().map(|(key, value)| (key, value.to_owned())).collect(), profile }
     }
 
     /// Returns a running instance that one with these settings must not join.
@@ -93,7 +106,7 @@ impl SharedSettings {
              WITH other AS ({}), joined AS (
                  INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
                  SELECT {outbox}, {me}, {expiry},
-                     jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {})
+                     jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {}, 'profile', {}::jsonb)
                  WHERE NOT EXISTS (TABLE other)
                  ON CONFLICT (outbox, instance)
                  DO UPDATE SET expires_at = excluded.expires_at, settings = excluded.settings
@@ -101,7 +114,8 @@ impl SharedSettings {
              TABLE other",
             self.conflict_query(table, &is_new),
             oid_of(&table.outbox.table),
-            self.as_jsonb()
+            self.as_jsonb(),
+            quote_literal(&self.profile)
         );
         let rows = session.text_rows(&statements).await?;
         Ok(rows.iter().find(|row| row.len() > 1).map(read_conflict))
@@ -136,4 +150,22 @@ impl SharedSettings {
 fn read_conflict(row: &TextRow) -> Conflict {
     let text = |index| row.text(index).unwrap_or_default().to_owned();
     Conflict { instance: text(0), expires_at: text(1), difference: text(2) }
+}
+
+/// Returns each running instance that has recorded its profile.
+///
+/// # Errors
+/// The statement failed.
+pub async fn profiles(session: &Session, table: &PolledTable) -> Result<Vec<Running>, Error> {
+    let query = format!(
+        "SELECT instance, expires_at, settings->'profile' FROM walpost.poller
+         WHERE outbox = {} AND expires_at > clock_timestamp() AND settings ? 'profile' ORDER BY 1",
+        table.sql.name
+    );
+    let mut running = Vec::new();
+    for row in session.text_rows(&query).await? {
+        let text = |index| row.text(index).unwrap_or_default().to_owned();
+        running.push(Running { instance: text(0), expires_at: text(1), profile: text(2) });
+    }
+    Ok(running)
 }

@@ -36,7 +36,7 @@ pub struct Period {
     pub since: Timestamp,
     /// The position at which the relay must start for the period to be valid. `None` once it has.
     pub awaits_start: Option<Lsn>,
-    pub(super) since_xid: i64,
+    pub(crate) since_xid: i64,
     pub(super) had_rows: bool,
     pub(super) is_backfilled: bool,
 }

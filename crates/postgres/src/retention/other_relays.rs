@@ -1,7 +1,7 @@
 //! Finds the rows that other relays on the same table still need.
 
-use walpost_core::position::SystemIdentifier;
 use walpost_core::table::TableName;
+use walpost_core::wal::startup::ServerState;
 
 use crate::admin::inspect;
 use crate::admin::support::SupportTable;
@@ -9,8 +9,8 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 use crate::dlq::text;
-use crate::horizon;
 use crate::snapshot::Table;
+use crate::{horizon, origin};
 
 // A period's setup starts with the name of the slot.
 const WITH_PERIOD: &str = "
@@ -49,7 +49,7 @@ pub async fn other_relays(
     session: &Session,
     own_name: &str,
     own_slot: &SlotName,
-    system: SystemIdentifier,
+    server: &ServerState,
     table: &Table,
 ) -> Result<Vec<OtherRelay>, Error> {
     let mut slots = std::collections::BTreeMap::<String, Option<SlotName>>::new();
@@ -65,7 +65,7 @@ pub async fn other_relays(
     slots.retain(|_, slot| slot.as_ref() != Some(own_slot));
     let mut relays = Vec::new();
     for (name, slot) in slots {
-        let released_xid = released_xid(session, &name, slot.as_ref(), system).await?;
+        let released_xid = released_xid(session, &name, slot.as_ref(), server).await?;
         relays.push(OtherRelay { name, released_xid });
     }
     Ok(relays)
@@ -75,16 +75,22 @@ async fn released_xid(
     session: &Session,
     relay: &str,
     slot: Option<&SlotName>,
-    system: SystemIdentifier,
+    server: &ServerState,
 ) -> Result<i64, Error> {
-    if SupportTable::Horizon.is_usable(session).await?
+    let backlog = match slot {
+        Some(slot) => horizon::backlog(session, slot).await?,
+        None => None,
+    };
+    // A release that records no origin has run on this server if it has a slot here.
+    let is_valid = origin::is_in_history(session, relay, server).await?.unwrap_or(backlog.is_some());
+    if is_valid
+        && SupportTable::Horizon.is_usable(session).await?
         && let Some(row) =
-            session.query(RELEASED, &[&relay, &horizon::FORMAT_VERSION, &system.0.to_string()]).await?.first()
+            session.query(RELEASED, &[&relay, &horizon::FORMAT_VERSION, &server.system.0.to_string()]).await?.first()
     {
         return field(row, "released_xid");
     }
-    let Some(slot) = slot else { return Ok(0) };
-    Ok(horizon::backlog(session, slot).await?.map_or(0, |backlog| backlog.oldest_xid))
+    Ok(backlog.map_or(0, |backlog| backlog.oldest_xid))
 }
 
 /// Returns the event IDs of the table's open dead letters in `walpost.dead_letter`, of any relay. Returns `None` if

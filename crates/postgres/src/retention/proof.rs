@@ -1,6 +1,9 @@
 //! Builds the SQL condition that a row was inserted while the relay followed its table.
 
 use std::collections::BTreeMap;
+use std::ops;
+
+use walpost_core::internal::rows::Reason;
 
 use super::event_id;
 use super::range::Range;
@@ -8,14 +11,36 @@ use super::ranges::{Ranges, Subject};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
+use crate::row_state::StateSql;
 use crate::snapshot::local_time::latest_until;
-use crate::snapshot::stored::RowQuery;
 use crate::snapshot::{Table, Time};
 use crate::xid;
 
-/// The condition that the row `o` is published as soon as the relay has settled its transaction.
-#[derive(Debug, Clone)]
-pub struct Proof(pub(super) String);
+/// Which rows are published as soon as the relay has settled their transactions. The default proves none.
+#[derive(Debug, Clone, Default)]
+pub struct Proof {
+    /// The condition that a range has the row `o`.
+    is_covered: Option<String>,
+    /// The transactions that may have made an excluded row pass the filter.
+    pub suspects: Option<ops::Range<i64>>,
+}
+
+/// How far the relay has confirmed the transactions.
+#[derive(Debug, Clone, Copy)]
+pub struct Confirmed {
+    /// All older transactions have ended, and are confirmed.
+    pub horizon: i64,
+    /// No older transaction is waiting in the slot. It is later than `horizon` while a transaction is open.
+    pub oldest_waiting: i64,
+}
+
+impl Confirmed {
+    /// Takes the transactions from `horizon` on to be waiting.
+    #[must_use]
+    pub fn before(horizon: i64) -> Self {
+        Self { horizon, oldest_waiting: horizon }
+    }
+}
 
 impl Proof {
     /// Combines the ranges of all leaves. Without stored `ranges`, the period alone proves the rows.
@@ -53,16 +78,21 @@ impl Proof {
         for (condition, leaves) in leaves_by_condition {
             sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
         }
-        Ok(Self(format!("(({sql}) IS TRUE)")))
+        Ok(Self { is_covered: Some(sql), suspects: None })
     }
-}
 
-impl RowQuery {
-    /// Takes each row's state from its transaction ID, as a prune does.
-    pub fn use_proof(&mut self, proof: Option<&Proof>, horizon: i64) {
-        let is_proven = proof.map_or("false", |proof| &proof.0);
+    /// Returns each row's state by its transaction ID.
+    #[must_use]
+    pub fn state(&self, confirmed: Confirmed) -> StateSql {
         let transaction = xid::of_row();
-        self.state = format!("CASE WHEN {transaction} >= {horizon} THEN 'P' WHEN {is_proven} THEN 'S' ELSE 'U' END");
+        let mut state = StateSql::all(Reason::Settled);
+        if let Some(ops::Range { start, end }) = self.suspects.as_ref().filter(|suspects| !suspects.is_empty()) {
+            state = state.except(format!("{transaction} >= {start} AND {transaction} < {end}"), Reason::FilterUnproven);
+        }
+        state = state.except(format!("{transaction} >= {}", confirmed.horizon), Reason::OlderTransactionOpen);
+        let is_covered = self.is_covered.as_deref().unwrap_or("false");
+        state = state.except(format!("({is_covered}) IS NOT TRUE"), Reason::NotFollowed);
+        state.except(format!("{transaction} >= {}", confirmed.oldest_waiting), Reason::Unconfirmed)
     }
 }
 

@@ -1,18 +1,20 @@
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
+use walpost_core::internal::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
 use super::coverage::Period;
 use super::event_id;
 use super::leaves::leaves;
 use super::partitions::Partition;
-use super::proof::Proof;
+use super::proof::{Confirmed, Proof};
 use super::ranges::Subject;
 use super::side_effects::SideEffects;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Results, Session, field};
 use crate::horizon;
+use crate::row_state::StateSql;
 use crate::snapshot::{Table, Time};
 use crate::xid;
 
@@ -49,6 +51,9 @@ pub struct Tally {
     /// Unstable: rows that another relay may still need.
     #[doc(hidden)]
     pub for_other_relays: i64,
+    /// Unstable: the unproven rows that an update may have made pass the filter.
+    #[doc(hidden)]
+    pub filter_unproven: i64,
 }
 
 /// Rows that are about to be removed.
@@ -80,10 +85,8 @@ pub struct Pruner<'a> {
     target: String,
     id: String,
     is_expired: String,
-    is_included: String,
-    is_confirmed: String,
+    state: String,
     is_released: String,
-    is_covered: String,
     /// The statements that start the transaction of a deletion.
     before_delete: String,
 }
@@ -109,7 +112,7 @@ impl<'a> Pruner<'a> {
         let time = if criteria.has_time { table.time.clone() } else { Time::Commit };
         let proof = Proof::of(session, None, &subject, &Table { time, ..table.clone() }, None).await?;
         let horizon = horizon::widen(session, criteria.horizon).await?;
-        Ok(pruner(session, table, criteria, &proof, horizon, None, None))
+        Ok(pruner(session, table, criteria, proof.state(Confirmed::before(horizon)), None, None))
     }
 
     /// Counts the expired rows of the table, or of one partition.
@@ -117,24 +120,30 @@ impl<'a> Pruner<'a> {
     /// # Errors
     /// The table cannot be read.
     pub async fn tally(&self, partition: Option<&Partition>) -> Result<Tally, Error> {
-        let Self { target, id, is_expired, is_included, is_confirmed, is_released, is_covered, .. } = self;
+        let Self { target, id, is_expired, state, is_released, .. } = self;
         let count = format!(
-            "SELECT CASE WHEN NOT {is_included} THEN 0 WHEN NOT {is_covered} THEN 1 WHEN NOT {is_confirmed} THEN 2 \
-             WHEN walpost_open_id IS NOT NULL THEN 3 WHEN NOT {is_released} THEN 4 ELSE 5 END, count(*) \
+            "SELECT {state} AS reason, walpost_open_id IS NOT NULL AS is_open, {is_released} AS is_released, count(*) \
              FROM {target} LEFT JOIN unnest($1::text[]) AS walpost_open_id ON walpost_open_id = {id} \
-             WHERE {is_expired} AND {} GROUP BY 1",
+             WHERE {is_expired} AND {} GROUP BY 1, 2, 3",
             self.within(partition)
         );
         let mut tally = Tally::default();
         for row in self.session.query(&count, &[&self.criteria.dead_letters]).await? {
-            *match field::<i32>(&row, 0)? {
-                0 => &mut tally.filtered,
-                1 => &mut tally.unproven,
-                2 => &mut tally.unconfirmed,
-                3 => &mut tally.dead_letters,
-                4 => &mut tally.for_other_relays,
-                _ => &mut tally.published,
-            } = field(&row, 1)?;
+            let in_table = Reason::of_number(field::<i32>(&row, "reason")?.into()).unwrap_or(Reason::NotFollowed);
+            let in_dlq = field::<bool>(&row, "is_open")?.then_some(Reason::Failed);
+            let reason = Facts { in_table, in_dlq, is_erased: false }.reason();
+            let count: i64 = field(&row, "count")?;
+            *match reason.state() {
+                State::Pending => &mut tally.unconfirmed,
+                State::Dead | State::Parked => &mut tally.dead_letters,
+                State::Filtered => &mut tally.filtered,
+                State::Unproven => &mut tally.unproven,
+                _ if !field::<bool>(&row, "is_released")? => &mut tally.for_other_relays,
+                State::Published | State::Dropped | State::Erased => &mut tally.published,
+            } += count;
+            if reason == Reason::FilterUnproven {
+                tally.filter_unproven += count;
+            }
         }
         Ok(tally)
     }
@@ -205,8 +214,8 @@ impl<'a> Pruner<'a> {
     }
 
     fn is_prunable(&self) -> String {
-        let Self { is_expired, is_included, is_confirmed, is_released, is_covered, .. } = self;
-        format!("{is_expired} AND {is_included} AND {is_confirmed} AND {is_released} AND {is_covered}")
+        let Self { is_expired, state, is_released, .. } = self;
+        format!("{is_expired} AND {state} = {} AND {is_released}", Reason::Settled.number())
     }
 
     fn within(&self, partition: Option<&Partition>) -> String {
@@ -215,15 +224,14 @@ impl<'a> Pruner<'a> {
     }
 }
 
-/// Creates a pruner. It keeps the rows of the transaction `horizon` and later ones as unconfirmed, and those of
-/// `released` and later ones for other relays. The criteria's own horizon is ignored.
+/// Creates a pruner. It keeps the rows of the transaction `released` and later ones for other relays. The criteria's own
+/// horizon is ignored.
 #[must_use]
 pub fn pruner<'a>(
     session: &'a Session,
     table: &'a Table,
     criteria: Criteria,
-    proof: &Proof,
-    horizon: i64,
+    state: StateSql,
     released: Option<i64>,
     side_effects: Option<&SideEffects>,
 ) -> Pruner<'a> {
@@ -235,10 +243,9 @@ pub fn pruner<'a>(
         target: format!("{only}{} AS o", quote_table(&table.name)),
         id: event_id(&criteria.id_column),
         is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
-        is_included: table.filter.as_ref().map_or("true".to_owned(), |filter| format!("(({filter}) IS TRUE)")),
-        is_confirmed: is_before(horizon),
+        state: state.filtered(table.filter.as_deref()).number(),
         is_released: released.map_or("true".to_owned(), is_before),
-        is_covered: proof.0.clone(),
+
         before_delete: side_effects.map(SideEffects::start).unwrap_or_default(),
         criteria,
     }

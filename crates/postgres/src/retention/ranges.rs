@@ -18,8 +18,8 @@ use crate::admin::inspect;
 use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
-use crate::client::sql::{Session, field};
-use crate::horizon::BACKGROUND_WRITE;
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+
 use crate::xid;
 
 /// The format version of a row. A row of another version proves nothing.

@@ -15,8 +15,10 @@
 //! the start of the transaction, which is not the order in which two transactions wrote to one key. A [`Sequence`]
 //! corrects that: a row then gets the latest time of all rows before it in its key.
 
+use walpost_core::internal::rows::Sequence;
 use walpost_core::time::Timestamp;
 
+use super::writers::Writers;
 use super::{Table, Time};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -29,18 +31,6 @@ const EARLIEST: i64 = 2;
 
 const COMMIT_TIME: &str = "pg_xact_commit_timestamp(o.xmin)";
 const STATEMENT: &str = "o.cmin::text::int8";
-
-/// What shows the order of a key's rows, if the table's time is a column.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Sequence {
-    /// Only that column.
-    #[default]
-    Time,
-    /// The serial column.
-    Serial,
-    /// The commit times.
-    Commit,
-}
 
 /// The rows of a gap in one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -172,12 +162,12 @@ impl GapTable {
         self.count(session, &format!("{} <> {}", self.corrected_time(), self.time())).await
     }
 
-    /// Counts the rows that have no commit time.
+    /// Describes the transactions that wrote the rows.
     ///
     /// # Errors
-    /// The session has ended, the table cannot be read, or the server does not track commit times.
-    pub async fn rows_without_commit_time(&self, session: &Session) -> Result<i64, Error> {
-        self.count(session, &format!("{COMMIT_TIME} IS NULL")).await
+    /// The session has ended, or the table cannot be read.
+    pub async fn writers(&self, session: &Session) -> Result<Writers, Error> {
+        Writers::of(session, &self.table, &self.source()).await
     }
 
     /// Counts the rows that may be unpublished and do not meet an SQL condition.
@@ -302,7 +292,11 @@ impl GapTable {
         order
     }
 
-    async fn count(&self, session: &Session, condition: &str) -> Result<i64, Error> {
+    /// Counts the rows that meet an SQL condition.
+    ///
+    /// # Errors
+    /// The session has ended, or the table cannot be read.
+    pub async fn count(&self, session: &Session, condition: &str) -> Result<i64, Error> {
         let query =
             format!("SELECT count(*) FROM (SELECT {condition} AS is_met {}) AS rows WHERE is_met", self.source());
         field(&session.query_one(&query, &[]).await?, 0)

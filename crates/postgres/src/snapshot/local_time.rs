@@ -17,14 +17,6 @@ SELECT FROM generate_series($1::timestamptz - interval '1 hour', $2::timestamptz
     least(start + '24 hours', $2 + '1 hour') AS finish
 WHERE timezone($3::text, finish) - timezone($3, start) < finish - start LIMIT 1";
 
-/// Returns the local time at this time.
-///
-/// # Errors
-/// The session has ended, or the server does not know the zone.
-pub async fn wall_time(session: &Session, time: Timestamp, zone: Option<&str>) -> Result<Timestamp, Error> {
-    convert(session, "timezone(zone, moment)", time, zone).await
-}
-
 /// Returns the earliest local time that a row from this time or later can have.
 ///
 /// # Errors

@@ -1,39 +1,29 @@
 //! Reads the rows of a table or an archive, each with its delivery state and its place in the order of the events.
 
+use walpost_core::internal::rows::Reason;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
 use super::local_time::{earliest_from, latest_until};
 use super::reader::{self, TableReader, begin_watched, unescaped};
+use super::writers::Writers;
 use super::{Table, Time, encoded, micros};
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{BULK_TIMEOUT, Session, field};
-use crate::json_fields::event_id;
+use crate::json_fields::{self, event_id};
+use crate::row_state::StateSql;
 use crate::xid;
 
 /// Sorts the rows of a table. Equal keys have no known order.
 pub type SortKey = [i64; 5];
 
-/// What is known about the delivery of a row, apart from the DLQ.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DeliveryState {
-    /// The relay has settled it.
-    Settled,
-    /// The relay has not, or has not confirmed that yet.
-    Pending,
-    /// The relay was not following the table when it was written.
-    Unproven,
-    /// A polled row that is dead.
-    Dead,
-}
-
 /// A row that was read.
 #[derive(Debug)]
 pub struct StoredRow {
-    /// Its delivery state.
-    pub state: DeliveryState,
+    /// What its table shows about it.
+    pub in_table: Reason,
     /// Its commit time if the order uses that, or else the value of its time column.
     pub time: Option<Timestamp>,
     /// `None` if the column that gives the order is NULL.
@@ -87,15 +77,15 @@ pub struct RowQuery {
     id_path: String,
     zone: Option<String>,
     pub(crate) conditions: Vec<String>,
-    /// The expression for the first letter of a [`DeliveryState`].
-    pub(crate) state: String,
+    /// What the table shows about each row.
+    pub state: StateSql,
 }
 
 impl RowQuery {
     /// Selects all rows, and takes them to be settled. `zone` is that of the time column, if it has none itself.
     #[must_use]
     pub fn new(table: Table, id_path: String, zone: Option<String>) -> Self {
-        Self { table, order: Vec::new(), id_path, zone, conditions: Vec::new(), state: "'S'".to_owned() }
+        Self { table, order: Vec::new(), id_path, zone, conditions: Vec::new(), state: StateSql::all(Reason::Settled) }
     }
 
     /// Selects only the rows that may be from a period, and those that have no time.
@@ -132,21 +122,50 @@ impl RowQuery {
         Ok(serial.filter(|serial| !serial.is_cached).map(|serial| serial.name))
     }
 
-    /// Returns whether the server knows the commit time of every selected row. It must track commit times.
+    /// Describes the transactions that wrote the selected rows.
     ///
     /// # Errors
     /// The table cannot be read.
-    pub async fn has_commit_times(&self, session: &Session) -> Result<bool, Error> {
-        // ALTER TABLE gives the rows that it rewrites its own commit time, and only the new file shows that.
-        const WAS_REWRITTEN: &str = "
-SELECT FROM pg_class
-WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))) AND relfilenode NOT IN (0, oid)";
-        if !session.query(WAS_REWRITTEN, &[&self.table.id]).await?.is_empty() {
-            return Ok(false);
+    pub async fn writers(&self, session: &Session) -> Result<Writers, Error> {
+        Writers::of(session, &self.table, &self.table.source_where(self.conditions.clone())).await
+    }
+
+    /// Selects only the rows in which a column, or a path into one, has this text. Returns whether an index finds them.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn restrict_to_value(&mut self, session: &Session, path: &str, value: &str) -> Result<bool, Error> {
+        const COLUMN: &str = "
+            SELECT format_type(atttypid, NULL) AS type_name, EXISTS (
+                SELECT FROM pg_index WHERE indrelid = attrelid AND indkey[0] = attnum AND indisvalid AND indpred IS NULL
+            ) AS is_indexed
+            FROM pg_attribute WHERE attrelid = $1 AND attname::text = $2";
+        let expression = json_fields::expression("o.", path);
+        let literal = quote_literal(value);
+        let columns = match json_fields::is_column(path) {
+            true => session.query(COLUMN, &[&self.table.id, &path]).await?,
+            false => Vec::new(),
+        };
+        if let Some(column) = columns.first() {
+            // An index needs a comparison in the column's own type.
+            let type_name: &str = field(column, "type_name")?;
+            let probe = format!("SELECT {literal}::{type_name} = {literal}::{type_name}");
+            match session.query(&probe, &[]).await {
+                Ok(_) => {
+                    self.conditions.push(format!("{expression} = {literal}"));
+                    return field(column, "is_indexed");
+                }
+                // No value of that type has this text.
+                Err(error) if error.sqlstate().is_some_and(|state| state.starts_with("22")) => {
+                    self.conditions.push("false".to_owned());
+                    return Ok(true);
+                }
+                Err(Error::Server { .. }) => {}
+                Err(error) => return Err(error),
+            }
         }
-        let is_unknown = "pg_xact_commit_timestamp(o.xmin) IS NULL".to_owned();
-        let from = self.table.source_where(self.conditions.iter().cloned().chain([is_unknown]));
-        field(&session.query_one(&format!("SELECT NOT EXISTS (SELECT {from})"), &[]).await?, 0)
+        self.conditions.push(format!("format('%s', {expression}) = {literal}"));
+        Ok(false)
     }
 
     /// Starts to read the rows, in no particular order.
@@ -155,6 +174,18 @@ WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass
     /// The connection fails, or the role cannot read the table.
     pub async fn scan(&self, connection: &ConnectionSettings, endpoint: &Endpoint) -> Result<StoredRows, Error> {
         self.open(connection, endpoint, "").await
+    }
+
+    /// Starts to read the rows in their order.
+    ///
+    /// # Errors
+    /// The connection fails, or the role cannot read the table.
+    pub async fn oldest(&self, connection: &ConnectionSettings, endpoint: &Endpoint) -> Result<StoredRows, Error> {
+        let mut keys: Vec<String> = self.order.iter().map(Order::number).collect();
+        keys.extend(keys.is_empty().then(xid::of_row));
+        keys.extend(place_in_table());
+        // Sorting by expressions keeps the planner from walking another index through the whole table.
+        self.open(connection, endpoint, &format!("ORDER BY ({}) + 0", keys.join(") + 0, ("))).await
     }
 
     /// Starts to read the rows, the newest first.
@@ -242,7 +273,7 @@ WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass
             (Time::Column(name), Some(zone)) => micros(&format!("timezone({}, {})", quote_literal(zone), column(name))),
             (time, None) => time.sql(),
         };
-        let mut fields = vec![self.state.clone(), time, event_id(&self.id_path)];
+        let mut fields = vec![self.state.number(), time, event_id(&self.id_path)];
         fields.extend([0, 1].map(|index| self.order.get(index).map_or("0".to_owned(), Order::number)));
         fields.extend(place);
         fields
@@ -289,12 +320,8 @@ fn place_in_table() -> [String; 3] {
 fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&'a [u8]>>) -> Result<StoredRow, Error> {
     let number = |text: Option<&[u8]>| str::from_utf8(text?).ok()?.parse::<i64>().ok();
     let mut next = || fields.next().flatten();
-    let state = match next() {
-        Some(b"S") => DeliveryState::Settled,
-        Some(b"P") => DeliveryState::Pending,
-        Some(b"U") => DeliveryState::Unproven,
-        Some(b"D") => DeliveryState::Dead,
-        _ => return Err(Error::Protocol { phase: Phase::Query, reason: "a row has no delivery state".to_owned() }),
+    let Some(in_table) = number(next()).and_then(Reason::of_number) else {
+        return Err(Error::Protocol { phase: Phase::Query, reason: "a row has no state".to_owned() });
     };
     let time = number(next()).map(Timestamp::from_postgres_micros);
     let event_id = String::from_utf8_lossy(next().unwrap_or_default()).into_owned();
@@ -302,5 +329,5 @@ fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&'a [u8]>>) 
     let sort_key = keys[0].map(|_| keys.map(Option::unwrap_or_default));
     let cells = fields.map(|text| text.map_or(Cell::Null, Cell::Text)).collect();
     let insert = encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }));
-    Ok(StoredRow { state, time, sort_key, event_id, insert })
+    Ok(StoredRow { in_table, time, sort_key, event_id, insert })
 }

@@ -69,11 +69,21 @@ impl TemporarySlot {
     /// The server cannot decode the WAL.
     pub async fn oldest_pending_xid(&self) -> Result<u32, Error> {
         let (running, _) = crate::xid::oldest_running_xid(&self.session).await?;
+        self.oldest_waiting_xid(running.into()).await
+    }
+
+    /// Unstable. Returns the oldest of `limit` and the transactions that are waiting in the slot.
+    ///
+    /// # Errors
+    /// The server cannot decode the WAL.
+    #[doc(hidden)]
+    pub async fn oldest_waiting_xid(&self, limit: i64) -> Result<u32, Error> {
+        let limit = limit % crate::xid::EPOCH;
         self.session.query(AWAIT_FLUSH, &[]).await?;
         // A Begin message ('B') has the ID of the top-level transaction, which is older than its subtransactions.
         let oldest = format!(
             "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, {OPTIONS}) \
-             WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{running}'::xid) AS pending \
+                 WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{limit}'::xid) AS pending \
              ORDER BY age(xid) DESC LIMIT 1"
         );
         crate::xid::read(&self.session.query_one(&oldest, &[&self.publications]).await?, 0)

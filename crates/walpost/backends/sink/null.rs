@@ -3,7 +3,7 @@
 use std::future::pending;
 
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
+use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
 use walpost_core::record::Record;
 
 /// Acknowledges every record immediately. Only the caller limits how many reports wait for
@@ -25,6 +25,10 @@ fn delivered(ticket: Ticket) -> Delivery {
 }
 
 impl Sink for Null {
+    fn window(&self) -> Window {
+        Window::SMALLEST
+    }
+
     fn publish(&mut self, ticket: Ticket, _: &Record) -> Result<(), Refusal> {
         self.settled.push(ticket);
         Ok(())

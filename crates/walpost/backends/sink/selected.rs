@@ -4,17 +4,18 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
 use walpost_core::internal::RetryLimit;
-use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
-use walpost_core::position::Checkpoint;
-use walpost_core::record::Record;
+use walpost_core::port::Delivery;
 use walpost_core::util::backoff::Backoff;
+#[cfg(feature = "kafka")]
+use walpost_kafka::{Producer, Transactional};
 use walpost_sink::{KeyOrdered, Retries};
 
-use super::AnySink;
-use crate::config::settings::{Destination, Settings};
-use crate::exit::Exit;
+use super::dispatch::{dispatch, in_transactions, no_transactions};
+use super::{Null, Stdout};
+#[cfg(feature = "kafka")]
+use crate::config::settings::{DlqStoreKind, Store};
+use crate::config::settings::{Settings, SinkSettings};
 
 /// With the default backoff, these take about five minutes. If half of all requests fail at random, one record in a
 /// million reaches the limit.
@@ -23,73 +24,71 @@ const AMBIGUOUS_ATTEMPTS: u32 = 20;
 /// A polled row holds its bucket while it is in the sink, so it spends longer delays in the table.
 const POLL_RETRY_CEILING: Duration = Duration::from_millis(200);
 
+/// It is an enum rather than a trait object because the trait's futures are not boxed.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a process has one sink")]
 pub(crate) enum SelectedSink {
-    Released(AnySink),
+    #[cfg(feature = "kafka")]
+    Kafka(Producer),
+    #[cfg(feature = "kafka")]
+    Transactional(Box<Transactional>),
+    Stdout(Stdout),
+    Null(Null),
     Destination(Box<KeyOrdered>),
 }
+
+dispatch!(pub(crate) SelectedSink, [Destination]);
 
 impl SelectedSink {
     /// Opens the sink of a relay.
     pub(crate) fn open(settings: &Settings) -> Result<Self, Failure> {
-        match settings.destination() {
-            Some(destination) => Self::of_destination(destination, settings),
-            None => AnySink::open(settings).map(Self::Released),
+        #[cfg(feature = "kafka")]
+        if let (Some(kafka), Store::Kafka(_)) = (settings.kafka(), settings.checkpoint().store()) {
+            let sink = Transactional::new(kafka, settings.name(), settings.checkpoint().topic())?;
+            let dead_letter = settings.dead_letter();
+            let sink = match dead_letter.store() {
+                DlqStoreKind::Kafka(kafka) if dead_letter.is_used() => sink.with_dlq(kafka, dead_letter.topic()),
+                _ => sink,
+            };
+            return Ok(Self::Transactional(Box::new(sink)));
         }
+        Self::open_without_transactions(settings)
     }
 
     /// Opens the sink of a command that publishes but writes no checkpoint.
     pub(crate) fn open_without_transactions(settings: &Settings) -> Result<Self, Failure> {
-        match settings.destination() {
-            Some(destination) => Self::of_destination(destination, settings),
-            None => AnySink::open_without_transactions(settings).map(Self::Released),
+        match settings.sink_settings() {
+            #[cfg(feature = "kafka")]
+            SinkSettings::Kafka(kafka) => Producer::new(kafka.clone()).map(Self::Kafka),
+            #[cfg(not(feature = "kafka"))]
+            SinkSettings::Kafka(never) => match *never {},
+            SinkSettings::Stdout => Stdout::of_this_process(settings.limits()).map(Self::Stdout),
+            SinkSettings::Null => Ok(Self::Null(Null::default())),
+            SinkSettings::Destination(destination) => {
+                let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
+                let sink = KeyOrdered::new(built, destination.reload(), settings.name(), retries(settings));
+                Ok(Self::Destination(Box::new(sink)))
+            }
         }
-    }
-
-    fn of_destination(destination: &Destination, settings: &Settings) -> Result<Self, Failure> {
-        let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
-        let sink = KeyOrdered::new(built, destination.reload(), settings.name(), retries(settings));
-        Ok(Self::Destination(Box::new(sink)))
     }
 
     /// Waits at most `timeout` for pending records, and returns the remaining delivery reports.
     pub(crate) async fn close(self, timeout: Duration) -> Vec<Delivery> {
         match self {
-            Self::Released(sink) => sink.close(timeout).await,
+            #[cfg(feature = "kafka")]
+            Self::Kafka(sink) => sink.close(timeout).await,
+            #[cfg(feature = "kafka")]
+            Self::Transactional(sink) => sink.close(timeout).await,
+            Self::Stdout(sink) => sink.close(timeout).await,
+            Self::Null(sink) => sink.close(),
             Self::Destination(sink) => sink.close(timeout).await,
         }
     }
 
-    pub(crate) fn released(&self) -> Option<&AnySink> {
-        if let Self::Released(sink) = self { Some(sink) } else { None }
-    }
-
-    /// Returns the exit code for a permanent failure.
-    pub(crate) fn exit(&self) -> Exit {
-        self.released().map_or(Exit::SinkRefused, AnySink::exit)
-    }
-
-    pub(crate) fn is_transactional(&self) -> bool {
-        self.released().is_some_and(AnySink::is_transactional)
-    }
-
-    pub(crate) fn is_fenced(&self) -> bool {
-        self.released().is_some_and(AnySink::is_fenced)
-    }
-
-    pub(crate) async fn open_transactions(&mut self) -> Result<(), Failure> {
-        if let Self::Released(sink) = self { sink.open_transactions().await } else { Ok(()) }
-    }
-
-    /// Returns the sink for an operation that needs Kafka transactions.
-    pub(crate) fn transactional(&mut self) -> Result<&mut AnySink, Failure> {
-        match self {
-            Self::Released(sink) => Ok(sink),
-            Self::Destination(_) => {
-                Err(Failure::new(Class::Configuration, "[unexpected] this sink has no transactions"))
-            }
-        }
+    /// Commits the open transaction with the progress of a backfill.
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only the Kafka sink has transactions"))]
+    pub(crate) async fn commit_backfill(&mut self, progress: Vec<u8>) -> Result<(), Failure> {
+        in_transactions!(self, sink => sink.commit_backfill(progress).await, else Err(no_transactions()))
     }
 }
 
@@ -106,70 +105,4 @@ fn retries(settings: &Settings) -> Retries {
     }
     let seed = RandomState::new().hash_one(settings.name());
     Retries { backoff: Backoff::new(settings.retry().initial().min(ceiling), ceiling, seed), ambiguous_attempts }
-}
-
-impl Sink for SelectedSink {
-    #[inline]
-    fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        match self {
-            Self::Released(sink) => sink.publish(ticket, record),
-            Self::Destination(sink) => sink.publish(ticket, record),
-        }
-    }
-
-    async fn next_deliveries(&mut self, into: &mut Vec<Delivery>) {
-        match self {
-            Self::Released(sink) => sink.next_deliveries(into).await,
-            Self::Destination(sink) => sink.next_deliveries(into).await,
-        }
-    }
-
-    fn window(&self) -> Window {
-        match self {
-            Self::Released(sink) => sink.window(),
-            Self::Destination(sink) => sink.window(),
-        }
-    }
-
-    fn hurry(&mut self) {
-        match self {
-            Self::Released(sink) => sink.hurry(),
-            Self::Destination(sink) => sink.hurry(),
-        }
-    }
-
-    fn verdict(&self) -> Option<Failure> {
-        match self {
-            Self::Released(sink) => sink.verdict(),
-            Self::Destination(sink) => sink.verdict(),
-        }
-    }
-
-    fn away(&self) -> Option<&str> {
-        match self {
-            Self::Released(sink) => sink.away(),
-            Self::Destination(sink) => sink.away(),
-        }
-    }
-
-    async fn reset(&mut self) -> Result<(), Failure> {
-        match self {
-            Self::Released(sink) => sink.reset().await,
-            Self::Destination(sink) => sink.reset().await,
-        }
-    }
-}
-
-impl TransactionalSink for SelectedSink {
-    async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
-        self.transactional()?.commit(checkpoint).await
-    }
-
-    fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
-        self.transactional()?.set_aside(entry)
-    }
-
-    fn conclude(&mut self, id: DeadLetterId, conclusion: &Conclusion) -> Result<(), Refusal> {
-        self.transactional()?.conclude(id, conclusion)
-    }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::port::{Delivery, Refusal, Sink, Ticket};
+use walpost_core::port::{Delivery, Refusal, Sink, Ticket, Window};
 use walpost_core::record::Record;
 
 use super::line;
@@ -80,6 +80,10 @@ impl Stdout {
 }
 
 impl Sink for Stdout {
+    fn window(&self) -> Window {
+        Window::SMALLEST
+    }
+
     fn publish(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
         let mut state = self.shared.lock();
         if let Some(failure) = &state.closed {

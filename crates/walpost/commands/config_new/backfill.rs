@@ -7,7 +7,7 @@ use super::facts::Facts;
 use super::file::Outbox;
 use super::state::{Marking, State};
 use super::status::{Meaning, Statuses};
-use crate::operations::tables::usual_time_column;
+use crate::operations::rows::tables::usual_time_column;
 
 /// Writes the section. Unless it is requested, it is a comment, and appears only for a table with rows.
 pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, is_requested: bool) {

@@ -9,9 +9,9 @@ use super::library::Library;
 use super::{guess, usage};
 use crate::commands::hint;
 use crate::config::table_name;
-use crate::debezium::import::tables;
 use crate::exit::CommandError;
 use crate::operations::setup::SetupError;
+use walpost_import::tables;
 
 /// Parts of the names of tables that have the columns of a library's outbox, but another purpose.
 const NOT_OUTBOXES: [&str; 3] = ["inbox", "received", "archive"];

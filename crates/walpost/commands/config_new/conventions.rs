@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::facts::{Facts, normalized};
 use super::file::Outbox;
 use super::state::{Marking, State};
-use crate::operations::tables::{is_timestamp, usual_time_column};
+use crate::operations::rows::tables::{is_timestamp, usual_time_column};
 use crate::wall_clock::wall_clock;
 
 /// How the name of a time starts before which a row must not be published.

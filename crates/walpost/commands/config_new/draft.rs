@@ -1,8 +1,8 @@
 //! Builds the text of the file, with the CHECK and DECIDE comments that the importer also writes.
 
-use crate::debezium::import::text::{literal, quoted};
-use crate::debezium::options::DECIDE_PREFIX;
 use crate::output::is_terminal_control;
+use walpost_import::options::DECIDE_PREFIX;
+use walpost_import::text::{literal, quoted};
 
 /// The value of a line whose only purpose is to make walpost reject the file.
 const BLOCKED: &str = "delete this line when decided";

@@ -12,8 +12,8 @@ use walpost_postgres::internal::sample::newest_rows;
 use walpost_postgres::{ConnectionSettings, Error};
 
 use super::state;
+use crate::operations::rows::tables::{find_column, usual_time_column};
 use crate::operations::schema_check::local_time;
-use crate::operations::tables::{find_column, usual_time_column};
 
 pub(super) struct Facts {
     pub(super) name: TableName,

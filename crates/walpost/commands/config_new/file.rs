@@ -10,7 +10,7 @@ use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
 use super::{backfill, conventions, guess, poll, topic};
 use crate::config::time_zone;
-use crate::operations::tables::usual_time_column;
+use crate::operations::rows::tables::usual_time_column;
 
 /// What the command line and the server ask of the file.
 pub(super) struct Request<'a> {

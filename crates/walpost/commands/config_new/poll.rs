@@ -8,7 +8,7 @@ use super::facts::Facts;
 use super::file::Outbox;
 use super::state::{self, Marking, State};
 use super::status::{Meaning, Statuses};
-use crate::operations::tables::{is_timestamp, usual_time_column};
+use crate::operations::rows::tables::{is_timestamp, usual_time_column};
 
 /// Writes `[poll]`. A file for WAL mode has it too, so that it is ready for a switch.
 pub(super) fn write_settings(draft: &mut Draft, outbox: &Outbox<'_>, is_polling: bool) {

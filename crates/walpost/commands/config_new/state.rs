@@ -9,7 +9,7 @@ use super::facts::{Facts, normalized};
 use super::library::{Library, LibraryState};
 use super::mapping::Mapping;
 use super::status::Statuses;
-use crate::operations::tables::is_timestamp;
+use crate::operations::rows::tables::is_timestamp;
 
 /// The names of a status column, in order of preference.
 const STATUSES: &[&str] = &[

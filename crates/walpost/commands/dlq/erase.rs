@@ -18,7 +18,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
-use super::{PAGE, audit, poll, printable};
+use super::{audit, poll, printable};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
 use crate::commands::hint::{command, quoted};
@@ -27,6 +27,7 @@ use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::{Audit, Entry, operator_name};
 use crate::operations::polled::Polled;
+
 use crate::operations::setup::SetupError;
 use crate::progress;
 
@@ -70,7 +71,7 @@ pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
 async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), CommandError> {
     let mut admin = AnyDlqAdmin::open(settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
-    let mut entries = list(&admin, &options.filter()).await?;
+    let mut entries = admin.all(&options.filter()).await?;
     options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
     let mut matches = Matches::default();
@@ -95,7 +96,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     let filter = options.narrowed(ids.into_iter());
     let open = drop_open(&mut admin, &filter, options.wait).await?;
     // The relay may have parked more rows of the key before they were marked.
-    let later = list(&admin, &filter).await?;
+    let later = admin.all(&filter).await?;
     record(settings, &mut admin, &later).await?;
     let erased = admin.erase_ended(&filter).await?.unsigned_abs();
     history.end(erased, open == 0 && !admin.is_incomplete()).await;
@@ -112,18 +113,6 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         return Err(CommandError::with_message(Exit::Unreachable, message));
     }
     Ok(())
-}
-
-async fn list(admin: &AnyDlqAdmin, filter: &Filter) -> Result<Vec<Listed>, CommandError> {
-    let filter = Filter { limit: Some(PAGE), ..filter.clone() };
-    let mut entries: Vec<Listed> = Vec::new();
-    loop {
-        let page = admin.list(&filter, entries.last().map_or(-1, |last| last.id)).await?;
-        if page.is_empty() {
-            return Ok(entries);
-        }
-        entries.extend(page);
-    }
 }
 
 /// Records that the events of these dead letters must never be published. Creates the table if it is missing.
@@ -225,7 +214,7 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
         return Ok(());
     }
     let history = options.begin(polled.settings, &ids).await;
-    let erased = table.drop_blocking(&sql, &filter).await?;
+    let erased = poll::delete(&sql, polled.settings, &table, &filter, true).await?;
     say!("erased {}", counted(erased, "row"));
     let (failed, parked) = table.count_blocking(&sql, &filter).await?;
     history.end(erased, failed + parked == 0).await;

@@ -12,7 +12,7 @@ use crate::output::is_terminal_control;
 
 /// Serializes a value as one line with sorted keys. JSON allows DEL, C1 controls and bidirectional marks in strings;
 /// this escapes them too.
-pub(super) fn line(value: &impl Serialize) -> String {
+pub(in crate::commands) fn line(value: &impl Serialize) -> String {
     // Converting to a `Value` sorts the keys.
     let value = serde_json::to_value(value).expect("all keys are strings");
     let mut line = String::new();

@@ -7,12 +7,15 @@ use std::io::IsTerminal as _;
 use serde::Serialize;
 use walpost_core::dlq::admin::{Filter, Mark};
 use walpost_core::internal::codes;
+use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::dropped::DroppedRow;
 use walpost_postgres::poll::{Blocking, PolledTable};
 
 use super::masking::Masking;
 use super::table::{EntryTable, Line};
 use super::{Dlq, DlqFormat, Marking, audit, json, printable, show, summarize};
+use crate::backends::dlq::drop_owner;
 use crate::commands::counted;
 use crate::commands::hint::command;
 use crate::config::Settings;
@@ -37,6 +40,22 @@ pub(super) fn warn_about_retrying(rows: u64) {
     }
 }
 
+/// Records the rows that match a filter as dropped or erased, deletes them, and returns their number.
+pub(super) async fn delete(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+    filter: &Filter,
+    is_erased: bool,
+) -> Result<u64, SetupError> {
+    let name = &table.outbox().table;
+    let oid = repair::outbox(sql, name).await?.map_or(0, |outbox| outbox.id);
+    let ids = table.blocking(sql, filter).await?.into_iter().filter_map(|row| row.event_id);
+    let rows: Vec<DroppedRow> = ids.map(|id| DroppedRow::deleted(oid, name, id, is_erased)).collect();
+    drop_owner(settings).record(sql, &rows).await?;
+    Ok(table.drop_blocking(sql, filter).await?)
+}
+
 /// One line of `dlq list --json`. The fields mean the same as in WAL mode.
 #[derive(Serialize)]
 struct Entry<'a> {
@@ -54,14 +73,15 @@ struct Entry<'a> {
     row: Option<&'a [(String, Option<String>)]>,
 }
 
-struct Admin {
+struct Admin<'a> {
+    settings: &'a Settings,
     sql: sql::Session,
     table: PolledTable,
 }
 
 pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> Result<(), SetupError> {
     let sql = polled.connect(sql::BULK_TIMEOUT).await?;
-    let admin = Admin { table: polled.open(&sql, None).await?, sql };
+    let mut admin = Admin { settings: polled.settings, table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
         if filter.topic.is_some() {
             require_wal(polled.settings, "--topic")?;
@@ -73,13 +93,18 @@ pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> R
     }
     match action {
         Dlq::List { filter, is_json } => admin.list(&filter, is_json).await,
-        Dlq::Show { id, form, .. } => admin.show(polled.settings, id, form).await,
+        Dlq::Show { id, form, .. } => admin.show(id, form).await,
         Dlq::Mark(Marking { mark: Mark::Nothing, .. }) => Ok(require_wal(polled.settings, "dlq unmark")?),
-        Dlq::Mark(marking) => admin.change(&marking, audit).await,
+        Dlq::Mark(marking) => {
+            if marking.mark == Mark::Drop && marking.filter.ids.is_empty() {
+                admin.keep_retrying(&marking.filter).await?;
+            }
+            admin.change(&marking, audit).await
+        }
     }
 }
 
-impl Admin {
+impl Admin<'_> {
     async fn list(&self, filter: &Filter, is_json: bool) -> Result<(), SetupError> {
         let rows = self.table.blocking(&self.sql, filter).await?;
         if is_json {
@@ -92,10 +117,10 @@ impl Admin {
         Ok(())
     }
 
-    async fn show(&self, settings: &Settings, id: i64, form: DlqFormat) -> Result<(), SetupError> {
+    async fn show(&self, id: i64, form: DlqFormat) -> Result<(), SetupError> {
         let found = self.find(&[id]).await?;
         let mut columns = self.table.row(&self.sql, id).await?;
-        if let Some(masking) = Masking::announce(settings, &self.table.outbox().table) {
+        if let Some(masking) = Masking::announce(self.settings, &self.table.outbox().table) {
             for (name, text) in columns.iter_mut().filter_map(|(name, text)| Some((name, text.as_mut()?))) {
                 *text = String::from_utf8_lossy(&masking.column(name, text.as_bytes())).into_owned();
             }
@@ -123,6 +148,15 @@ impl Admin {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Keeps a filter from selecting the rows that the relay has not given up on.
+    async fn keep_retrying(&mut self, filter: &Filter) -> Result<(), SetupError> {
+        if let rows @ 1.. = self.table.count_retrying(&self.sql, filter).await? {
+            say!("keeping {}; to delete one anyway, name it with --id", counted(rows, "retrying row"));
+        }
+        self.table = self.table.without_retrying();
         Ok(())
     }
 
@@ -163,7 +197,7 @@ impl Admin {
         let ids: Vec<i64> = first.iter().map(|row| row.id).collect();
         let entry = audit::begin(audit, mark, filter, &ids).await;
         if mark == Mark::Drop {
-            let count = self.table.drop_blocking(&self.sql, filter).await?;
+            let count = delete(&self.sql, self.settings, &self.table, filter, false).await?;
             entry.finish(count).await;
             say!("deleted {}; a running relay now publishes any parked rows with the same key", counted(count, "row"));
         } else {

@@ -36,7 +36,7 @@ use walpost_postgres::client::sql;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage;
+use crate::operations::rows::origin;
 use crate::operations::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -102,7 +102,7 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
     let (server, slot) = server_and_idle_slot(settings).await?;
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
-    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
+    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     let adopted =
         store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
@@ -167,7 +167,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
-    coverage::connect_and_end_all(settings).await.map_err(|error| postgres_error(&error))?;
+    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
@@ -220,8 +220,7 @@ fn read_file(path: &Path) -> Result<java::Pairs, String> {
 
 #[cfg(feature = "kafka")]
 fn read_topic(settings: &Settings, topic: &str, servers: Option<&str>) -> Result<java::Pairs, CommandError> {
-    use crate::config::settings::Sink;
-    let Sink::Kafka(kafka) = settings.sink() else {
+    let Some(kafka) = settings.kafka() else {
         let message = "[config_conflict] cannot read the offsets topic: the configuration has no Kafka sink";
         return Err(CommandError::with_message(Exit::Configuration, message));
     };

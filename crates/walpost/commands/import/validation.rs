@@ -4,8 +4,8 @@ use std::io;
 use std::path::Path;
 
 use crate::config::{self, Environment, Finding, Process};
-use crate::debezium::import::connector::Imported;
-use crate::debezium::import::draft::wrap;
+use walpost_import::connector::Imported;
+use walpost_import::draft::wrap;
 
 /// The value of every variable and file. It is valid as a host, a port, a name and a password.
 const PLACEHOLDER: &str = "1";
@@ -93,8 +93,9 @@ impl Environment for Placeholders<'_> {
 mod tests {
     use super::*;
     use crate::config::fake::Fake;
-    use crate::debezium::import::connector;
-    use crate::debezium::import::given::InputFiles;
+    use crate::debezium::import::convert;
+    use walpost_import::given::InputFiles;
+    use walpost_import::snapshot::Purpose;
 
     const CONNECTOR: &str = "connector.class=PostgresConnector\ndatabase.hostname=db\ndatabase.user=u\n\
         database.dbname=app\ntopic.prefix=app\nplugin.name=pgoutput\ntable.include.list=public.outbox\ntransforms=o\n\
@@ -104,7 +105,7 @@ mod tests {
     fn import(extra: &str) -> String {
         let mut files = InputFiles::default();
         files.read("f", &format!("{CONNECTOR}{extra}")).unwrap();
-        with_errors_marked(connector::import(&files.connectors[0], &files, None).unwrap()).toml
+        with_errors_marked(convert(&files.connectors[0], &files, None, Purpose::Handover).unwrap()).toml
     }
 
     #[test]

@@ -18,6 +18,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::destination;
 use crate::operations::polled::{Polled, refuse_errors, require_wal};
+use crate::operations::rows::origin;
 use crate::operations::setup::{Extras, SetupError};
 use crate::operations::trial::statuses;
 
@@ -69,9 +70,13 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         say!("  - {}", step.reason);
         support::apply(&sql, step).await?;
     }
+    origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
     let mut remaining = polled.findings(&sql).await?;
     remaining.extend(crate::operations::support::findings(&sql, polled.settings).await?);
+    // Only a start is refused, because the steps of a switch begin with this command.
+    let changes = destination::changes(&sql, polled.settings).await?.into_iter();
+    remaining.extend(changes.map(|finding| Finding { severity: Severity::Warning, ..finding }));
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
     // The statuses that stop a setup were refused before it.
     for finding in remaining.iter_mut().filter(|finding| POLL_STATUS_UNLISTED.is_code_of(&finding.sentence)) {

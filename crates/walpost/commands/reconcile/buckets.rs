@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Read as _, Seek as _, Write as _};
 
 use bytes::{Buf as _, BufMut as _, TryGetError};
+use walpost_core::internal::rows::Reason;
 use walpost_core::record::Record;
 use walpost_core::wal::inserts::RowKey;
 
@@ -16,10 +17,10 @@ pub(super) const COUNT: usize = 256;
 /// Where an entry comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A row to compare, with the index of its table, and its time in Unix milliseconds.
-    Row { table: u32, key: RowKey, time_ms: i64 },
+    /// A row to compare.
+    Row(Row),
     /// A row that the router rejects.
-    BadRow { table: u32 },
+    BadRow(Row),
     /// A record. `needs_row` is false if its row may be older than the comparison, or pruned.
     Record { offset: i64, needs_row: bool },
     /// A row that is not compared, but shows that its records are known.
@@ -28,6 +29,37 @@ pub(super) enum Source {
     InFlight,
     /// A record of `walpost replay`. It shows that its event is in the topic, and is no difference.
     Replay,
+    /// A record from before the period. It is the event of a row with the same content whose time is after its commit.
+    Earlier,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Row {
+    /// The index of its table.
+    pub(super) table: u32,
+    pub(super) key: RowKey,
+    /// Its time, in Unix milliseconds.
+    pub(super) time_ms: i64,
+    pub(super) in_table: Reason,
+}
+
+impl Row {
+    fn encode(self, tag: u8, into: &mut Vec<u8>) {
+        into.put_u8(tag);
+        into.put_u32(self.table);
+        into.put_slice(&self.key.to_bytes());
+        into.put_i64(self.time_ms);
+        into.put_u8(self.in_table.number());
+    }
+
+    fn decode(from: &mut &[u8]) -> Result<Self, TryGetError> {
+        Ok(Self {
+            table: from.try_get_u32()?,
+            key: RowKey::from_bytes(from.try_get_u128()?.to_be_bytes()),
+            time_ms: from.try_get_i64()?,
+            in_table: Reason::of_number(from.try_get_u8()?.into()).unwrap_or(Reason::Unconfirmed),
+        })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,6 +73,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    pub(super) fn row(&self) -> Option<Row> {
+        let (Source::Row(row) | Source::BadRow(row)) = self.source else { return None };
+        Some(row)
+    }
+
     /// Creates an entry that has only an identity.
     pub(super) fn mark(source: Source, record: &Record) -> Self {
         let fingerprint = Fingerprint { identity: Fingerprint::expected(record).identity, ..Fingerprint::default() };
@@ -54,13 +91,9 @@ impl Entry {
             Source::OtherRow => return into.put_u8(0),
             Source::InFlight => return into.put_u8(1),
             Source::Replay => return into.put_u8(6),
-            Source::BadRow { table } => into.extend([2].into_iter().chain(table.to_be_bytes())),
-            Source::Row { table, key, time_ms } => {
-                into.put_u8(3);
-                into.put_u32(table);
-                into.put_slice(&key.to_bytes());
-                into.put_i64(time_ms);
-            }
+            Source::Earlier => into.put_u8(7),
+            Source::BadRow(row) => row.encode(2, into),
+            Source::Row(row) => row.encode(3, into),
             Source::Record { offset, needs_row } => {
                 into.extend([4 + u8::from(needs_row)].into_iter().chain(offset.to_be_bytes()));
             }
@@ -82,12 +115,9 @@ impl Entry {
             0 => return mark(Source::OtherRow),
             1 => return mark(Source::InFlight),
             6 => return mark(Source::Replay),
-            2 => Source::BadRow { table: from.try_get_u32()? },
-            3 => {
-                let table = from.try_get_u32()?;
-                let key = RowKey::from_bytes(from.try_get_u128()?.to_be_bytes());
-                Source::Row { table, key, time_ms: from.try_get_i64()? }
-            }
+            7 => Source::Earlier,
+            2 => Source::BadRow(Row::decode(from)?),
+            3 => Source::Row(Row::decode(from)?),
             tag => Source::Record { offset: from.try_get_i64()?, needs_row: tag == 5 },
         };
         fingerprint.hashes = [from.try_get_u64()?, from.try_get_u64()?, from.try_get_u64()?];
@@ -151,16 +181,14 @@ mod tests {
         let full = Fingerprint { identity: 7 << 8, hashes: [1, 2, 3], timestamp_ms: Some(-1), partition: Some(0) };
         let bare = Fingerprint { identity: 9 << 8, ..Fingerprint::default() };
         let entry = |source, fingerprint, topic, label: &str| Entry { source, fingerprint, topic, label: label.into() };
+        let key = RowKey::from_bytes(std::array::from_fn(|at| 2 << (at % 7)));
+        let row = Row { table: 4, key, time_ms: -9, in_table: Reason::Dropped };
         let entries = [
-            entry(
-                Source::Row { table: 4, key: RowKey::from_bytes(std::array::from_fn(|at| 2 << (at % 7))), time_ms: -9 },
-                full,
-                5,
-                "größe",
-            ),
+            entry(Source::Row(row), full, 5, "größe"),
+            entry(Source::Earlier, full, 5, "x"),
             entry(Source::Record { offset: 8, needs_row: true }, full, 5, ""),
             entry(Source::Record { offset: 9, needs_row: false }, full, 5, "x"),
-            entry(Source::BadRow { table: 1 }, bare, u32::MAX, "x"),
+            entry(Source::BadRow(row), bare, u32::MAX, "x"),
             entry(Source::OtherRow, bare, 0, ""),
             entry(Source::InFlight, bare, 0, ""),
         ];

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use walpost_core::internal::matching::{Pairing, pair};
+use walpost_core::internal::rows::State;
+use walpost_core::table::TableName;
 use walpost_core::wal::inserts::RowKey;
-use walpost_postgres::internal::erased::ErasedIds;
 
 use super::Reconcile;
 use super::buckets::{self, Buckets, Entry, Source};
-use crate::backends::dlq_admin::EventIds;
+
 use crate::compare::{Difference, Kind, Report};
 use crate::exit::{CommandError, Exit};
-use crate::operations::tables::Readable;
+use crate::operations::rows::state::TableStates;
 use crate::progress;
 
 const KINDS: [Kind; 10] = [
@@ -31,11 +32,9 @@ const KINDS: [Kind; 10] = [
 const MAX_ROWS_PER_ID: usize = 100;
 
 pub(super) struct Matcher<'a> {
-    pub(super) tables: &'a [Readable],
+    pub(super) tables: Vec<(TableName, TableStates)>,
     pub(super) topics: BTreeMap<u32, String>,
-    pub(super) dead_letters: EventIds,
-    /// The erased events of each table.
-    pub(super) erased: Vec<ErasedIds>,
+
     /// By topic, the time in Unix milliseconds up to which a row without a record may still have been published.
     pub(super) unverifiable_until: BTreeMap<u32, i64>,
     pub(super) options: &'a Reconcile,
@@ -65,7 +64,9 @@ impl Matcher<'_> {
         let has = |source| entries.iter().any(|entry| entry.source == source);
         let (records, rows): (Vec<&Entry>, Vec<&Entry>) = entries
             .iter()
-            .filter(|entry| !matches!(entry.source, Source::OtherRow | Source::InFlight | Source::Replay))
+            .filter(|entry| {
+                !matches!(entry.source, Source::OtherRow | Source::InFlight | Source::Replay | Source::Earlier)
+            })
             .partition(|entry| matches!(entry.source, Source::Record { .. }));
         if let Some(row) = rows.get(MAX_ROWS_PER_ID) {
             let message = format!(
@@ -76,9 +77,17 @@ impl Matcher<'_> {
             return Err(CommandError::with_message(Exit::Configuration, message));
         }
         let is_in_flight = has(Source::InFlight);
-        let is_known = is_in_flight || has(Source::OtherRow);
+        let is_pending = |row: &&Entry| row.row().is_some_and(|row| row.in_table.state() == State::Pending);
+        let is_known = is_in_flight || has(Source::OtherRow) || rows.iter().any(is_pending);
         let is_same = |row: &Entry, record: &Entry| {
             row.fingerprint.differences(&record.fingerprint, &self.options.ignored).is_empty()
+        };
+        // A record of the period is read again with the earlier ones, and may belong to another row with this ID.
+        let has_earlier_record = |row: &Entry| {
+            let count = |wanted: fn(Source) -> bool| {
+                entries.iter().filter(|entry| wanted(entry.source) && is_same(row, entry)).count()
+            };
+            count(|source| source == Source::Earlier) > count(|source| matches!(source, Source::Record { .. }))
         };
         pair(&rows, records, is_same, |pairing| match pairing {
             Pairing::Matching => matched.report.add(Kind::Matching, Difference::default),
@@ -88,7 +97,9 @@ impl Matcher<'_> {
             Pairing::Duplicated { row, record } => {
                 matched.report.add(Kind::Duplicated, || self.difference(Some(row), Some(record)));
             }
-            Pairing::RowOnly(_) if has(Source::Replay) => matched.report.add(Kind::Matching, Difference::default),
+            Pairing::RowOnly(row) if has(Source::Replay) || has_earlier_record(row) => {
+                matched.report.add(Kind::Matching, Difference::default);
+            }
             Pairing::RowOnly(row) => self.without_record(row, is_in_flight, matched),
             Pairing::RecordOnly(record) => {
                 let needs_row = matches!(record.source, Source::Record { needs_row: true, .. });
@@ -100,32 +111,27 @@ impl Matcher<'_> {
         Ok(())
     }
 
-    fn without_record(&self, row: &Entry, is_in_flight: bool, matched: &mut Matched) {
-        let ids = self.table_of(row).and_then(|readable| self.dead_letters.get(&readable.table.name));
-        let kind = match row.source {
-            _ if ids.is_some_and(|ids| ids.contains(&row.label)) => Kind::DeadLettered,
-            _ if self.is_erased(row) => Kind::Erased,
-            _ if is_in_flight => Kind::InFlight,
-            Source::Row { time_ms, .. }
-                if self.unverifiable_until.get(&row.topic).is_some_and(|until| time_ms <= *until) =>
-            {
-                Kind::Unverifiable
-            }
-            Source::Row { table, key, .. } => {
-                matched.missing.entry(table).or_default().extend(self.options.publishes.map(|_| key));
+    fn without_record(&self, entry: &Entry, is_in_flight: bool, matched: &mut Matched) {
+        let Some((row, (_, states))) = entry.row().zip(self.table_of(entry)) else { return };
+        let is_unverifiable = self.unverifiable_until.get(&entry.topic).is_some_and(|until| row.time_ms <= *until);
+        let kind = match states.reason(&entry.label, row.in_table).state() {
+            State::Dead | State::Parked | State::Dropped => Kind::DeadLettered,
+            State::Erased => Kind::Erased,
+            State::Filtered => return,
+            State::Pending => Kind::InFlight,
+            State::Published | State::Unproven if is_in_flight => Kind::InFlight,
+            _ if matches!(entry.source, Source::BadRow(_)) => Kind::Unpublishable,
+            _ if is_unverifiable => Kind::Unverifiable,
+            _ => {
+                matched.missing.entry(row.table).or_default().extend(self.options.publishes.map(|_| row.key));
                 Kind::Missing
             }
-            _ => Kind::Unpublishable,
         };
-        matched.report.add(kind, || self.difference(Some(row), None));
+        matched.report.add(kind, || self.difference(Some(entry), None));
     }
 
-    fn is_erased(&self, row: &Entry) -> bool {
-        table_index(row).and_then(|index| self.erased.get(index)).is_some_and(|erased| erased.contains(&row.label))
-    }
-
-    fn table_of(&self, row: &Entry) -> Option<&Readable> {
-        self.tables.get(table_index(row)?)
+    fn table_of(&self, entry: &Entry) -> Option<&(TableName, TableStates)> {
+        self.tables.get(usize::try_from(entry.row()?.table).ok()?)
     }
 
     fn difference(&self, row: Option<&Entry>, record: Option<&Entry>) -> Difference {
@@ -135,7 +141,7 @@ impl Matcher<'_> {
             |record: &Entry| if let Source::Record { offset, .. } = record.source { Some(offset) } else { None };
         Difference {
             event_id: row.or(record).map(|entry| entry.label.clone()).unwrap_or_default(),
-            outbox: row.and_then(|row| self.table_of(row)).map(|readable| readable.table.name.to_string()),
+            outbox: row.and_then(|row| self.table_of(row)).map(|(name, _)| name.to_string()),
             topic: row.or(record).and_then(|entry| self.topics.get(&entry.topic)).cloned(),
             partition: record.and_then(|record| record.fingerprint.partition),
             offset: record.and_then(offset),
@@ -143,9 +149,4 @@ impl Matcher<'_> {
             detail: None,
         }
     }
-}
-
-fn table_index(row: &Entry) -> Option<usize> {
-    let (Source::Row { table, .. } | Source::BadRow { table }) = row.source else { return None };
-    usize::try_from(table).ok()
 }

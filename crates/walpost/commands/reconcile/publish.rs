@@ -1,42 +1,40 @@
 //! Publishes the rows that a reconciliation found missing, while the relay may be running.
-//!
-//! It uses no Kafka transaction, and touches neither the checkpoint nor the DLQ.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use walpost_core::dlq::{OnBadRow, OnClosedRoute, Policy};
-use walpost_core::position::{NO_TIMELINE, SystemIdentifier};
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
-use walpost_core::wal::session::{self, Cause, Session};
-use walpost_core::wal::startup::ServerState;
+use walpost_core::wal::preview::Preview;
+use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::reads::wall_time;
-use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Selection, Time, place_of};
+use walpost_postgres::snapshot::place_of;
 
-use crate::backends::factory;
-use crate::backends::sink::SelectedSink;
+use super::Reconcile;
+use super::collect::{Table, key_of};
 use crate::commands::counted;
+use crate::commands::resend::{Interruption, Position, Sender, Spool};
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
+use crate::operations::history::Audit;
+use crate::operations::polled::Polled;
+use crate::operations::preview;
+use crate::operations::rows::order;
 use crate::operations::setup::SetupError;
-use crate::operations::tables::Readable;
 use crate::progress;
-use crate::runtime::driver::{Clock, Workers, describer_for};
-use crate::runtime::signals::Stop;
-use crate::runtime::table_session::{self, Context, describe_cause, seed};
-use crate::telemetry::log;
-use crate::telemetry::status::SharedStatus;
 
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of rows that one statement makes pending again.
+const REQUEUE_ROWS: usize = 5000;
 
 /// Previews or publishes the missing rows, and returns how many it published.
 pub(super) async fn missing(
     sql: &sql::Session,
     settings: &Settings,
-    (tables, mut missing): (&[Readable], BTreeMap<u32, Vec<RowKey>>),
-    since: Timestamp,
+    tables: &[Table],
+    mut missing: BTreeMap<u32, Vec<RowKey>>,
+    options: &Reconcile,
     is_agreed: bool,
 ) -> Result<u64, SetupError> {
     let total = missing.values().map(|rows| rows.len() as u64).sum();
@@ -52,75 +50,91 @@ pub(super) async fn missing(
         say!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
     }
-    if let Some(polled) = super::poll::requeuing(settings) {
-        return super::poll::requeue(polled, sql, &missing.remove(&0).unwrap_or_default()).await;
+    let subject = format!("{}, missing events since {}", settings.outbox_names(), options.since.to_rfc3339());
+    let entry = Audit::new(settings, options.note.as_deref(), &[]).begin("reconcile", &subject).await;
+    if let Some(polled) = requeuing(settings) {
+        let count = requeue(polled, sql, &missing.remove(&0).unwrap_or_default()).await?;
+        entry.finish(count).await;
+        return Ok(count);
     }
-    log::start(settings.log());
-    let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
-    let sink = SelectedSink::open_without_transactions(settings);
-    let mut sink = sink.map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
-    let published = async {
-        let mut published = 0;
-        for (readable, rows) in
-            tables.iter().zip(0..).filter_map(|(table, index)| Some((table, missing.remove(&index)?)))
-        {
-            published += publish(sql, (settings, &mut sink, stop.clone()), readable, rows, since).await?;
+    let now = repair::now(sql).await?;
+    let mut spool = Spool::new()?;
+    for (table, index) in tables.iter().zip(0..) {
+        if let Some(keys) = missing.remove(&index) {
+            collect(sql, settings, table, keys, options.since, now, &mut spool).await?;
         }
-        Ok::<_, SetupError>(published)
+    }
+    let position = Cell::new(Position::default());
+    let mut sender = Sender::open(settings, &position)?;
+    // A new position gives each event a new deduplication ID, because the destination may have seen the old one.
+    let positioned = |mut record: Record| {
+        record.identity.commit_lsn = place_of(now);
+        record
     };
-    let published = published.await;
-    sink.close(CLOSE_TIMEOUT).await;
-    published.inspect(|published| say!("published {}", counted(*published, "event")))
+    let spinner = progress::wait("publishing");
+    let outcome = sender.send(settings, spool.sorted()?, positioned).await;
+    sender.close().await;
+    drop(spinner);
+    let published = position.get().events;
+    entry.end(published, outcome.is_ok()).await;
+    if let Err(Interruption { exit, cause }) = outcome {
+        let failure = Diagnostic::new(codes::RECONCILE_PUBLISH_FAILED, "cannot publish all missing events")
+            .cause(cause)
+            .hint("to publish the rest, run this command again");
+        return Err(CommandError::because(exit, failure).into());
+    }
+    say!("published {}", counted(published, "event"));
+    Ok(published)
 }
 
-/// Publishes these rows of one table, in the order of its time column.
-async fn publish(
+/// Returns the table if its missing rows are to be made pending again. Such a row would keep its deduplication ID, so
+/// for a destination that may discard it, the command publishes it itself.
+pub(super) fn requeuing(settings: &Settings) -> Option<Polled<'_>> {
+    Polled::of(settings).filter(|_| settings.destination().is_none())
+}
+
+/// Makes the missing rows pending, so that a relay publishes them. Returns their number.
+async fn requeue(polled: Polled<'_>, sql: &sql::Session, missing: &[RowKey]) -> Result<u64, SetupError> {
+    let table = polled.open(sql, None).await?;
+    let ids = missing.iter().filter_map(|key| i64::try_from(i128::from_be_bytes(key.to_bytes())).ok());
+    let mut ids: Vec<i64> = ids.collect();
+    ids.sort_unstable();
+    let mut count = 0;
+    for ids in ids.chunks(REQUEUE_ROWS) {
+        count += table.requeue(sql, ids).await?;
+    }
+    say!("{} pending again; a running relay publishes them", counted(count, "row"));
+    Ok(count)
+}
+
+/// Routes one row for each key into the spool. Equal rows have equal keys.
+async fn collect(
     sql: &sql::Session,
-    (settings, sink, stop): (&Settings, &mut SelectedSink, Stop),
-    readable: &Readable,
-    rows: Vec<RowKey>,
+    settings: &Settings,
+    table: &Table,
+    mut keys: Vec<RowKey>,
     since: Timestamp,
-) -> Result<u64, SetupError> {
-    let Time::Column(column) = &readable.table.time else { return Ok(0) };
-    let (connection, clock, seed) = (settings.source().connection(), Clock::start(), seed());
-    let position = place_of(walpost_postgres::admin::repair::now(sql).await?);
-    // The checkpoint is never stored. Asking for the server's history would need a replication connection.
-    let server = ServerState {
-        system: SystemIdentifier(0),
-        timeline: NO_TIMELINE,
-        history: None,
-        flushed: position,
-        in_recovery: false,
-        database: String::new(),
-    };
-    let template = factory::checkpoint_at(settings, position, None, None, &server);
-    let bar = progress::start("publishing", Some(rows.len() as u64));
-    let selection = Selection::since(column, wall_time(sql, since, readable.zone.as_deref()).await?);
-    let start = Cursor::new(position, Vec::new(), 0);
-    let read = Ordered::open(connection, sql.endpoint(), &readable.table, &selection, start).await?;
-    let (rows, exhausted, cursors) = read.into_rows(RowFilter::only(rows.into(), readable.key.clone()));
-    let checkpointer =
-        table_session::progress_only(template, move |done| bar.set_position(cursors.advance_to(done.position).rows));
-    let workers = Workers { checkpointer, describer: describer_for(settings, sql.endpoint(), seed), letters: None };
-    let configured = table_session::session_settings(settings);
-    let poison = Policy { on_bad_row: OnBadRow::Stop, on_closed_route: OnClosedRoute::Hold, ..configured.poison };
-    let start = session::Start::at(position, NO_TIMELINE, seed);
-    let session_settings = session::Settings { poison, grouping: None, ..configured };
-    let mut session = Session::new(session_settings, settings.outboxes().clone(), start, clock.now());
-    let server_gone = async { drop(table_session::server_gone(sql, settings).await) };
-    let context = Context { settings, status: &SharedStatus::new(clock), stop, server_gone };
-    let (driven, is_complete) = table_session::publish(&mut session, (rows, exhausted), sink, workers, context).await;
-    let (exit, cause) = match (driven.sink_verdict, &driven.end.cause) {
-        (None, Cause::Stopped) if is_complete => return Ok(session.counters().events),
-        (Some(failure), _) => (sink.exit(), failure.reason),
-        (None, cause @ Cause::Stopped) => (Exit::ForcedStop, describe_cause(cause)),
-        (None, cause @ (Cause::SourceLost | Cause::Silent)) => (Exit::Unreachable, describe_cause(cause)),
-        (None, cause) => (Exit::BadRow, describe_cause(cause)),
-    };
-    let message = format!(
-        "[reconcile_publish_failed] cannot publish all missing events of {}: {cause}; run this command again to \
-         publish the rest",
-        readable.table.name
-    );
-    Err(CommandError::with_message(exit, message).into())
+    now: Timestamp,
+    spool: &mut Spool,
+) -> Result<(), SetupError> {
+    keys.sort_unstable();
+    let mut is_found = vec![false; keys.len()];
+    let mut query = table.query.clone();
+    query.restrict_to(sql, since, None).await?;
+    query.order = order::best(sql, settings, &query).await?;
+    let mut preview = Preview::new(settings.outboxes().clone());
+    preview::route(&mut preview, sql, &query.table.relation()).await?;
+    preview.set_commit_time(now);
+    let mut rows = query.scan(settings.source().connection(), sql.endpoint()).await?;
+    while let Some(row) = rows.next().await? {
+        let key = key_of(settings, &row);
+        let mut equal = keys.partition_point(|other| *other < key)..keys.partition_point(|other| *other <= key);
+        if let Some(index) = equal.find(|index| !is_found[*index])
+            && let Some(Ok(record)) = preview::route(&mut preview, sql, &row.insert).await?
+        {
+            is_found[index] = true;
+            spool.push(row.sort_key.unwrap_or_default(), &row.event_id, &record)?;
+        }
+    }
+    Ok(())
 }

@@ -6,11 +6,13 @@ use tokio::time::sleep;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 
-use super::{Reconcile, compare};
-use crate::compare::{Ignored, Kind, Report};
+use super::unrepaired::Unrepaired;
+use super::{Comparison, Reconcile, compare};
+use crate::compare::{Difference, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::long_reads;
+use crate::operations::setup::SetupError;
+use crate::operations::{history, long_reads};
 use crate::runtime::background;
 use crate::telemetry::events;
 use crate::telemetry::measurements::Reconciliation;
@@ -26,10 +28,11 @@ pub(in crate::commands) fn start(settings: &Settings, status: &SharedStatus) -> 
     background::start("reconcile", settings, status, async move |settings, status| {
         let mut wait = SHORT_WAIT;
         let mut retry_wait = SHORT_WAIT;
+        let mut unrepaired = Unrepaired::default();
         loop {
             sleep(wait.min(interval)).await;
             background::await_active(status).await;
-            let result = round(settings, interval).await;
+            let result = round(settings, interval, &mut unrepaired).await;
             if result.counts.is_empty() {
                 wait = retry_wait;
                 retry_wait = interval.min(2 * retry_wait);
@@ -42,8 +45,27 @@ pub(in crate::commands) fn start(settings: &Settings, status: &SharedStatus) -> 
     })
 }
 
-async fn round(settings: &Settings, interval: Duration) -> Reconciliation {
-    let since = wall_clock().before(settings.reconcile().window);
+async fn round(settings: &Settings, interval: Duration, unrepaired: &mut Unrepaired) -> Reconciliation {
+    let compared =
+        long_reads::yielding(settings.source().connection(), compare_window(settings, interval, unrepaired)).await;
+    let (counts, problem) = compared.map_err(CommandError::from).unwrap_or_else(|error| {
+        let failure = Diagnostic::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
+        (Vec::new(), Some(failure.cause(error.coded_messages().join("; "))))
+    });
+    if let Some(problem) = &problem {
+        events::warning(&problem.to_string());
+    }
+    Reconciliation { ended_at: wall_clock(), interval, counts, problem }
+}
+
+/// Returns the number of events with each result, and the problem if there is one.
+async fn compare_window(
+    settings: &Settings,
+    interval: Duration,
+    unrepaired: &mut Unrepaired,
+) -> Result<(Vec<(String, u64)>, Option<Diagnostic>), SetupError> {
+    unrepaired.load(settings).await?;
+    let since = unrepaired.widen(wall_clock().before(settings.reconcile().window));
     let options = Reconcile {
         since,
         margin: settings.reconcile().margin,
@@ -53,25 +75,54 @@ async fn round(settings: &Settings, interval: Duration) -> Reconciliation {
         is_json: false,
         publishes: None,
         include_unverifiable: false,
+        note: None,
     };
-    let compared = long_reads::yielding(settings.source().connection(), compare(settings, options)).await;
-    let mut result = Reconciliation { ended_at: wall_clock(), interval, counts: Vec::new(), problem: None };
-    match compared.map_err(CommandError::from) {
-        Ok(comparison) => {
-            let report = comparison.matched.report;
-            result.counts = report.results().map(|(name, count, _)| (name, count)).collect();
-            result.problem = differences(settings, &report, since);
-        }
-        Err(error) => {
-            let failure = Diagnostic::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
-            result.problem = Some(failure.cause(error.coded_messages().join("; ")));
+    let mut comparison = compare(settings, options, unrepaired.ids.clone()).await?;
+    let report = &mut comparison.matched.report;
+    if !settings.reconcile().ignored.iter().any(|name| name == "missing") {
+        unrepaired.update(settings, since, report, &comparison.not_found).await?;
+    }
+    for event_id in &comparison.not_found {
+        report.add(Kind::Missing, || Difference { event_id: event_id.clone(), ..Difference::default() });
+    }
+    let report = &comparison.matched.report;
+    let mut problem = removed_rows(&comparison, unrepaired).or_else(|| differences(settings, report, since));
+    if report.is_empty() {
+        problem = pruned_too_soon(&comparison, interval).await?;
+    }
+    if problem.is_none() {
+        let result =
+            if report.is_empty() { "the tables have no rows to compare" } else { "the topics match the tables" };
+        tracing::info!(code = "reconciled", since = since.to_rfc3339(), "{result}");
+    }
+    Ok((report.results().map(|(name, count, _)| (name, count)).collect(), problem))
+}
+
+/// Reports the missing events that `walpost reconcile` can no longer list.
+fn removed_rows(comparison: &Comparison, unrepaired: &Unrepaired) -> Option<Diagnostic> {
+    let first = comparison.not_found.first()?;
+    let accept = match unrepaired.entry {
+        Some(id) => format!("run: DELETE FROM walpost.history WHERE id = {id}"),
+        None => "restart the relay".to_owned(),
+    };
+    let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the rows of missing events have been removed")
+        .cause(format!("{} missing, such as the ID {first:?}", comparison.not_found.len()))
+        .hint(format!("resend them with walpost replay --archive. To accept the loss, {accept}"));
+    Some(problem)
+}
+
+/// Reports a prune that has removed rows since the previous comparison, and left none.
+async fn pruned_too_soon(comparison: &Comparison, interval: Duration) -> Result<Option<Diagnostic>, SetupError> {
+    for outbox in comparison.settings.outboxes().iter() {
+        if history::pruned_before(&comparison.sql, &outbox.table).await? > Some(wall_clock().before(interval)) {
+            let problem =
+                Diagnostic::new(codes::RECONCILE_NOTHING_COMPARED, "the reconciliation had no rows to compare")
+                    .cause(format!("a prune removes the rows of {} before they are compared", outbox.table))
+                    .hint("keep the rows for longer than reconcile.interval_ms");
+            return Ok(Some(problem));
         }
     }
-    match &result.problem {
-        Some(problem) => events::warning(&problem.to_string()),
-        None => tracing::info!(code = "reconciled", since = since.to_rfc3339(), "the topics match the tables"),
-    }
-    result
+    Ok(None)
 }
 
 fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option<Diagnostic> {

@@ -44,7 +44,7 @@ pub(super) struct Unverifiable {
 impl Topics {
     pub(super) async fn open(settings: &Settings) -> Result<Self, CommandError> {
         #[cfg(feature = "kafka")]
-        if let crate::config::settings::Sink::Kafka(kafka) = settings.sink() {
+        if let Some(kafka) = settings.kafka() {
             return Ok(Self::Kafka(compare::topic_reader(settings)?, kafka.clone()));
         }
         if let Some(destination) = settings.destination().filter(|destination| destination.kind.has_reader)

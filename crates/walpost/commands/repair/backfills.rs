@@ -38,7 +38,7 @@ pub(super) async fn defer(
                 rows(excluded)
             ));
         }
-        analysis.warn(format!(
+        analysis.notes.push(format!(
             "[fill_backfill_unfinished] the backfill of {name} has not finished, so the fill leaves that table to it. \
              The relay starts the backfill again, with duplicates, and publishes the rows of the gap in its order"
         ));

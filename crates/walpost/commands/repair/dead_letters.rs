@@ -3,27 +3,24 @@
 
 use walpost_core::dlq::DeadLetteredRows;
 use walpost_core::dlq::admin::{Filter, State};
+use walpost_core::internal::rows::Reason;
 use walpost_core::position::{Identity, NO_TIMELINE};
+use walpost_postgres::client::sql;
 
+use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::rows::dead_letters::reason_of;
+use crate::operations::setup::SetupError;
 
-/// The number of dead letters to read at a time.
-const PAGE: u32 = 1000;
-
-/// Selects open and dropped dead letters. The fill publishes the rows of sent ones like any other row.
-fn filter() -> Filter {
-    let states = State::OPEN.into_iter().chain([State::Dropped]).collect();
-    Filter { states, limit: Some(PAGE), ..Filter::default() }
-}
-
-/// Returns the note about skipped dead letters for the preview of a fill.
+/// Returns the note about skipped dead letters .
 pub(super) async fn preview_note(settings: &Settings) -> Result<Option<String>, CommandError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
-    let count = AnyDlqAdmin::open(settings).await?.count(&filter()).await?;
+    let states = State::OPEN.into_iter().chain([State::Dropped]).collect();
+    let count = AnyDlqAdmin::open(settings).await?.count(&Filter { states, ..Filter::default() }).await?;
     Ok((count > 0).then(|| {
         format!(
             "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to the {count} open or dropped \
@@ -32,8 +29,8 @@ pub(super) async fn preview_note(settings: &Settings) -> Result<Option<String>, 
     }))
 }
 
-/// Returns the rows of all open and dropped dead letters.
-pub(super) async fn rows(settings: &Settings) -> Result<DeadLetteredRows, CommandError> {
+/// Returns the rows of the open dead letters, and of the dropped ones that have no record.
+pub(super) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<DeadLetteredRows, SetupError> {
     let mut rows = DeadLetteredRows::default();
     if !settings.dead_letter().is_used() {
         return Ok(rows);
@@ -45,27 +42,26 @@ pub(super) async fn rows(settings: &Settings) -> Result<DeadLetteredRows, Comman
              drop it, run: walpost dlq drop --id {} --yes",
             entry.id, entry.reason, entry.id
         );
-        return Err(CommandError::with_message(Exit::CheckpointRefused, message));
+        return Err(CommandError::with_message(Exit::CheckpointRefused, message).into());
     }
-    let (all, mut after_id) = (Filter { states: State::ALL.to_vec(), ..filter() }, -1);
-    loop {
-        let listed = admin.list(&all, after_id).await?;
-        let Some(last) = listed.last() else { return Ok(rows) };
-        after_id = last.id;
-        for entry in &listed {
-            if entry.timeline == i64::from(NO_TIMELINE.0) {
-                let (commit_lsn, ordinal) = (entry.commit_lsn, entry.ordinal.cast_unsigned());
-                rows.reserve(Identity { timeline: NO_TIMELINE, commit_lsn, ordinal });
-            }
-            // An entry that has disappeared since the listing was sent or dropped long ago.
-            if entry.state != State::Sent.word()
-                && let Some((_, body)) = admin.show(entry.id).await?
-            {
-                rows.add(&body);
-                if entry.state != State::Dropped.word() {
-                    rows.note_open(&body);
-                }
+    let recorded = drop_owner(settings).recorded(sql).await?;
+    for entry in admin.all(&Filter::default()).await? {
+        if entry.timeline == i64::from(NO_TIMELINE.0) {
+            let ordinal = entry.ordinal.cast_unsigned();
+            rows.reserve(Identity { timeline: NO_TIMELINE, commit_lsn: entry.commit_lsn, ordinal });
+        }
+        let is_open = match reason_of(&entry) {
+            Reason::Settled => continue,
+            Reason::Dropped if entry.event_id.as_ref().is_some_and(|id| recorded.contains(id)) => continue,
+            reason => reason != Reason::Dropped,
+        };
+        // An entry that has disappeared since the listing was sent or dropped long ago.
+        if let Some((_, body)) = admin.show(entry.id).await? {
+            rows.add(&body);
+            if is_open {
+                rows.note_open(&body);
             }
         }
     }
+    Ok(rows)
 }

@@ -42,10 +42,10 @@ use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::SelectedSink;
 use crate::backends::{dlq, factory};
 use crate::config::Settings;
-use crate::config::settings::Sink;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::Audit;
-use crate::operations::{horizon, orphaned_dlq, patterns};
+use crate::operations::rows::origin;
+use crate::operations::{orphaned_dlq, patterns};
 use crate::runtime::driver::{Clock, DlqWriter, Workers};
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::{self, Context, describe_cause, seed};
@@ -75,16 +75,16 @@ pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Rep
         GapAnalysis::run(&settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
     let outcome = options::filling(&diagnosis, &analysis, &request.fill).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
-    let is_quiet = request.is_agreed && *settings.sink() == Sink::Stdout;
-    if !is_quiet {
-        say!("filling the gap {outcome}");
-        analysis.outboxes.iter().for_each(|outbox| show::print_tally(&analysis, outbox));
-        analysis.notes.iter().for_each(|note| say!("note: {note}"));
-    } else {
-        analysis.order_notes.iter().for_each(|note| complain!("note: {note}"));
+    let is_quiet = request.is_agreed && settings.prints_records();
+    let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
+    print(&format!("filling the gap {outcome}"));
+    for line in analysis.outboxes.iter().flat_map(|outbox| show::tally(&analysis, outbox)) {
+        print(&line);
+    }
+    for note in analysis.notes.iter().chain(&dead_letters::preview_note(&settings).await?) {
+        print(&format!("note: {note}"));
     }
     if !request.is_agreed {
-        dead_letters::preview_note(&settings).await?.iter().for_each(|note| say!("note: {note}"));
         say!("dry run, nothing was changed; to apply, add --yes");
         return Ok(Exit::Success);
     }
@@ -97,12 +97,7 @@ pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Rep
     let Filling { settings, sink, count, skipped, dead_lettered, .. } = filling;
     sink.close(CLOSE_TIMEOUT).await;
     let (position, last) = result?;
-    let message = summary(&settings, count, (skipped.len(), dead_lettered.count()), position, last);
-    if is_quiet {
-        complain!("{message}");
-    } else {
-        say!("{message}");
-    }
+    print(&summary(&settings, count, (skipped.len(), dead_lettered.count()), position, last));
     Ok(Exit::Success)
 }
 
@@ -170,7 +165,7 @@ impl Filling {
         // Check this before changing anything, because it can reject the fill.
         orphaned_dlq::ensure_none(&self.diagnosis.sql, &self.settings).await?;
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
-        self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(&self.settings).await?));
+        self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(&self.diagnosis.sql, &self.settings).await?));
         let refused = |error| postgres_error(&error);
         let begun = repair::now(&self.diagnosis.sql).await.map_err(refused)?;
         self.mark(begun).await?;
@@ -190,7 +185,7 @@ impl Filling {
         let last = self.publish(&held).await?;
         self.advance_checkpoint(position, last, begun).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
-        horizon::store(sql, configured, server.system, before_slot.xid, false).await.map_err(refused)?;
+        origin::store_horizon(sql, configured, server, before_slot.xid, false).await.map_err(refused)?;
         Ok((position, last))
     }
 
@@ -240,7 +235,7 @@ impl Filling {
         self.diagnosis.facts = facts;
         let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request).await.map_err(refused)?;
         options::filling(&self.diagnosis, &analysis, &self.request).map_err(|reasons| impossible(&reasons))?;
-        for note in analysis.order_notes.iter().filter(|note| !self.analysis.order_notes.contains(note)) {
+        for note in analysis.notes.iter().filter(|note| !self.analysis.notes.contains(note)) {
             complain!("note: {note}");
         }
         self.settings = settings;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::rows::Changed;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -17,7 +18,7 @@ use walpost_postgres::admin::inspect::OutboxSubject;
 use walpost_postgres::admin::repair::{Tally, TracksCommits};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
-use walpost_postgres::internal::erased::{self, ErasedIds};
+use walpost_postgres::internal::erased::ErasedIds;
 use walpost_postgres::internal::long_reads;
 use walpost_postgres::internal::reads::{GapTable, Surplus};
 use walpost_postgres::snapshot::{Table, Time};
@@ -25,7 +26,9 @@ use walpost_postgres::snapshot::{Table, Time};
 use super::order::{BY_COMMIT, Candidate, Choice};
 use super::{Diagnosis, Fill, StartState, backfills};
 use crate::config::Settings;
-use crate::operations::{destination, horizon, schema_check, support, tables};
+use crate::operations::rows::changes::Changes;
+use crate::operations::rows::{discarded, origin, tables};
+use crate::operations::{destination, schema_check, support};
 
 /// How many times to poll for up-to-date table statistics.
 const STATISTICS_TRIES: u32 = 20;
@@ -44,8 +47,7 @@ pub(super) struct GapAnalysis {
     pub(super) deletion_risks: Vec<String>,
     /// Information for the operator that does not prevent the fill.
     pub(super) notes: Vec<String>,
-    /// The notes about order, which are printed even when standard output carries records.
-    pub(super) order_notes: Vec<String>,
+
     /// The tables that an unfinished backfill publishes instead of the fill.
     pub(super) deferred: Vec<TableName>,
 }
@@ -68,7 +70,6 @@ struct Source<'a> {
     tracked: TracksCommits,
     /// The router's timestamp column, if it has a timestamp type.
     fallback: Option<Time>,
-    changes: repair::Changes,
 }
 
 impl Source<'_> {
@@ -90,9 +91,16 @@ impl GapAnalysis {
             analysis.obstacles.push(finding.without_severity());
         }
         if analysis.since.is_none() {
+            let latest = settled(diagnosis).map(|settled| {
+                format!(
+                    ". The fill starts no later than the checkpoint's last commit, {}, minus the margin",
+                    settled.to_rfc3339()
+                )
+            });
+            let reason = unknown_start_reason(diagnosis);
             analysis
                 .obstacles
-                .push(format!("{}; give the start time with --since TIME", unknown_start_reason(diagnosis)));
+                .push(format!("{reason}; give the start time with --since TIME{}", latest.unwrap_or_default()));
         }
         if let Some((requested, settled)) = fill.since.zip(settled(diagnosis)).filter(|_| analysis.since != fill.since)
         {
@@ -152,7 +160,8 @@ impl GapAnalysis {
     /// Counts the rows before the gap that no checkpoint shows to have been published.
     pub(super) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
         let older = self.outboxes.iter().filter_map(|analyzed| analyzed.tally.as_ref()).map(|tally| tally.older);
-        if settled(diagnosis).is_some() { 0 } else { older.sum() }
+        let is_covered = diagnosis.checkpoint_in_this_history().is_some_and(|stored| stored.commit_time.is_some());
+        if is_covered { 0 } else { older.sum() }
     }
 
     async fn outbox(
@@ -185,7 +194,7 @@ impl GapAnalysis {
         let Some(access) = access else { return Ok(None) };
         let table = tables::describe(outbox, &access, &shape, publications, time);
         let Some(since) = self.since else { return Ok(Some(OutboxAnalysis { table, gap: None, tally: None })) };
-        let source = Source { settings, diagnosis, outbox, shape: &shape, tracked, fallback, changes: access.changes };
+        let source = Source { settings, diagnosis, outbox, shape: &shape, tracked, fallback };
         self.select(&source, GapTable::new(table, since), fill).await.map(Some)
     }
 
@@ -220,43 +229,46 @@ impl GapAnalysis {
             self.notes.push(unknown);
             (tally, surplus) = source.tally(&mut gap, source.fallback.clone()).await?;
         }
-        let changes = current_changes(diagnosis, outbox, &tally).await?.unwrap_or(source.changes);
-        let all = tally.older + tally.unknown + tally.rows;
-        let candidate = Candidate { outbox, shape, configured: source.fallback.as_ref(), changes, rows: all };
+        let changes = current_changes(source, &tally).await?;
+        let candidate = Candidate { outbox, shape, configured: source.fallback.as_ref(), changes: &changes };
         if gap.table.time == Time::Commit && fill.by.is_none() && tally.rows > 0 {
             match candidate.choose(sql, &gap).await? {
                 Choice::Commit => {}
                 Choice::Column(time, note) => {
                     (tally, surplus) = source.tally(&mut gap, Some(time)).await?;
-                    self.warn(note);
+                    self.notes.push(note);
                 }
-                Choice::Unverified(note) => self.warn(note),
+                Choice::Unverified(note) => self.notes.push(note),
                 Choice::Refused(obstacle) => self.obstacles.push(obstacle),
             }
         }
         if tally.rows > 1 {
-            for note in candidate.choose_sequence(sql, &mut gap, has_ordered_serial, tracked).await? {
-                self.warn(note);
+            for note in candidate.choose_sequence(sql, &mut gap, has_ordered_serial).await? {
+                self.notes.push(note);
             }
         }
-        self.assess(&gap.table, &tally, changes);
+        self.assess(&gap.table, &tally, changes.counts());
+        self.assess_deletions(&gap, &tally, &changes);
         self.assess_selection(&gap, &tally, surplus, fill.since.is_some() || tracked.reaches(gap.since));
         let table = gap.table.clone();
         if let erased @ 1.. = ErasedIds::load(sql, &table).await?.count() {
-            self.warn(format!(
+            self.notes.push(format!(
                 "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events. \
                  If the table's IDs have been restarted since, first delete its rows from walpost.erased"
             ));
         }
+        if let Some(drops) = discarded::drops(sql, source.settings, outbox, &table, shape).await?
+            && let dropped @ 1.. = gap.count(sql, &drops.in_table()).await?
+        {
+            self.notes.push(format!(
+                "[fill_skips_dead_letters] the fill skips {} of {name} that were dropped. If one is a new row with the ID \
+                 and the time of a dropped one, first delete its record from walpost.dropped",
+                rows(dropped)
+            ));
+        }
         // An event may also be erased between this analysis and the read.
-        erased::exclude(sql, &mut gap.table, &tables::id_path(outbox)).await?;
+        discarded::exclude(sql, source.settings, outbox, &mut gap.table, shape).await?;
         Ok(OutboxAnalysis { table, gap: Some(gap), tally: Some(tally) })
-    }
-
-    /// Adds a note that the operator must see even if standard output carries records.
-    pub(super) fn warn(&mut self, note: String) {
-        self.notes.push(note.clone());
-        self.order_notes.push(note);
     }
 
     /// Checks that the selection has every unpublished row. `has_other_proof` is whether commit times or the operator
@@ -264,7 +276,7 @@ impl GapAnalysis {
     fn assess_selection(&mut self, gap: &GapTable, tally: &Tally, surplus: Surplus, has_other_proof: bool) {
         let name = &gap.table.name;
         if surplus.earlier > 0 {
-            self.warn(format!(
+            self.notes.push(format!(
                 "[fill_older_rows] the fill also publishes {} of {name} with an earlier time: those that an unsettled \
                  transaction inserted or updated, and the later rows of their keys. They have their current values, so \
                  first delete any published rows that you have since blanked or changed",
@@ -316,7 +328,7 @@ impl GapAnalysis {
         Ok(None)
     }
 
-    /// Records notes, obstacles and deletion risks for one table, based on its row counts and statistics.
+    /// Records notes and obstacles for one table, based on its row counts and statistics.
     fn assess(&mut self, table: &Table, tally: &Tally, changes: repair::Changes) {
         let name = &table.name;
         match &table.time {
@@ -350,22 +362,24 @@ impl GapAnalysis {
                 changes.updates
             ));
         }
-        let (older, all) = (tally.older + tally.unknown, tally.older + tally.unknown + tally.rows);
-        if changes.deletes > 0 {
-            self.deletion_risks.push(format!(
-                "[fill_rows_deleted] rows have been deleted from {name} ({} since the statistics were reset)",
-                changes.deletes
-            ));
-        } else if older == 0 && changes.inserts != all {
-            self.deletion_risks.push(format!(
+    }
+
+    fn assess_deletions(&mut self, gap: &GapTable, tally: &Tally, changes: &Changes) {
+        let name = &gap.table.name;
+        let repair::Changes { inserts, deletes, .. } = changes.counts();
+        match changes.deleted(gap.horizon.unwrap_or_default()) {
+            Changed::Yes => self.deletion_risks.push(format!(
+                "[fill_rows_deleted] rows have been deleted from {name} ({deletes} since the statistics were reset)"
+            )),
+            _ if tally.older + tally.unknown == 0 && inserts > tally.rows => self.deletion_risks.push(format!(
                 "[fill_rows_maybe_deleted] rows may have been deleted from {name}: it has no row from before the gap, \
-                 and the statistics do not confirm that it still has all {}",
-                if changes.inserts > all {
-                    format!("{} inserted rows", changes.inserts)
-                } else {
-                    "inserted rows".to_owned()
-                }
-            ));
+                 and the statistics do not confirm that it still has all {inserts} inserted rows"
+            )),
+            Changed::Unknown => self.notes.push(format!(
+                "[fill_deletions_unknown] the statistics do not cover the gap, so they cannot show whether rows were \
+                 deleted from {name}"
+            )),
+            Changed::No => {}
         }
     }
 }
@@ -373,27 +387,23 @@ impl GapAnalysis {
 /// Returns a deletion risk if a table or partition has lost its storage since the relay last saw it.
 async fn lost_files(diagnosis: &Diagnosis) -> Result<Option<String>, PostgresError> {
     let Some(known) = &diagnosis.horizon else { return Ok(None) };
-    let files = horizon::files(&diagnosis.sql, &diagnosis.configured).await?;
+    let files = origin::files(&diagnosis.sql, &diagnosis.configured).await?;
     let risk = "[fill_rows_maybe_deleted] rows may have been removed: an outbox table or partition was truncated, \
                 dropped, detached or rewritten during the gap";
     Ok(known.files.iter().any(|file| !files.contains(file)).then(|| risk.to_owned()))
 }
 
-/// Returns an outbox's change counts, after waiting for the statistics to include every row in the table. Backends
-/// report their statistics with a delay, usually of about a second.
-async fn current_changes(
-    diagnosis: &Diagnosis,
-    outbox: &Outbox,
-    tally: &Tally,
-) -> Result<Option<repair::Changes>, PostgresError> {
-    let all = tally.older + tally.unknown + tally.rows;
-    let mut changes = None;
+/// Returns an outbox's changes, after waiting for the statistics to include every row in the table. Backends report
+/// their statistics with a delay, usually of about a second.
+async fn current_changes(source: &Source<'_>, tally: &Tally) -> Result<Changes, PostgresError> {
+    let read = || Changes::read(&source.diagnosis.sql, source.settings, &source.outbox.table);
+    let mut changes = read().await?;
     for _ in 0..STATISTICS_TRIES {
-        changes = repair::outbox(&diagnosis.sql, &outbox.table).await?.map(|access| access.changes);
-        if changes.is_none_or(|changes| changes.inserts >= all) {
+        if changes.counts().inserts >= tally.older + tally.unknown + tally.rows {
             break;
         }
         sleep(STATISTICS_STEP).await;
+        changes = read().await?;
     }
     Ok(changes)
 }
@@ -446,9 +456,9 @@ fn since(diagnosis: &Diagnosis, fill: &Fill) -> Option<Timestamp> {
     }
 }
 
-/// Returns the commit time of the last transaction that is known to be settled in this server's WAL history.
+/// Returns the commit time of the last transaction that the relay has settled, on whichever server.
 fn settled(diagnosis: &Diagnosis) -> Option<Timestamp> {
-    diagnosis.checkpoint_in_this_history()?.commit_time
+    diagnosis.stored.as_ref()?.commit_time
 }
 
 /// Explains why the start of the gap is unknown.

@@ -4,18 +4,19 @@
 //! an updated event after later events of the same key.
 
 use walpost_core::connect::postgres_text::Kind;
+use walpost_core::internal::rows::{Changed, Sequence};
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
-use walpost_postgres::admin::repair::{Changes, TracksCommits};
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::reads::{GapTable, Sequence};
+use walpost_postgres::internal::reads::GapTable;
 use walpost_postgres::snapshot::Time;
 
 use super::gap::rows;
 use crate::commands::counted;
-use crate::operations::tables::key_path;
+use crate::operations::rows::changes::Changes;
+use crate::operations::rows::tables::key_path;
 
 /// The value of `--by` that asks for commit order even though rows were updated. No user column can have this name.
 pub(super) const BY_COMMIT: &str = "xmin";
@@ -39,17 +40,24 @@ pub(super) struct Candidate<'a> {
     pub(super) shape: &'a inspect::Table,
     /// The router's timestamp column, if it has a timestamp type.
     pub(super) configured: Option<&'a Time>,
-    pub(super) changes: Changes,
-    /// The number of rows in the table.
-    pub(super) rows: i64,
+    pub(super) changes: &'a Changes,
 }
 
 impl Candidate<'_> {
     /// Decides whether commit order is right for an outbox.
     pub(super) async fn choose(&self, sql: &sql::Session, gap: &GapTable) -> Result<Choice, Error> {
-        let (name, updates) = (&gap.table.name, self.changes.updates);
+        let name = &gap.table.name;
+        let updates = self.changes.counts().updates;
+        let updated = self.changes.updated(gap.writers(sql).await?.oldest_xid);
         let reordered = self.reordered_rows(sql, gap).await?;
-        if self.is_never_updated(gap) && reordered > 0 {
+        if updates == 0 && updated == Changed::Unknown && reordered.is_none() {
+            return Ok(Choice::Unverified(format!(
+                "[fill_order_unproven] the statistics do not cover all rows of {name}, and no column confirms their \
+                 commit order, so an updated row may follow later rows of its key"
+            )));
+        }
+        let reordered = reordered.unwrap_or_default();
+        if updated == Changed::No && reordered > 0 {
             return Ok(Choice::Unverified(format!(
                 "[fill_order_differs] the commit order of {reordered} rows of {name} contradicts their timestamp or \
                  id within a key: the fill keeps commit order, which is correct for concurrent writers; if the rows \
@@ -57,6 +65,7 @@ impl Candidate<'_> {
             )));
         }
         let cause = match (updates, reordered) {
+            _ if updated == Changed::No => return Ok(Choice::Commit),
             (0, 0) => return Ok(Choice::Commit),
             (0, _) => format!(
                 "[fill_rows_updated] rows of {name} appear to have been updated ({reordered} out of order within \
@@ -92,26 +101,22 @@ impl Candidate<'_> {
         sql: &sql::Session,
         gap: &mut GapTable,
         has_ordered_serial: bool,
-        tracked: TracksCommits,
     ) -> Result<Vec<String>, Error> {
         let name = gap.table.name.clone();
         let mut notes = Vec::new();
         if let Time::Column(column) = gap.table.time.clone() {
-            if has_ordered_serial {
-                gap.sequence = Sequence::Serial;
-            } else if tracked != TracksCommits::No
-                && self.is_never_updated(gap)
-                && gap.rows_without_commit_time(sql).await? == 0
+            let writers = gap.writers(sql).await?;
+            let updated = self.changes.updated(writers.oldest_xid);
+            gap.sequence = Sequence::choose(writers.has_commit_times, updated, has_ordered_serial);
+            if gap.sequence == Sequence::Commit
+                && let corrected @ 1.. = gap.corrected_rows(sql).await?
             {
-                gap.sequence = Sequence::Commit;
-                if let corrected @ 1.. = gap.corrected_rows(sql).await? {
-                    notes.push(format!(
-                        "[fill_order_differs] the commit order of {} of {name} contradicts \"{column}\" within a key: \
+                notes.push(format!(
+                    "[fill_order_differs] the commit order of {} of {name} contradicts \"{column}\" within a key: \
                          the fill keeps commit order, because the statistics show no update; if the rows were updated \
                          in the last minute, wait and run this command again",
-                        rows(corrected)
-                    ));
-                }
+                    rows(corrected)
+                ));
             }
         }
         if let keys @ 1.. = gap.unproven_keys(sql).await? {
@@ -129,24 +134,19 @@ impl Candidate<'_> {
         Ok(notes)
     }
 
-    /// Returns whether the statistics rule out updates. A crash or a promotion resets them, and an update that moves a
-    /// row to another partition counts as a delete.
-    fn is_never_updated(&self, gap: &GapTable) -> bool {
-        let may_have_moved = gap.table.is_partitioned && self.changes.deletes > 0;
-        self.changes.updates == 0 && self.changes.inserts >= self.rows && !may_have_moved
-    }
-
     /// Counts the rows of the gap whose commit order within their key contradicts a timestamp or an integer id.
-    async fn reordered_rows(&self, sql: &sql::Session, gap: &GapTable) -> Result<i64, Error> {
+    /// Returns `None` if the table has neither.
+    async fn reordered_rows(&self, sql: &sql::Session, gap: &GapTable) -> Result<Option<i64>, Error> {
         let id = self.outbox.router.options().table_field_event_id.as_str();
         let reference = match self.configured {
             Some(Time::Column(column)) => Some(column.as_str()),
             _ if self.is_integer(id) => Some(id),
             _ => self.timestamp_columns().next(),
         };
-        match key_path(self.outbox, self.shape).zip(reference) {
-            Some((key, reference)) => gap.reordered_rows(sql, &key, reference).await,
-            None => Ok(0),
+        match (key_path(self.outbox, self.shape), reference) {
+            (Some(key), Some(reference)) => gap.reordered_rows(sql, &key, reference).await.map(Some),
+            (Some(_), None) => Ok(None),
+            (None, _) => Ok(Some(0)),
         }
     }
 

@@ -66,27 +66,28 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
     if let Some((from, to)) = diagnosis.gap_range() {
         say!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
-    for outbox in &analysis.outboxes {
-        print_tally(analysis, outbox);
+    for line in analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)) {
+        say!("{line}");
     }
     for note in &analysis.notes {
         say!("            note: {note}");
     }
 }
 
-/// Prints how many rows of an outbox are in the gap, with their time and ID ranges.
-pub(super) fn print_tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) {
-    let (Some(since), Some(tally)) = (analysis.since, &outbox.tally) else { return };
+/// Returns the lines that say how many rows of an outbox are in the gap, with their time and ID ranges.
+pub(super) fn tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) -> Vec<String> {
+    let (Some(since), Some(tally)) = (analysis.since, &outbox.tally) else { return Vec::new() };
     let name = &outbox.table.name;
     let has_earlier_rows = tally.span.is_some_and(|(first, _)| first < since);
     let earlier = if has_earlier_rows { ", or of transactions that were not settled" } else { "" };
-    say!("            {} of {name} since {}{earlier}", rows(tally.rows), since.to_rfc3339());
+    let mut lines = vec![format!("            {} of {name} since {}{earlier}", rows(tally.rows), since.to_rfc3339())];
     if let Some((first, last)) = tally.span {
-        say!("              from {} to {}", first.to_rfc3339(), last.to_rfc3339());
+        lines.push(format!("              from {} to {}", first.to_rfc3339(), last.to_rfc3339()));
     }
     if let Some((first, last)) = &tally.ids {
-        say!("              first id {first}, last id {last}");
+        lines.push(format!("              first id {first}, last id {last}"));
     }
+    lines
 }
 
 fn print_options(options: &[EvaluatedOption]) {

@@ -1,10 +1,9 @@
 //! Finds and reads the archive files of an outbox.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufRead as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use std::{fs, io};
 
 use serde::de::IgnoredAny;
 use walpost_core::internal::{Diagnostic, codes};
@@ -21,7 +20,7 @@ use crate::commands::counted;
 use crate::commands::hint::quoted;
 use crate::config::{Process, Settings, key_file};
 use crate::exit::{CommandError, Exit};
-use crate::operations::prune::archive::{self, OpenError, name_of_table, name_of_time};
+use crate::operations::prune::archive::{OpenError, Rows, name_of_table, name_of_time};
 use crate::operations::setup::SetupError;
 use crate::output;
 
@@ -44,8 +43,6 @@ struct ArchiveFile {
     pruned_at: String,
     modified: SystemTime,
     path: PathBuf,
-    /// The number of rows, if its name has one.
-    rows: Option<i64>,
 }
 
 impl Archives {
@@ -87,11 +84,9 @@ impl Archives {
         let earliest = name_of_time(since.before(MARGIN));
         let is_old = |file: &ArchiveFile| file.pruned_at.len() == earliest.len() && file.pruned_at < earliest;
         let mut lines_read = 0;
-        for ArchiveFile { path, rows, .. } in self.files.iter().filter(|file| file.table == table && !is_old(file)) {
+        for ArchiveFile { path, .. } in self.files.iter().filter(|file| file.table == table && !is_old(file)) {
             let unreadable = |error: OpenError| CommandError::with_message(Exit::Usage, describe(path, &error));
-            let file = File::open(path).map_err(|error| unreadable(error.into()))?;
-            let mut lines = archive::read(file, &self.keys).map_err(unreadable)?.lines();
-            let lines_before = lines_read;
+            let mut lines = Rows::open(path, &self.keys).map_err(unreadable)?;
             loop {
                 let batch = next_batch(&mut lines).map_err(|error| unreadable(error.into()))?;
                 if batch.is_empty() {
@@ -104,11 +99,7 @@ impl Archives {
                 }
                 lines_read += i64::try_from(batch.len()).unwrap_or_default();
             }
-            let found = lines_read - lines_before;
-            if let Some(named) = rows.filter(|named| *named != found) {
-                let cause = format!("its name has the row count {named}, but its content has {found}");
-                return Err(mismatch(path, &cause, "restore the file. If you edited it, correct its name").into());
-            }
+            lines.verify().map_err(|mismatch| CommandError::because(Exit::Usage, mismatch))?;
         }
         Ok(())
     }
@@ -128,7 +119,7 @@ fn files_in(directory: &str) -> io::Result<Vec<ArchiveFile>> {
         files.push(ArchiveFile {
             table: parts.next().unwrap_or_default(),
             pruned_at: parts.next().unwrap_or_default(),
-            rows: parts.next().and_then(|rows| rows.parse().ok()),
+
             modified: entry.metadata()?.modified()?,
             path: entry.path(),
         });
@@ -143,9 +134,7 @@ fn next_batch(lines: &mut impl Iterator<Item = io::Result<String>>) -> io::Resul
         && let Some(line) = lines.next().transpose()?
     {
         bytes += line.len();
-        // An editor may have added a byte order mark or blank lines.
-        let json = line.trim_start_matches('\u{feff}').trim();
-        batch.extend((!json.is_empty()).then(|| json.to_owned()));
+        batch.push(line);
     }
     Ok(batch)
 }

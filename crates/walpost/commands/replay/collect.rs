@@ -1,28 +1,27 @@
 //! Routes the selected rows, and counts those that must not be sent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use indicatif::ProgressBar;
-use walpost_core::dlq::admin::State;
+use walpost_core::internal::rows::{Reason, State};
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::record::Record;
-use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased::ErasedIds;
-use walpost_postgres::internal::stored::{DeliveryState, Order, SortKey, StoredRow};
+use walpost_postgres::internal::stored::{Order, SortKey, StoredRow};
 
 use super::Request;
 use super::archives::Archives;
 use super::plan::Plan;
-use super::spool::Spool;
-use crate::backends::dlq_admin::{self, EventIds};
 use crate::commands::counted;
+use crate::commands::resend::Spool;
 use crate::config::Settings;
 use crate::operations::preview;
 use crate::operations::setup::SetupError;
+use crate::wall_clock::wall_clock;
 use crate::{output, progress};
 
 /// The most topics that are listed.
@@ -31,10 +30,7 @@ const MAX_LISTED: usize = 20;
 /// Why a row is not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Skipped {
-    Pending,
-    Unproven,
-    DeadLetter,
-    Erased,
+    Unpublished(Reason),
     Unordered,
     Rejected,
 }
@@ -46,15 +42,15 @@ pub(super) struct Tally {
     skipped: BTreeMap<Skipped, u64>,
     pub(super) first_error: Option<String>,
     archived_tombstones: u64,
+    /// The time of the oldest event to send.
+    oldest: Option<Timestamp>,
 }
 
 pub(super) struct Collector<'a> {
     sql: &'a sql::Session,
     request: &'a Request,
     preview: Preview,
-    /// The open or dropped dead letters and the erased events of the current table.
-    dead_letters: Vec<&'a BTreeSet<String>>,
-    erased: ErasedIds,
+
     spool: Option<Spool>,
     tally: Tally,
     bar: ProgressBar,
@@ -71,26 +67,18 @@ impl Collector<'_> {
         spool: Option<Spool>,
     ) -> Result<(Tally, Option<Spool>), SetupError> {
         let archives = request.archive.as_ref().map(|path| Archives::list(path, settings, key_files)).transpose()?;
-        // The DLQ is read after the horizon, and the erasures last, because each takes its rows from the one before.
-        let dead_letters = match settings.is_polling() {
-            true => EventIds::new(),
-            false => dlq_admin::event_ids(settings, &[&State::OPEN[..], &[State::Dropped]].concat()).await?,
-        };
+
         let mut collector = Collector {
             sql,
             request,
             preview: Preview::new(plans.iter().map(|plan| plan.outbox.clone()).collect()),
-            dead_letters: Vec::new(),
-            erased: ErasedIds::default(),
+
             spool,
             tally: Tally::default(),
             bar: progress::start("reading rows", None),
         };
         for plan in plans {
-            let table = &plan.query.table;
-            collector.dead_letters = of_table(&dead_letters, settings, &table.name);
-            collector.erased = ErasedIds::load(sql, table).await?;
-            preview::route(&mut collector.preview, sql, &table.relation()).await?;
+            preview::route(&mut collector.preview, sql, &plan.query.table.relation()).await?;
             if let Some(archives) = &archives {
                 archives.read(sql, plan, request.since(), async |row| collector.add(plan, row).await).await?;
                 continue;
@@ -113,7 +101,7 @@ impl Collector<'_> {
         if let (Some(Order::Header(name)), Ok(record)) = (plan.query.order.first(), &routed) {
             sort_key = sort_key.and_then(|key| ordered_by_header(key, record, name));
         }
-        let reason = match (self.exclusion(row), routed, sort_key) {
+        let reason = match (self.exclusion(plan, row), routed, sort_key) {
             (Some(reason), ..) => reason,
             (None, _, None) => Skipped::Unordered,
             (None, Err(error), _) => {
@@ -125,6 +113,7 @@ impl Collector<'_> {
                     spool.push(sort_key, &row.event_id, &record)?;
                 }
                 self.tally.archived_tombstones += u64::from(self.request.archive.is_some() && record.value.is_none());
+                self.tally.oldest = self.tally.oldest.into_iter().chain(row.time).min();
                 *self.tally.topics.entry(record.topic).or_default() += 1;
                 return Ok(());
             }
@@ -133,14 +122,12 @@ impl Collector<'_> {
         Ok(())
     }
 
-    fn exclusion(&self, row: &StoredRow) -> Option<Skipped> {
-        match row.state {
-            _ if self.erased.contains(&row.event_id) => Some(Skipped::Erased),
-            _ if self.dead_letters.iter().any(|ids| ids.contains(&row.event_id)) => Some(Skipped::DeadLetter),
-            DeliveryState::Dead => Some(Skipped::DeadLetter),
-            DeliveryState::Pending => Some(Skipped::Pending),
-            DeliveryState::Unproven if !self.request.includes_unproven => Some(Skipped::Unproven),
-            DeliveryState::Unproven | DeliveryState::Settled => None,
+    fn exclusion(&self, plan: &Plan, row: &StoredRow) -> Option<Skipped> {
+        let reason = plan.states.reason(&row.event_id, row.in_table);
+        match reason.state() {
+            State::Published => None,
+            State::Unproven if self.request.includes_unproven => None,
+            _ => Some(Skipped::Unpublished(reason)),
         }
     }
 }
@@ -150,12 +137,6 @@ fn ordered_by_header(mut key: SortKey, record: &Record, name: &str) -> Option<So
     let header = record.headers.iter().find(|header| &*header.name == name)?;
     key[0] = str::from_utf8(header.value.as_ref()?).ok()?.trim_matches('"').parse().ok()?;
     Some(key)
-}
-
-/// A dead letter has the name that its table had then, so one with an unknown name may belong to any table.
-fn of_table<'a>(all: &'a EventIds, settings: &Settings, table: &TableName) -> Vec<&'a BTreeSet<String>> {
-    let is_known = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
-    all.iter().filter(|(name, _)| *name == table || !is_known(name)).map(|(_, ids)| ids).collect()
 }
 
 impl Tally {
@@ -174,16 +155,33 @@ impl Tally {
         }
         for (skipped, count) in &self.skipped {
             let reason = match skipped {
-                Skipped::Pending => "not published yet, or not confirmed while an older transaction is open",
-                Skipped::Unproven => "not proven to be published; to send them anyway, add --include-unproven",
-                Skipped::DeadLetter => "dead-lettered or dropped",
-                Skipped::Erased => "erased",
+                Skipped::Unpublished(reason) if reason.state() == State::Unproven => {
+                    &format!("{}; to send them anyway, add --include-unproven", reason.phrase())
+                }
+                Skipped::Unpublished(reason) => reason.phrase(),
                 Skipped::Unordered => "no time, or no value to order by; choose another with --by or --order-by",
                 Skipped::Rejected => "rejected by the current configuration",
             };
             lines.push(format!("skipping {}: {reason}", counted(*count, "row")));
         }
         lines
+    }
+
+    /// Warns about rows that are older than the relay's records of drops and erasures. Poll mode deletes such rows.
+    pub(super) fn warn_about_unknown_discards(&self, settings: &Settings, recorded_since: Option<Timestamp>) {
+        let Some(oldest) = self.oldest.filter(|_| !settings.is_polling()) else { return };
+        let recorded_since = recorded_since.unwrap_or_else(wall_clock);
+        if oldest < recorded_since {
+            let what =
+                "erasures by walpost versions before 0.1.1 are unknown, so those events are sent if their rows remain";
+            output::warning(&Diagnostic::new(codes::REPLAY_ERASURES_UNKNOWN, what));
+        }
+        let known_since = recorded_since.before(settings.dead_letter().keep_ended());
+        if oldest < known_since {
+            let what = format!("dead letters that were dropped before {} may be sent", known_since.to_rfc3339());
+            let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("nothing has a record of them");
+            output::warning(&warning.hint("to see whether there were any, run: walpost history"));
+        }
     }
 
     pub(super) fn warn_about_null_payloads(&self) {

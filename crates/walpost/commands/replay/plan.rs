@@ -1,4 +1,4 @@
-//! Decides for each outbox which rows count as published, and in which order they are sent.
+//! Selects the rows of each outbox, and warns about those that a replay cannot find or order.
 
 use std::time::Duration;
 
@@ -8,23 +8,21 @@ use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect::Publication;
-use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::reads::has_repeated_hour;
-use walpost_postgres::internal::retention::{Proof, Ranges};
+use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::internal::stored::{Order, RowQuery};
 use walpost_postgres::internal::{horizon, long_reads};
-use walpost_postgres::retention::coverage::Periods;
-use walpost_postgres::snapshot::Time;
 
 use super::Request;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::polled::Polled;
+use crate::operations::rows::state::{Evidence, States, TableStates};
+use crate::operations::rows::tables::{self, Readable};
+use crate::operations::rows::{changes, order};
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
-use crate::operations::tables::{self, Readable};
-use crate::operations::{backfill, filtered_updates, history, orphaned_dlq, prune, selection, slot_copy};
+use crate::operations::{backfill, history, orphaned_dlq, selection, slot_copy};
 use crate::output;
 use crate::wall_clock::wall_clock;
 
@@ -37,6 +35,7 @@ pub(super) struct Plan {
     /// The outbox with the filters of the selection.
     pub(super) outbox: Outbox,
     pub(super) query: RowQuery,
+    pub(super) states: TableStates,
     pruned_before: Option<Timestamp>,
 }
 
@@ -45,8 +44,7 @@ struct Planner<'a> {
     settings: &'a Settings,
     request: &'a Request,
     publications: Vec<Publication>,
-    /// Set if the rows come from tables in WAL mode.
-    horizon: Option<i64>,
+    states: States<'a>,
 }
 
 pub(super) async fn outboxes(
@@ -56,23 +54,25 @@ pub(super) async fn outboxes(
 ) -> Result<Vec<Plan>, SetupError> {
     let publications = selection::prepare(sql, settings).await?;
     let outboxes = request.selection.narrow(sql, settings.outboxes()).await?;
-    let mut horizon = None;
+    let mut evidence = if request.archive.is_some() { Evidence::Archive } else { Evidence::Progress(None) };
     if !settings.is_polling() && request.archive.is_none() {
         long_reads::mark(sql).await?;
         if !backfill::pending(sql, settings, true).await?.is_empty() {
             let failure = Diagnostic::new(codes::BACKFILLING, "cannot replay").cause("a backfill has not finished");
             return Err(CommandError::because(Exit::Usage, failure.hint("let the relay finish it first")).into());
         }
-        horizon = Some(await_horizon(sql, settings).await?);
+        evidence = Evidence::Progress(Some(await_confirmed(sql, settings).await?));
         orphaned_dlq::ensure_none(sql, settings).await?;
-        for finding in filtered_updates::findings(sql, settings).await? {
+        for finding in changes::findings(sql, settings).await? {
             complain!("warning: {}", finding.without_severity());
         }
     }
     for finding in local_time::of_outboxes(sql, settings).await? {
         complain!("warning: {}", finding.without_severity());
     }
-    let planner = Planner { sql, settings, request, publications, horizon };
+    let mut states = States::new(sql, settings, evidence).await?;
+    states.read_dead_letters().await?;
+    let planner = Planner { sql, settings, request, publications, states };
     let mut plans = Vec::new();
     for outbox in outboxes.iter() {
         plans.push(planner.plan(outbox).await?);
@@ -80,39 +80,33 @@ pub(super) async fn outboxes(
     Ok(plans)
 }
 
-/// Returns the relay's horizon, after a short wait for the rows that it has just published.
-async fn await_horizon(sql: &sql::Session, settings: &Settings) -> Result<i64, SetupError> {
+/// Returns the relay's progress, after a short wait for the rows that it has just published.
+async fn await_confirmed(sql: &sql::Session, settings: &Settings) -> Result<Confirmed, SetupError> {
     let wanted = horizon::sample(sql).await?.xid;
     for _ in 0..CONFIRM_WAITS {
-        let horizon = slot_copy::horizon(sql, settings).await?;
-        if horizon >= wanted {
-            return Ok(horizon);
+        let confirmed = slot_copy::confirmed(sql, settings).await?;
+        if confirmed.horizon >= wanted {
+            return Ok(confirmed);
         }
         tokio::time::sleep(CONFIRM_INTERVAL).await;
     }
-    slot_copy::horizon(sql, settings).await
+    slot_copy::confirmed(sql, settings).await
 }
 
 impl Planner<'_> {
     async fn plan(&self, outbox: &Outbox) -> Result<Plan, SetupError> {
         let Self { sql, settings, request, .. } = *self;
-        let readable = selection::open_table(sql, settings, outbox, &self.publications, request.by.as_deref()).await?;
-        let Time::Column(time) = &readable.table.time else {
-            return Err(CommandError::with_message(Exit::Usage, readable.no_time_column()).into());
-        };
+        let readable = tables::open(sql, settings, outbox, &self.publications, request.by.as_deref()).await?;
+        let time = readable.require_time()?;
         let mut query = selection::query(outbox, &readable);
         query.restrict_to(sql, request.since(), request.until()).await?;
-        query.order = self.order(&readable, &query, time).await?;
+        query.order = self.order(&readable, &query).await?;
         self.warn_about_repeated_hour(&readable, time).await?;
-        // An archive holds only rows that were settled.
-        if let Some(horizon) = self.horizon {
-            query.use_proof(self.proof(&readable).await?.as_ref(), horizon);
-        } else if let Some(polled) = Polled::of(settings).filter(|_| request.archive.is_none()) {
-            query.use_status(&polled.open(sql, None).await?);
-        }
+        query.state = self.states.in_table(outbox, &readable).await?;
+        let states = self.states.of_table(&readable.table).await?;
         let retained = settings.retention().older_than.map(|age| wall_clock().before(age));
         let pruned_before = history::pruned_before(sql, &outbox.table).await?.max(retained);
-        Ok(Plan { outbox: outbox.clone(), query, pruned_before })
+        Ok(Plan { outbox: outbox.clone(), query, states, pruned_before })
     }
 
     async fn warn_about_repeated_hour(&self, readable: &Readable, time: &str) -> Result<(), SetupError> {
@@ -126,47 +120,13 @@ impl Planner<'_> {
         Ok(())
     }
 
-    async fn order(&self, readable: &Readable, query: &RowQuery, time: &str) -> Result<Vec<Order>, SetupError> {
-        let serial = match self.settings.is_polling() {
-            true => Some(self.settings.poll().columns.id.clone()),
-            false => query.serial_column(self.sql).await?,
-        };
-        let usual = serial.map_or_else(|| Order::Time(time.to_owned()), Order::Integer);
-        let first = match &self.request.order_by {
-            Some(name) => Some(named_order(readable, name)?),
-            None => self.knows_commit_order(query).await?.then_some(Order::Commit),
-        };
-        Ok(first.into_iter().chain([usual]).collect())
-    }
-
-    /// An update gives a row the commit time of that update.
-    async fn knows_commit_order(&self, query: &RowQuery) -> Result<bool, SetupError> {
-        if self.horizon.is_none() || repair::tracks_commits(self.sql).await? == TracksCommits::No {
-            return Ok(false);
+    async fn order(&self, readable: &Readable, query: &RowQuery) -> Result<Vec<Order>, SetupError> {
+        let Self { sql, settings, request, .. } = *self;
+        if request.order_by.is_none() && request.archive.is_none() {
+            return Ok(order::best(sql, settings, query).await?);
         }
-        let table = repair::outbox(self.sql, &query.table.name).await?;
-        Ok(table.is_some_and(|table| table.changes.updates == 0) && query.has_commit_times(self.sql).await?)
-    }
-
-    /// Returns the proof that a prune would use, if there is one.
-    async fn proof(&self, readable: &Readable) -> Result<Option<Proof>, SetupError> {
-        let Self { sql, settings, .. } = *self;
-        let table = &readable.table;
-        // The periods belong to the configured filters, without those of the selection.
-        let outbox = settings.outboxes().iter().find(|outbox| outbox.table == table.name);
-        let Some((outbox, periods)) = outbox.zip(Periods::open(sql, settings.name()).await?) else { return Ok(None) };
-        let periods = periods.load().await?;
-        let subject = match prune::followed(sql, settings, &self.publications, &periods, outbox).await {
-            Err(SetupError::Refused(reason)) => {
-                if periods.iter().any(|period| period.table == table.name) {
-                    complain!("warning: {reason}");
-                }
-                return Ok(None);
-            }
-            subject => subject?,
-        };
-        let ranges = Ranges::open(sql, settings.name()).await?;
-        Ok(Some(Proof::of(sql, ranges, &subject, table, readable.zone.as_deref()).await?))
+        let named = request.order_by.as_ref().map(|name| named_order(readable, name)).transpose()?;
+        Ok(named.into_iter().chain(order::by_columns(sql, settings, query).await?).collect())
     }
 }
 
@@ -220,9 +180,9 @@ pub(super) fn warn_about_missing_rows(settings: &Settings, request: &Request, pl
     }
 }
 
-/// Warns about what cannot be proven for the events that are sent.
-pub(super) fn warn_about_events(settings: &Settings, request: &Request, plans: &[Plan]) {
-    // A polling relay publishes in ID order, and deletes the rows that are dropped or erased.
+/// Warns if the order of the events that are sent cannot be proven.
+pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[Plan]) {
+    // A polling relay publishes in ID order.
     if settings.is_polling() {
         return;
     }
@@ -240,13 +200,5 @@ pub(super) fn warn_about_events(settings: &Settings, request: &Request, plans: &
         let what = format!("a key's events from one {unit} may be out of order");
         let cause = format!("{} has no serial column", plan.outbox.table);
         output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause));
-    }
-    let what = "erasures by walpost versions before 0.1.1 are unknown, so those events are sent if their rows remain";
-    output::warning(&Diagnostic::new(codes::REPLAY_ERASURES_UNKNOWN, what));
-    let remembered = wall_clock().before(settings.dead_letter().keep_ended());
-    if request.since() < remembered {
-        let what = format!("dead letters that were dropped before {} may be sent", remembered.to_rfc3339());
-        let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("the DLQ no longer has them");
-        output::warning(&warning.hint("to see whether there were any, run: walpost history"));
     }
 }

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
+
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
@@ -14,6 +14,7 @@ use walpost_postgres::internal::history;
 use walpost_postgres::internal::support::SupportTable;
 
 use crate::commands::hint::{command, quoted};
+use crate::commands::resend::Position;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::HIDDEN_KEY;
@@ -46,13 +47,6 @@ pub(crate) struct Request {
     pub(crate) skips_bad: bool,
 }
 
-/// A number of records from the start. The digest of their event IDs shows whether a later read starts with them too.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Position {
-    pub(super) events: u64,
-    digest: u64,
-}
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Progress {
     pub(super) request: Request,
@@ -60,13 +54,6 @@ pub(super) struct Progress {
     /// The value of the header `walpost-replay`.
     pub(super) started_at: String,
     pub(super) position: Position,
-}
-
-impl Position {
-    pub(super) fn after(self, event_id: &[u8]) -> Self {
-        let hash = Sha256::new().chain_update(self.digest.to_be_bytes()).chain_update(event_id).finalize();
-        Self { events: self.events + 1, digest: u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()) }
-    }
 }
 
 impl Request {

@@ -6,12 +6,12 @@ use walpost_kafka::internal::{is_compacted, topic_exists};
 use super::Request;
 use super::collect::Tally;
 use crate::compare::{read_error, topic_reader};
-use crate::config::settings::{Settings, Sink};
+use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::output;
 
 pub(super) async fn check(settings: &Settings, request: &Request, tally: &Tally) -> Result<(), CommandError> {
-    let Sink::Kafka(kafka) = settings.sink() else { return Ok(()) };
+    let Some(kafka) = settings.kafka() else { return Ok(()) };
     let reader = topic_reader(settings)?;
     let destinations: Vec<&str> = match &request.to {
         Some(topic) => vec![topic],

@@ -8,14 +8,14 @@ use walpost_core::router::outbox::{Outbox, Outboxes};
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased;
+
 use walpost_postgres::internal::stored::{Order, RowQuery, StoredRow};
-use walpost_postgres::snapshot::Time;
 
 use super::Tail;
 use crate::config::Settings;
+use crate::operations::rows::{discarded, order, tables};
 use crate::operations::setup::SetupError;
-use crate::operations::{preview, selection, tables};
+use crate::operations::{preview, selection};
 use crate::output;
 
 pub(super) struct Tables<'a> {
@@ -72,18 +72,10 @@ impl Tables<'_> {
         publications: &[Publication],
     ) -> Result<(RowQuery, Preview), SetupError> {
         let Self { sql, settings, .. } = *self;
-        let readable = selection::open_table(sql, settings, outbox, publications, None).await?;
+        let readable = tables::open(sql, settings, outbox, publications, None).await?;
         let mut query = selection::query(outbox, &readable);
-        erased::exclude(sql, &mut query.table, &tables::id_path(outbox)).await?;
-        let serial = match settings.is_polling() {
-            true => Some(settings.poll().columns.id.clone()),
-            false => query.serial_column(sql).await?,
-        };
-        match (serial, readable.table.time) {
-            (Some(name), _) => query.order.push(Order::Integer(name)),
-            (None, Time::Column(name)) => query.order.push(Order::Time(name)),
-            (None, Time::Commit) => {}
-        }
+        discarded::exclude(sql, settings, outbox, &mut query.table, &readable.shape).await?;
+        query.order = order::by_columns(sql, settings, &query).await?;
         let mut preview = Preview::new(self.outboxes.clone());
         preview::route(&mut preview, sql, &query.table.relation()).await?;
         Ok((query, preview))

@@ -77,6 +77,7 @@ pub(in crate::config) fn from_file(
         checkpoint: checkpoint?,
         sink: sink?,
         destination: destination?,
+        confirms_change: false,
         dead_letter: dead_letter?,
         retention: retention?,
         limits: limits?,

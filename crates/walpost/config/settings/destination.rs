@@ -6,8 +6,8 @@ use std::sync::Arc;
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Kind, Reload, ValueType, Values};
 
-use super::Settings;
 use super::rotation::{can_reread, has_rereadable_files};
+use super::{KafkaSettings, Settings, Sink};
 use crate::config::environment::Process;
 use crate::config::interpolate;
 
@@ -21,8 +21,36 @@ pub(crate) struct Destination {
     pub(super) templates: Values,
 }
 
+/// The settings of any `sink.type`. The released [`Sink`] cannot gain a variant for the other destinations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SinkSettings<'a> {
+    Kafka(&'a KafkaSettings),
+    Stdout,
+    Null,
+    Destination(&'a Destination),
+}
+
 impl Settings {
-    /// Returns the destination, unless the sink is one of [`Sink`](super::Sink).
+    pub(crate) fn sink_settings(&self) -> SinkSettings<'_> {
+        match (&self.destination, &self.sink) {
+            (Some(destination), _) => SinkSettings::Destination(destination),
+            (None, Sink::Kafka(kafka)) => SinkSettings::Kafka(kafka),
+            (None, Sink::Stdout) => SinkSettings::Stdout,
+            (None, Sink::Null) => SinkSettings::Null,
+        }
+    }
+
+    /// Returns the producer's settings, if the sink is Kafka.
+    pub(crate) fn kafka(&self) -> Option<&KafkaSettings> {
+        if let SinkSettings::Kafka(kafka) = self.sink_settings() { Some(kafka) } else { None }
+    }
+
+    /// Returns whether records go to standard output, so that a command must print its own lines elsewhere.
+    pub(crate) fn prints_records(&self) -> bool {
+        self.sink_settings() == SinkSettings::Stdout
+    }
+
+    /// Returns the destination, unless the sink is one of [`Sink`].
     pub(crate) fn destination(&self) -> Option<&Destination> {
         self.destination.as_ref()
     }
@@ -45,6 +73,19 @@ impl Destination {
     /// Builds the destination with the current content of its secret files, or else with that from startup.
     pub(crate) fn build(&self) -> Result<Arc<dyn walpost_sink::Destination>, OptionError> {
         self.rebuild(self.current_values()).or_else(|_| build(self.kind, &self.values))
+    }
+
+    /// Returns what selects the receiver: the address, with the path, queue, topic, exchange or stream. It has no
+    /// password and no query, because those can be rotated.
+    pub(crate) fn full_address(&self) -> String {
+        let mut parts = vec![self.address.as_str()];
+        for name in ["url", "queue_url", "topic_arn", "exchange", "stream"] {
+            let value = self.values.text(name).unwrap_or_default();
+            let after_login = value.rsplit('@').next().unwrap_or_default();
+            let after_scheme = after_login.rsplit("://").next().unwrap_or_default();
+            parts.extend(after_scheme.split('?').next());
+        }
+        parts.join(" ")
     }
 
     /// Returns a function that builds it again whenever a secret or TLS file has changed.

@@ -53,7 +53,7 @@ fn variables_override_the_file_in_either_spelling() {
     for key in ["bootstrap.servers", "\"bootstrap.servers\""] {
         let text = with("", &format!("[sink]\ntype = \"kafka\"\n[sink.kafka]\n{key} = \"old:1\""));
         let Loaded { settings, warnings } = parse(&text, true, &env).unwrap();
-        assert_eq!((settings.sink().place().as_str(), settings.source().connection().database()), ("kafka new:1", "d"));
+        assert_eq!((settings.sink_place().as_str(), settings.source().connection().database()), ("kafka new:1", "d"));
         assert_eq!(warnings, [], "the password is not in the file");
     }
 }

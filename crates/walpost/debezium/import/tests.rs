@@ -7,10 +7,7 @@ mod formats;
 
 use cases::CASES;
 
-use super::connector::{self, Imported};
-use super::given::InputFiles;
-use super::snapshot::Purpose;
-use super::version::Version;
+use super::*;
 use crate::config::fake::Fake;
 use crate::config::{self, Finding};
 use crate::debezium::options::{CONNECTOR, PRODUCER, SERVER, Support, TRANSFORMS, WORKER};
@@ -45,7 +42,8 @@ fn read(files: &[&str]) -> InputFiles {
 
 fn imported(files: &[&str], version: Option<Version>) -> Vec<Imported> {
     let everything = read(files);
-    let imports = everything.connectors.iter().map(|connector| connector::import(connector, &everything, version));
+    let imports =
+        everything.connectors.iter().map(|connector| convert(connector, &everything, version, Purpose::Handover));
     imports.filter_map(Result::ok).collect()
 }
 
@@ -103,7 +101,7 @@ fn import_json_for(options: &str, purpose: Purpose) -> Imported {
              "transforms.outbox.type":"io.debezium.transforms.outbox.EventRouter"{options}}}"#
     );
     everything.read("f", &text).unwrap();
-    connector::import_for(&everything.connectors[0], &everything, None, purpose).unwrap()
+    convert(&everything.connectors[0], &everything, None, purpose).unwrap()
 }
 
 #[test]
@@ -154,7 +152,7 @@ fn output_is_valid_names_every_option_and_hides_secrets() {
             let files: &[&str] = if with_worker { &[file, "worker.properties"] } else { &[file] };
             let everything = read(files);
             for connector in &everything.connectors {
-                let Ok(imported) = connector::import(connector, &everything, None) else { continue };
+                let Ok(imported) = convert(connector, &everything, None, Purpose::Handover) else { continue };
                 assert_valid(&imported);
                 assert!(!imported.toml.contains("hunter2"), "{}", imported.toml);
                 let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
@@ -230,12 +228,14 @@ fn defaults_depend_on_debezium_version() {
 #[test]
 fn rejects_non_outbox_connectors() {
     let everything = read(&["several.json"]);
-    let refused =
-        everything.connectors.iter().find_map(|connector| connector::import(connector, &everything, None).err());
+    let refused = everything
+        .connectors
+        .iter()
+        .find_map(|connector| convert(connector, &everything, None, Purpose::Handover).err());
     assert!(refused.unwrap().contains("MySqlConnector"));
     let mut everything = InputFiles::default();
     everything.read("f", r#"{"connector.class":"PostgresConnector","transforms":"x"}"#).unwrap();
-    let refused = connector::import(&everything.connectors[0], &everything, None).unwrap_err();
+    let refused = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap_err();
     assert!(refused.contains("EventRouter"), "{refused}");
 }
 
@@ -263,11 +263,11 @@ fn output_names_every_option_in_the_table() {
                 continue;
             } else {
                 if name.starts_with("debezium.") || name.starts_with("quarkus.") || name.starts_with('%') {
-                    everything.connectors[0].runtime = super::given::Runtime::Server;
+                    everything.connectors[0].runtime = walpost_import::given::Runtime::Server;
                 }
                 everything.connectors[0].options.put(name.as_str(), any_value(&name));
             }
-            let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
+            let imported = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
             let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
             // The connector's own setting overrides the worker's.
             let is_overridden = is_worker && name == "bootstrap.servers";
@@ -296,10 +296,10 @@ fn unsupported_transformation_is_listed_with_its_note() {
                  "transforms.o.type":"io.debezium.transforms.outbox.EventRouter"}}"#
         );
         // The decoder is unsupported only after the router.
-        let text = if class == super::messages::DECODER { text.replace("t,o", "o,t") } else { text };
+        let text = if class == walpost_import::messages::DECODER { text.replace("t,o", "o,t") } else { text };
         let mut everything = InputFiles::default();
         everything.read("f", &text).unwrap();
-        let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
+        let imported = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
         let unwrapped = imported.toml.replace("\n#   ", " ").replace("\n# ", " ");
         assert_eq!(imported.undecided.is_empty(), entry.fate != Support::Decide, "{}", imported.toml);
         let expected = format!("transforms.t.type = {class}: {}", entry.note);

@@ -7,6 +7,7 @@
 
 mod encryption;
 mod reader;
+mod rows;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Write};
@@ -16,7 +17,8 @@ use encryption::Encryptor;
 pub(crate) use encryption::OpenError;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-pub(crate) use reader::read;
+use reader::read;
+pub(crate) use rows::Rows;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use walpost_core::table::TableName;
@@ -149,13 +151,9 @@ impl Archive {
         if stored.finish() != (rows, checksum) {
             return Err(io::Error::other("the file's row count or checksum differs from what was written"));
         }
-        let (checksum, suffix) = match &self.key {
-            // An unkeyed checksum would let anyone confirm a guess at the content.
-            Some(key) => (key.derive(&[b"walpost archive name", checksum.as_slice()].concat()), ".enc"),
-            None => (checksum, ""),
-        };
-        let checksum = u64::from_be_bytes(checksum.first_chunk().copied().unwrap_or_default());
-        let path = self.persist(file, &format!("{rows}-{checksum:016x}.v{FORMAT_VERSION}.jsonl.gz{suffix}"))?;
+        let suffix = if self.key.is_some() { ".enc" } else { "" };
+        let content = name_of_content(rows, checksum, self.key.as_ref());
+        let path = self.persist(file, &format!("{content}.v{FORMAT_VERSION}.jsonl.gz{suffix}"))?;
         File::open(&self.directory)?.sync_all()?;
         Ok(path)
     }
@@ -205,6 +203,14 @@ pub(crate) fn name_of_table(table: &TableName) -> String {
 /// Returns the second part of the names of a prune's files. These texts sort like their times.
 pub(crate) fn name_of_time(time: Timestamp) -> String {
     time.to_rfc3339().chars().filter(char::is_ascii_alphanumeric).take(15).chain(['Z']).collect()
+}
+
+/// Returns the last two parts of a file's name.
+fn name_of_content(rows: u64, checksum: [u8; 32], key: Option<&Key>) -> String {
+    // An unkeyed checksum would let anyone confirm a guess at the content.
+    let checksum = key.map_or(checksum, |key| key.derive(&[b"walpost archive name", checksum.as_slice()].concat()));
+    let checksum = u64::from_be_bytes(checksum.first_chunk().copied().unwrap_or_default());
+    format!("{rows}-{checksum:016x}")
 }
 
 #[cfg(test)]

@@ -8,11 +8,11 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination;
 use walpost_postgres::internal::retention::{self, OtherRelay};
 
-use super::unproven;
 use crate::config::Settings;
 use crate::operations::backfill::is_configured;
-use crate::operations::destination::polled_source;
+use crate::operations::rows::proof::unproven;
 use crate::operations::setup::SetupError;
+use crate::operations::switch::polled_source;
 
 /// Checks a prune in WAL mode. `other` is any other relay that streams the table.
 pub(super) async fn in_wal_mode(

@@ -10,9 +10,12 @@ use walpost_postgres::poll::internal::cascade_to_events;
 
 use super::archive::Archive;
 use super::{Request, consume};
+use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::Polled;
+use crate::operations::rows::discarded::Expiring;
+use crate::operations::rows::tables;
 use crate::operations::setup::SetupError;
 
 /// A polled table that may be pruned.
@@ -23,6 +26,7 @@ pub(crate) struct PolledTarget {
     /// The time before which rows have expired, or `None` if all have.
     pub(crate) cutoff: Option<Timestamp>,
     archive: Option<Archive>,
+    expiring: Expiring,
 }
 
 impl PolledTarget {
@@ -40,7 +44,10 @@ impl PolledTarget {
         let open = |directory| Archive::open(directory, &polled.outbox.table, now, polled.settings.archive_key());
         let archive = request.archive.map(open).transpose()?;
         let cutoff = Some(now.before(request.older_than)).filter(|_| !request.older_than.is_zero());
-        Ok(Self { sql, table, cutoff, archive })
+        let readable = tables::open(&sql, polled.settings, polled.outbox, &[], request.by).await?;
+        let before = cutoff.filter(|_| readable.zone.is_none());
+        let expiring = Expiring::new(&sql, polled.settings, polled.outbox, &readable, before).await?;
+        Ok(Self { sql, table, cutoff, archive, expiring })
     }
 
     /// Counts the expired rows that were sent.
@@ -49,7 +56,12 @@ impl PolledTarget {
     }
 
     /// Removes the rows, and reports their number after each commit.
-    pub(crate) async fn prune(self, retention: &Retention, mut report: impl FnMut(u64)) -> Result<u64, SetupError> {
+    pub(crate) async fn prune(self, settings: &Settings, report: impl FnMut(u64)) -> Result<u64, SetupError> {
+        let remove = self.remove(settings.retention(), report);
+        self.expiring.during(&self.sql, settings, self.archive.is_some(), remove).await
+    }
+
+    async fn remove(&self, retention: &Retention, mut report: impl FnMut(u64)) -> Result<u64, SetupError> {
         let (mut pruning, mut rows) = (self.table.pruning(&self.sql, self.cutoff), 0);
         while let Some(removed) = pruning.delete(retention.batch_rows, self.archive.is_some()).await? {
             consume(removed, self.archive.as_ref()).await?;

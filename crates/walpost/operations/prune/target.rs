@@ -6,7 +6,8 @@ use tokio::time::sleep;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::{self, OtherRelay, Proof, SideEffects};
+use walpost_postgres::internal::retention::{self, OtherRelay, SideEffects};
+use walpost_postgres::internal::stored::StateSql;
 use walpost_postgres::retention::partitions::{self, Partition};
 use walpost_postgres::retention::{Criteria, Pruner, Removed, Tally};
 use walpost_postgres::snapshot::Table;
@@ -14,6 +15,7 @@ use walpost_postgres::snapshot::Table;
 use super::archive::Archive;
 use super::{Pruned, cascade_error, consume};
 use crate::config::Settings;
+use crate::operations::rows::discarded::Expiring;
 use crate::operations::setup::{SetupError, writers};
 
 /// How often to check whether another prune of the table has finished.
@@ -24,8 +26,8 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Target {
     pub(super) table: Table,
     pub(super) criteria: Criteria,
-    pub(super) proof: Proof,
-    pub(super) horizon: i64,
+    pub(super) state: StateSql,
+    pub(super) expiring: Expiring,
     pub(super) side_effects: SideEffects,
     /// The time before which rows have expired, or `None` if all have.
     pub(crate) cutoff: Option<Timestamp>,
@@ -64,6 +66,18 @@ impl Target {
         &self,
         sql: &sql::Session,
         settings: &Settings,
+        report: impl FnMut(Pruned),
+    ) -> Result<Pruned, SetupError> {
+        let remove = self.remove(sql, settings, report);
+        let pruned = self.expiring.during(sql, settings, self.archive.is_some(), remove).await?;
+        retention::unlock(sql, self.table.id).await?;
+        Ok(pruned)
+    }
+
+    async fn remove(
+        &self,
+        sql: &sql::Session,
+        settings: &Settings,
         mut report: impl FnMut(Pruned),
     ) -> Result<Pruned, SetupError> {
         let pruner = self.pruner(sql);
@@ -83,7 +97,6 @@ impl Target {
             report(pruned);
             sleep(settings.retention().pause).await;
         }
-        retention::unlock(sql, self.table.id).await?;
         Ok(pruned)
     }
 
@@ -133,6 +146,6 @@ impl Target {
     fn pruner<'a>(&'a self, sql: &'a sql::Session) -> Pruner<'a> {
         let released = self.slowest_relay.as_ref().map(|relay| relay.released_xid);
         let criteria = self.criteria.clone();
-        retention::pruner(sql, &self.table, criteria, &self.proof, self.horizon, released, Some(&self.side_effects))
+        retention::pruner(sql, &self.table, criteria, self.state.clone(), released, Some(&self.side_effects))
     }
 }

@@ -11,8 +11,9 @@ use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::backends::factory;
 use crate::config::{Settings, time_zone};
+use crate::operations::patterns;
 use crate::operations::polled::STATEMENT_TIMEOUT;
-use crate::operations::{patterns, tables};
+use crate::operations::rows::tables;
 
 /// Checks each outbox table that exists, including those that match a pattern.
 pub(crate) async fn of_outboxes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {

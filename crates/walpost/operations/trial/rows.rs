@@ -16,7 +16,7 @@ use walpost_core::router::{Routed, Router};
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::internal::sample::SampledRow;
 
-use crate::config::settings::Sink;
+use crate::config::settings::SinkSettings;
 use crate::operations::schema_check::to_pgoutput_column;
 use crate::wall_clock::wall_clock;
 
@@ -74,10 +74,10 @@ impl Sample<'_> {
 }
 
 /// Returns the size of the largest record that the sink's client accepts.
-pub(super) fn size_limit(sink: &Sink) -> Option<usize> {
+pub(super) fn size_limit(sink: SinkSettings<'_>) -> Option<usize> {
     match sink {
         #[cfg(feature = "kafka")]
-        Sink::Kafka(kafka) => walpost_kafka::internal::max_record_bytes(kafka),
+        SinkSettings::Kafka(kafka) => walpost_kafka::internal::max_record_bytes(kafka),
         _ => None,
     }
 }

@@ -7,13 +7,13 @@ use tokio::time::sleep;
 use walpost_core::poll::Grant;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::internal::{Conflict, SharedSettings, records_settings};
+use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, records_settings};
 use walpost_postgres::poll::{Instance, PolledTable};
 
 use crate::exit::CommandError;
-use crate::operations::polled::{Polled, refuse_to_join};
+use crate::operations::polled::{Polled, refuse_errors, refuse_to_join};
 use crate::operations::setup::SetupError;
-use crate::telemetry::log;
+use crate::telemetry::{events, log};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -26,6 +26,14 @@ pub(super) struct Membership {
     conflict: RefCell<Option<Conflict>>,
 }
 
+/// A registered instance that this one must not join, unless it has crashed.
+struct Obstacle {
+    instance: String,
+    expires_at: String,
+    difference: String,
+    refusal: CommandError,
+}
+
 impl Membership {
     /// Joins the running instances, or fails if one has other settings. Waits for one that has crashed to expire.
     pub(super) async fn start(polled: Polled<'_>, sql: &Session, table: &PolledTable) -> Result<Self, SetupError> {
@@ -35,23 +43,51 @@ impl Membership {
             can_record: Cell::new(false),
             conflict: RefCell::new(None),
         };
-        let mut last: Option<Conflict> = None;
-        while let Some(conflict) = membership.join(sql, table).await? {
-            match last.filter(|last| last.instance == conflict.instance) {
-                Some(last) if last.expires_at != conflict.expires_at => return Err(refuse_to_join(&conflict).into()),
+        let mut last: Option<Obstacle> = None;
+        while let Some(obstacle) = membership.try_start(polled, sql, table).await? {
+            match last.filter(|last| last.instance == obstacle.instance) {
+                Some(last) if last.expires_at != obstacle.expires_at => return Err(obstacle.refusal.into()),
                 Some(_) => {}
                 None => tracing::warn!(
                     code = "poll_join_waiting",
-                    other = conflict.instance,
-                    difference = conflict.difference,
-                    until = conflict.expires_at,
+                    other = obstacle.instance,
+                    difference = obstacle.difference,
+                    until = obstacle.expires_at,
                     "an instance with other settings is registered; waiting to see whether it still runs"
                 ),
             }
-            last = Some(conflict);
+            last = Some(obstacle);
             sleep(RETRY_INTERVAL).await;
         }
+        // Another relay may have joined at the same time.
+        if let Some(finding) = polled
+            .differences(sql, table)
+            .await?
+            .into_iter()
+            .map(|(_, finding)| finding)
+            .max_by_key(|finding| finding.severity)
+        {
+            refuse_errors(std::slice::from_ref(&finding))?;
+            events::finding(&finding);
+        }
         Ok(membership)
+    }
+
+    async fn try_start(
+        &self,
+        polled: Polled<'_>,
+        sql: &Session,
+        table: &PolledTable,
+    ) -> Result<Option<Obstacle>, PostgresError> {
+        for (Running { instance, expires_at, .. }, finding) in polled.differences(sql, table).await? {
+            if let Err(refusal) = refuse_errors(&[finding]) {
+                return Ok(Some(Obstacle { instance, expires_at, difference: "another relay".to_owned(), refusal }));
+            }
+        }
+        let Some(conflict) = self.join(sql, table).await? else { return Ok(None) };
+        let refusal = refuse_to_join(&conflict);
+        let Conflict { instance, difference, expires_at } = conflict;
+        Ok(Some(Obstacle { instance, expires_at, difference, refusal }))
     }
 
     /// Performs a lease request. It fails while instances with other settings run, which can have started while this

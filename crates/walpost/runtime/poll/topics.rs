@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use walpost_core::poll::{Poller, Rows};
 use walpost_core::time::Moment;
 
-use crate::config::settings::Sink;
+use crate::config::settings::SinkSettings;
 
 /// The time between two lookups of a refused topic.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -47,11 +47,11 @@ pub(super) struct Topics {
 
 impl Topics {
     #[cfg_attr(not(feature = "kafka"), allow(unused_variables, reason = "only Kafka has topics"))]
-    pub(super) fn new(sink: &Sink) -> Self {
+    pub(super) fn new(sink: SinkSettings<'_>) -> Self {
         Self {
             #[cfg(feature = "kafka")]
             lookup: match sink {
-                Sink::Kafka(kafka) => walpost_kafka::internal::TopicLookup::new(kafka),
+                SinkSettings::Kafka(kafka) => walpost_kafka::internal::TopicLookup::new(kafka),
                 _ => None,
             },
             states: RefCell::default(),

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::position::SystemIdentifier;
+
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon;
+use walpost_postgres::internal::horizon::{self, Horizon};
 use walpost_postgres::internal::retention::{Attachment, Attachments};
 
 use crate::config::Settings;
@@ -34,7 +34,7 @@ pub(super) struct Attached {
 pub(super) async fn at_start(
     sql: &sql::Session,
     settings: &Settings,
-    system: SystemIdentifier,
+    stored: Option<Horizon>,
     start: Lsn,
     passed: &[Attached],
 ) -> Result<Attachments, Error> {
@@ -42,7 +42,7 @@ pub(super) async fn at_start(
     if attachments.is_complete() {
         return Ok(attachments);
     }
-    if let Some(horizon) = horizon::load(sql, settings.name(), system).await? {
+    if let Some(horizon) = stored {
         attachments.add_before(horizon.xid);
     }
     for attached in passed.iter().filter(|attached| attached.position <= start) {

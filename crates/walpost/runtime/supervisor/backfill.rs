@@ -29,7 +29,7 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::erased::{self, ErasedIds};
+use walpost_postgres::internal::erased::ErasedIds;
 use walpost_postgres::internal::reads::estimated_rows;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Table, place_of};
 use walpost_postgres::wal::stream::Stream;
@@ -47,6 +47,8 @@ use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
 use crate::operations::backfill::{Pending, restart_statement};
 use crate::operations::coverage;
+use crate::operations::history::Audit;
+use crate::operations::rows::discarded;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
 use crate::telemetry::events;
@@ -106,7 +108,7 @@ impl Supervisor {
         tracing::info!(code = "backfill_started", table = %table.name, rows_before = cursor.rows, "starting the backfill");
         let opened = async {
             let estimate = estimated_rows(sql, table, selection).await?;
-            let unerased = without_erased(sql, pending).await?;
+            let unerased = without_discarded(sql, &self.settings, pending).await?;
             let connection = self.settings.source().connection();
             let read = Ordered::open(connection, sql.endpoint(), &unerased, selection, cursor).await?;
             let claim = backfill::claim(sql, (self.settings.name(), &table.name), selection, started_at).await?;
@@ -208,8 +210,8 @@ impl Supervisor {
     }
 }
 
-/// Returns the table without the events that `dlq erase` has removed.
-async fn without_erased(sql: &sql::Session, pending: &Pending) -> Result<Table, PostgresError> {
+/// Returns the table without the dropped and erased rows.
+async fn without_discarded(sql: &sql::Session, settings: &Settings, pending: &Pending) -> Result<Table, PostgresError> {
     let mut table = pending.readable.table.clone();
     let events = ErasedIds::load(sql, &table).await?.count();
     if events > 0 {
@@ -219,8 +221,8 @@ async fn without_erased(sql: &sql::Session, pending: &Pending) -> Result<Table, 
             events,
             "the backfill skips any rows with the IDs of erased events, even if the table's IDs were restarted since"
         );
-        erased::exclude(sql, &mut table, &pending.id_column).await?;
     }
+    discarded::exclude(sql, settings, &pending.outbox, &mut table, &pending.readable.shape).await?;
     Ok(table)
 }
 
@@ -240,6 +242,9 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     let cursor = cursors.advance_to(Lsn::new(u64::MAX));
     if !claim.save(sql, &cursor, true).await? {
         return Ok(AttemptEnd::CheckpointMoved);
+    }
+    if let Some(backfill) = settings.backfills().iter().find(|backfill| backfill.table == *table) {
+        Audit::new(settings, None, &[]).add_backfill(backfill, cursor.rows).await;
     }
     tracing::info!(code = "backfill_finished", %table, rows = cursor.rows, "the backfill has finished");
     Ok(AttemptEnd::Backfilled)

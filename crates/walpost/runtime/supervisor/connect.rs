@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
@@ -33,6 +34,9 @@ use crate::backends::{checkpoint, dlq, factory};
 use crate::operations::backfill::Pending;
 use crate::operations::coverage::Occasion;
 use crate::operations::orphaned_dlq::LookupError;
+use crate::operations::rows::discarded;
+use crate::operations::rows::origin;
+use crate::operations::switch;
 use crate::operations::{backfill, coverage, destination, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
 
@@ -113,9 +117,10 @@ impl Supervisor {
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
         let sample = horizon::sample(&observed.sql).await.map_err(AttemptEnd::Postgres)?;
         self.check_outboxes(&observed).await?;
-        let system = observed.server.system;
-        let attachments =
-            attachments::at_start(&observed.sql, &self.settings, system, observed.position, &self.attached);
+        let Observed { sql, server, stored, position, .. } = &observed;
+        let horizon =
+            origin::horizon(sql, &self.settings, server, stored.as_ref()).await.map_err(AttemptEnd::Postgres)?;
+        let attachments = attachments::at_start(sql, &self.settings, horizon, *position, &self.attached);
         let attachments = attachments.await.map_err(AttemptEnd::Postgres)?;
         let (stream, reassembler) = self.take_slot(&observed).await?;
         self.renew_unused_sink();
@@ -128,7 +133,10 @@ impl Supervisor {
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
-                destination::adopt(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)?;
+                destination::adopt(&sql, &self.settings, walsender).await.map_err(AttemptEnd::Postgres)?;
+                let claimed = origin::claim(&sql, &self.settings, &observed.server, observed.stored.as_ref());
+                claimed.await.map_err(AttemptEnd::Postgres)?;
+                discarded::record_drops_in_table(&sql, &self.settings).await;
                 // Before the claim, which would hide that there was no checkpoint.
                 let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
                 coverage::update_for_stream(&sql, &self.settings, start, &attachments)
@@ -188,12 +196,17 @@ impl Supervisor {
 
     /// Reads and compares the slot, the checkpoint and the server.
     async fn observe(&mut self) -> Result<Observed, AttemptEnd> {
-        let source = self.settings.source();
+        let source = &self.settings.source().clone();
         let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(AttemptEnd::Postgres)?;
         self.check_synchronous_before_connecting(&sql).await?;
         // A standby must not wait for its turn only to refuse it.
         if let Some(refusal) = destination::refusal(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)? {
             return Err(AttemptEnd::Unpublished(refusal));
+        }
+        match switch::active_instance(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)? {
+            Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
+            Some(finding) if !std::mem::replace(&mut self.has_logged_difference, true) => events::finding(&finding),
+            _ => {}
         }
         let mut store = factory::store(&self.settings);
         // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
@@ -346,8 +359,7 @@ impl Supervisor {
             last_session.begin_claim(stored.as_ref(), *position);
         }
         let epoch = if self.sink.is_transactional() {
-            let sink = self.sink.transactional().map_err(AttemptEnd::Transaction)?;
-            sink.claim(stored.as_ref(), &checkpoint).await.map_err(AttemptEnd::Transaction)?.epoch
+            self.sink.claim(stored.as_ref(), &checkpoint).await.map_err(AttemptEnd::Transaction)?.epoch
         } else {
             match store.claim(&checkpoint).await {
                 Ok(epoch) => epoch,

@@ -1,4 +1,4 @@
-//! Advances the relay's [horizon](crate::operations::horizon) while it streams, and extends the ranges for pruning to
+//! Advances the relay's [horizon](walpost_postgres::internal::horizon) while it streams, and extends the ranges for pruning to
 //! it.
 //!
 //! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::position::SystemIdentifier;
 use walpost_core::wal::session::Session;
+use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{Sample, sample};
@@ -18,7 +18,8 @@ use walpost_postgres::internal::retention::Attachments;
 
 use crate::config::Settings;
 use crate::operations::coverage::{self, Occasion};
-use crate::operations::horizon;
+use crate::operations::rows::origin;
+use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;
 
 /// The time between two samples while events arrive, and while none do.
@@ -36,21 +37,23 @@ const LAST_STORE_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct HorizonKeeper<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
-    system: SystemIdentifier,
+    server: &'a ServerState,
     attachments: &'a Attachments,
     /// The samples that are not stored yet, oldest first.
     pending: Vec<Sample>,
+    /// The number of open dead letters that was recorded last.
+    open_dead_letters: Option<u64>,
 }
 
 impl<'a> HorizonKeeper<'a> {
     pub(super) fn new(
         sql: &'a sql::Session,
         settings: &'a Settings,
-        system: SystemIdentifier,
+        server: &'a ServerState,
         attachments: &'a Attachments,
         first: Sample,
     ) -> Self {
-        Self { sql, settings, system, attachments, pending: vec![first] }
+        Self { sql, settings, server, attachments, pending: vec![first], open_dead_letters: None }
     }
 
     pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
@@ -59,6 +62,7 @@ impl<'a> HorizonKeeper<'a> {
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some((durable, open_dead_letters)) = status.durable() else { continue };
+            self.record_dead_letters(open_dead_letters).await;
             if let Some(&oldest) = self.pending.first() {
                 if durable >= oldest.position {
                     self.store(oldest, open_dead_letters).await;
@@ -73,7 +77,7 @@ impl<'a> HorizonKeeper<'a> {
             {
                 sampled_at = Instant::now();
                 // An open transaction keeps the sample from covering the events so far.
-                events_at_sample = (!sample.is_held_back).then_some(events);
+                events_at_sample = (sample.xid >= sample.next_xid).then_some(events);
                 self.pending.push(sample);
             }
         }
@@ -87,22 +91,32 @@ impl<'a> HorizonKeeper<'a> {
     }
 
     /// Stores the latest sample that a stopped session has passed.
-    pub(super) async fn finish(self, session: &Session) {
+    pub(super) async fn finish(mut self, session: &Session) {
+        // A stop must not hang because of the database.
+        let _ = timeout(LAST_STORE_LIMIT, self.record_dead_letters(session.open_dead_letters())).await;
         if let Some(&passed) = self.pending.iter().rfind(|sample| sample.position <= session.durable_position()) {
             // An earlier horizon is valid too.
             let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters())).await;
         }
     }
 
+    async fn record_dead_letters(&mut self, count: u64) {
+        if self.open_dead_letters != Some(count)
+            && switch::record_dead_letters(self.sql, self.settings, count).await.is_ok()
+        {
+            self.open_dead_letters = Some(count);
+        }
+    }
+
     async fn store(&self, sample: Sample, open_dead_letters: u64) {
-        let Self { sql, settings, system, attachments, .. } = *self;
+        let Self { sql, settings, server, attachments, .. } = *self;
         if !settings.checkpoint().is_beside_the_slot() {
             return;
         }
         // Another relay's prune can read the DLQ table, but not this relay's DLQ topic.
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
         let stored: Result<(), Error> = async {
-            horizon::store(sql, settings, system, sample.xid, releases).await?;
+            origin::store_horizon(sql, settings, server, sample.xid, releases).await?;
             coverage::update_for_stream(sql, settings, Occasion::Settled { horizon: sample.xid }, attachments).await
         }
         .await;

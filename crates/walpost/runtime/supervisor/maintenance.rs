@@ -39,6 +39,10 @@ impl Maintenance {
     pub(super) async fn run(&mut self, sql: &sql::Session, settings: &Settings, status: &SharedStatus) -> Infallible {
         sleep(FIRST_DELAY).await;
         loop {
+            // A reload can fence the server without ending any session.
+            if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.source().connection()).await {
+                sql.give_up(fenced);
+            }
             if let Err(error) = self.round(sql, settings).await {
                 tracing::debug!(reason = chain(&error), "cannot read the catalog");
             }

@@ -59,7 +59,7 @@ impl Supervisor {
         self.settings.configure_retries(&mut session);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
-        let mut horizon = HorizonKeeper::new(&sql, &settings, server.system, &attachments, sample);
+        let mut horizon = HorizonKeeper::new(&sql, &settings, &server, &attachments, sample);
         let attached_before = self.attached.len();
         let switch = Switch::default();
         let stream = Reassembled::new(stream, reassembler, &sql, &switch);
@@ -213,6 +213,7 @@ impl Supervisor {
         self.bisection.clone_from(&end.lessons);
         self.settled_ahead = Arc::clone(&end.settled_ahead);
         self.next_ticket = end.next_ticket;
+        self.open_dead_letters = session.open_dead_letters();
         events::ended(session, end);
         self.recorder.ended(session);
     }

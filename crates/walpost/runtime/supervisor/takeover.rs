@@ -18,7 +18,7 @@ use walpost_postgres::client::{replication, sql};
 use super::{Supervisor, publications};
 use crate::backends::factory;
 use crate::backends::sink::SelectedSink;
-use crate::config::settings::{Settings, Sink};
+use crate::config::settings::{Settings, SinkSettings};
 use crate::operations::sink_check;
 use crate::operations::{backfill, patterns, registry_check, schema_check};
 use crate::telemetry::events;
@@ -149,15 +149,15 @@ async fn postgres_refusal(settings: &Settings) -> Result<Option<Finding>, Error>
 }
 
 async fn check_broker(settings: &Settings) -> Result<(), String> {
-    if let Some(destination) = settings.destination() {
-        return sink_check::connect(destination).await.map(drop).map_err(|error| error.message.to_string());
-    }
-    match settings.sink() {
-        Sink::Stdout | Sink::Null => Ok(()),
+    match settings.sink_settings() {
+        SinkSettings::Destination(destination) => {
+            sink_check::connect(destination).await.map(drop).map_err(|error| error.message.to_string())
+        }
+        SinkSettings::Stdout | SinkSettings::Null => Ok(()),
         #[cfg(feature = "kafka")]
-        Sink::Kafka(kafka) => walpost_kafka::internal::log_in(kafka).await,
+        SinkSettings::Kafka(kafka) => walpost_kafka::internal::log_in(kafka).await,
         #[cfg(not(feature = "kafka"))]
-        Sink::Kafka(never) => match *never {},
+        SinkSettings::Kafka(never) => match *never {},
     }
 }
 
@@ -177,7 +177,7 @@ impl Supervisor {
         // A transactional sink renews its client when it opens, and holds the DLQ index that the standby has built.
         if is_unused
             && !self.sink.is_transactional()
-            && matches!(self.settings.sink(), Sink::Kafka(_))
+            && self.settings.kafka().is_some()
             && let Ok(sink) = SelectedSink::open(&self.settings)
         {
             let unused = std::mem::replace(&mut self.sink, sink);

@@ -69,7 +69,9 @@ pub struct Role {
 const SERVER: &str = "
 SELECT current_setting('server_version_num')::int AS version,
        current_setting('wal_level') AS wal_level,
-       CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END AS flushed,
+       CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()
+            -- Aurora rejects this function.
+            WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END AS flushed,
        pg_is_in_recovery() AS in_recovery,
        current_database()::text AS database,
        current_setting('server_encoding') AS encoding,

@@ -72,6 +72,7 @@ fn build(values: &Values, lookup: impl Fn(&str) -> Option<String>) -> Result<Con
         );
     settings.passwords.passfile = passfile;
     settings.tls_options = tls_options;
+    settings.needs_writable = text("target_session_attrs").is_some_and(|value| value == "read-write");
     settings.require_auth = RequireAuth::read(values.get("require_auth"))?;
     settings = others.iter().cloned().fold(settings, ConnectionSettings::with_endpoint);
     settings = password.into_iter().fold(settings, ConnectionSettings::with_password);

@@ -36,7 +36,17 @@ pub(super) fn local_settings(statement_timeout: Duration) -> String {
 
 /// Pairs each parameter with its type, which an unnamed statement needs in advance.
 pub(super) fn typed<'a>(parameters: &[Parameter<'a>]) -> Vec<(Parameter<'a>, Type)> {
-    let types = [Type::OID, Type::INT8, Type::INT4, Type::BOOL, Type::TEXT_ARRAY, Type::OID_ARRAY];
+    let types = [
+        Type::OID,
+        Type::INT8,
+        Type::INT4,
+        Type::BOOL,
+        Type::FLOAT8,
+        Type::TIMESTAMPTZ,
+        Type::TEXT_ARRAY,
+        Type::OID_ARRAY,
+        Type::INT8_ARRAY,
+    ];
     let type_of =
         |value: Parameter<'_>| types.iter().find(|kind| value.to_sql_checked(kind, &mut BytesMut::new()).is_ok());
     parameters.iter().map(|value| (*value, type_of(*value).cloned().unwrap_or(Type::TEXT))).collect()

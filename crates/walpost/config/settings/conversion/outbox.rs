@@ -18,7 +18,7 @@ use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
 use crate::config::value::{Properties, Property, Text};
 use crate::config::{table_name, time_zone};
-use crate::debezium::options::DECIDE_PREFIX;
+use walpost_import::options::DECIDE_PREFIX;
 
 type Key = Field<Option<Text>>;
 

@@ -24,7 +24,7 @@ fn try_import(texts: &[&str]) -> Result<Vec<Imported>, String> {
         files.read(&index.to_string(), text)?;
     }
     files.resolve_containers()?;
-    files.connectors.iter().map(|connector| connector::import(connector, &files, None)).collect()
+    files.connectors.iter().map(|connector| convert(connector, &files, None, Purpose::Handover)).collect()
 }
 
 fn import(texts: &[&str]) -> Imported {
@@ -150,7 +150,7 @@ fn server_variables_give_the_settings_of_its_file() {
 
 #[test]
 fn decoded_messages_become_outboxes_with_a_prefix() {
-    let decoder = format!("transforms=d,o\ntransforms.d.type={}\n", crate::debezium::import::messages::DECODER);
+    let decoder = format!("transforms=d,o\ntransforms.d.type={}\n", walpost_import::messages::DECODER);
     let predicate = "transforms.o.predicate=p\npredicates.p.type=TopicNameMatches\npredicates.p.pattern=app.message";
     let [one, two] = ["message_prefix = \"a\"", "message_prefix = \"b.c\""];
     for (extra, keys, is_blocked) in [

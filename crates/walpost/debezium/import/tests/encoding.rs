@@ -27,7 +27,7 @@ const CLOUDEVENTS: &str = "transforms=meta,outbox
 #[track_caller]
 fn import(properties: &[&str]) -> Imported {
     let text = properties.join("\n").replace('~', "value.converter.");
-    let pairs = super::super::properties::parse(&text).unwrap();
+    let pairs = walpost_import::properties::parse(&text).unwrap();
     let members: Vec<_> = pairs.iter().map(|(name, value)| format!(",{name:?}:{value:?}")).collect();
     let imported = import_json(&format!("{PREFIX}{}", members.concat()));
     assert_valid(&imported);
@@ -159,14 +159,14 @@ fn envelope_keeps_its_expansion_and_type_header_names_the_column() {
 fn converter_of_a_worker_or_of_debezium_server_reaches_every_outbox() {
     let mut everything = read(&["several.json"]);
     everything.read("worker.properties", AVRO).unwrap();
-    let inherited = connector::import(&everything.connectors[0], &everything, None).unwrap();
+    let inherited = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
     assert_valid(&inherited);
     assert_eq!(inherited.toml.matches("\n[outbox.registry]\n").count(), 2, "{}", inherited.toml);
     let (_, server) = SAMPLES.iter().find(|(name, _)| *name == "application.properties").unwrap();
     let format = "debezium.format.value=avro\ndebezium.format.value.schema.registry.url=http://registry";
     let mut everything = InputFiles::default();
     everything.read("application.properties", &format!("{server}\n{format}")).unwrap();
-    let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
+    let imported = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
     assert_valid(&imported);
     assert_eq!(keys(&imported, "outbox.registry"), "url=http://registry");
 }

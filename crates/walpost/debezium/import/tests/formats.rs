@@ -42,7 +42,7 @@ fn import(text: &str) -> Imported {
     let mut everything = InputFiles::default();
     everything.read("f", text).unwrap_or_else(|error| panic!("{error}\n{text}"));
     assert_eq!(everything.connectors.len(), 1, "{text}");
-    connector::import(&everything.connectors[0], &everything, None).unwrap()
+    convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap()
 }
 
 fn settings(text: &str) -> Settings {
@@ -237,7 +237,7 @@ fn blocks_connector_that_omits_data() {
     ] {
         let mut everything = InputFiles::default();
         everything.read("connector.properties", &(properties() + option)).unwrap();
-        let imported = connector::import(&everything.connectors[0], &everything, None).unwrap();
+        let imported = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
         assert_eq!(!errors(&imported.toml).is_empty(), is_blocked, "{}", imported.toml);
     }
 }
@@ -248,7 +248,7 @@ fn hides_password_in_converter_url() {
                      value.converter.schema.registry.url=https://user:opal@registry.example";
     let mut everything = InputFiles::default();
     everything.read("connector.properties", &(properties() + converter)).unwrap();
-    let toml = connector::import(&everything.connectors[0], &everything, None).unwrap().toml;
+    let toml = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap().toml;
     assert!(toml.contains("schema.registry.url") && !toml.contains("opal"), "{toml}");
 }
 

@@ -64,8 +64,7 @@ pub(super) struct ProgressSink<'a> {
 impl TransactionalSink for ProgressSink<'_> {
     async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
         let Progress { cursors, started_at, .. } = self.progress;
-        let sink = self.sink.transactional()?;
-        sink.commit_backfill(backfill::encode(*started_at, cursors.advance_to(checkpoint.position))).await
+        self.sink.commit_backfill(backfill::encode(*started_at, cursors.advance_to(checkpoint.position))).await
     }
 
     fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {

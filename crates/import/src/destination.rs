@@ -1,0 +1,67 @@
+//! Writes `[sink]` for a sink of Debezium Server other than Kafka.
+
+use walpost_sink::{Key, Kind, ValueType};
+
+use super::draft::Draft;
+use super::option_map::OptionMap;
+use super::text::Reference;
+
+const TYPE: &str = "debezium.sink.type";
+
+/// Returns the destination that replaces the configured sink.
+pub(crate) fn find(options: &OptionMap, destinations: &[&'static Kind]) -> Option<&'static Kind> {
+    destinations.iter().copied().find(|kind| options.get(TYPE).map(str::trim) == Some(kind.debezium.name))
+}
+
+pub(crate) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
+    let debezium = &kind.debezium;
+    let full_name = |option: &str| format!("debezium.sink.{}.{option}", debezium.name);
+    draft.section("[sink]");
+    draft.key("type", kind.name);
+    draft.section(kind.header);
+    for key in kind.keys() {
+        let mut sources = Vec::new();
+        let mut take = |option: &str| options.take(&full_name(option)).inspect(|_| sources.push(full_name(option)));
+        let value = match debezium.keys.iter().find(|(_, name)| *name == key.name) {
+            Some((option, _)) => take(option),
+            None => (debezium.derive)(key.name, &mut take),
+        };
+        if !sources.is_empty() {
+            draft.comment(&sources.join(", "));
+        }
+        if value.is_some() || key.is_required {
+            write_key(kind, key, value.as_deref(), draft);
+        }
+    }
+    for (option, supported) in debezium.only {
+        let name = full_name(option);
+        if let Some(value) = options.take(&name).filter(|value| !value.trim().eq_ignore_ascii_case(supported)) {
+            draft.block(&name, &value, &format!("walpost supports only {supported}; see docs/destinations.md."));
+        }
+    }
+    options.take(TYPE);
+    draft.block(TYPE, debezium.name, debezium.differences);
+}
+
+/// Writes a reference to a new environment variable in place of a secret or a missing value.
+fn write_key(kind: &Kind, key: &Key, value: Option<&str>, draft: &mut Draft) {
+    let is_secret = |value: &str| match key.value {
+        _ if matches!(Reference::of(value), Some(Reference::Variable(_) | Reference::File(_))) => false,
+        ValueType::Secret | ValueType::Secrets => true,
+        ValueType::Url | ValueType::Urls => value.contains(['@', '?']),
+        _ => false,
+    };
+    let is_numeric = matches!(key.value, ValueType::Number { .. } | ValueType::Millis { .. });
+    if let Some(Ok(number)) = value.filter(|_| is_numeric).map(str::parse::<u32>) {
+        return draft.raw(key.name, &number.to_string());
+    }
+    let translated = match value.filter(|value| !is_secret(value)) {
+        Some(value) => draft.translate(value),
+        None => {
+            let variable = format!("{}_{}", kind.name, key.name).to_uppercase();
+            draft.require_variable(&variable);
+            format!("${{{variable}}}")
+        }
+    };
+    draft.interpolated(key.name, &translated);
+}

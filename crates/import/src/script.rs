@@ -1,0 +1,106 @@
+//! Finds connector JSON in a shell script, such as the body of a `curl` command. Nothing is executed.
+
+use serde_json::{Value, json};
+
+use super::json;
+
+/// Returns the connectors in a script. Shell variables become `${NAME}`.
+///
+/// # Errors
+/// A connector's JSON is invalid.
+pub(crate) fn connectors(text: &str) -> Result<Vec<Value>, String> {
+    let (commands, mut bodies) = split_here_documents(text);
+    let words = words(&commands);
+    bodies.extend(words.iter().cloned());
+    let mut found: Vec<&str> = bodies.iter().filter_map(|body| json_in(body)).collect();
+    if found.is_empty() {
+        // An `.http` request or a Markdown page has the JSON on separate lines.
+        found.extend(text.find("\n{").and_then(|start| json_in(text.get(start..)?)));
+    }
+    let mut connectors = found.into_iter().map(json::parse_first).collect::<Result<Vec<_>, _>>()?;
+    // `PUT /connectors/NAME/config` has the connector's name only in the URL.
+    let name =
+        words.iter().find_map(|word| word.split_once("/connectors/")?.1.trim_end_matches('/').strip_suffix("/config"));
+    if let (Some(name), [connector]) = (name, connectors.as_mut_slice()) {
+        *connector = json!({ "name": name, "config": connector.take() });
+    }
+    Ok(connectors)
+}
+
+/// Returns `text` from its first JSON object onward, if it contains a connector class.
+fn json_in(text: &str) -> Option<&str> {
+    let (before, _) = text.split_once("\"connector.class\"")?;
+    let is_variable = |at: usize| before.get(..at).is_some_and(|start| start.ends_with('$'));
+    text.get(before.match_indices('{').find(|(at, _)| !is_variable(*at))?.0..)
+}
+
+/// Separates the commands from the bodies of their here-documents.
+fn split_here_documents(text: &str) -> (String, Vec<String>) {
+    let (mut commands, mut bodies) = (String::new(), Vec::new());
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        commands.extend([line, "\n"]);
+        let Some((_, rest)) = line.split_once("<<").filter(|_| !line.trim_start().starts_with('#')) else { continue };
+        let rest = rest.trim_start_matches(['-', ' ']);
+        let unquoted = rest.trim_start_matches(['\'', '"', '\\']);
+        let delimiter: String = unquoted.chars().take_while(|ch| ch.is_ascii_alphanumeric() || *ch == '_').collect();
+        if delimiter.is_empty() {
+            continue;
+        }
+        let body = lines.by_ref().take_while(|line| line.trim() != delimiter).collect::<Vec<_>>().join("\n");
+        if rest == unquoted {
+            let mut expanded = String::new();
+            read_expanding(&mut body.chars().peekable(), None, &mut expanded);
+            bodies.push(expanded);
+        } else {
+            bodies.push(body);
+        }
+    }
+    (commands, bodies)
+}
+
+type Chars<'a> = std::iter::Peekable<std::str::Chars<'a>>;
+
+/// Splits commands into words and removes the quoting, as a POSIX shell does.
+fn words(commands: &str) -> Vec<String> {
+    let (mut words, mut word) = (Vec::new(), String::new());
+    let mut chars = commands.chars().peekable();
+    while let Some(ch) = chars.next() {
+        match ch {
+            '\'' => word.extend(chars.by_ref().take_while(|ch| *ch != '\'')),
+            '"' => read_expanding(&mut chars, Some('"'), &mut word),
+            '\\' => word.extend(chars.next().filter(|ch| *ch != '\n')),
+            '$' => read_variable(&mut chars, &mut word),
+            '#' if word.is_empty() => while chars.next_if(|ch| *ch != '\n').is_some() {},
+            _ if ch.is_whitespace() && word.is_empty() => {}
+            _ if ch.is_whitespace() => words.push(std::mem::take(&mut word)),
+            _ => word.push(ch),
+        }
+    }
+    words.push(word);
+    words
+}
+
+/// Reads a double-quoted string up to `end`, or a whole unquoted here-document.
+fn read_expanding(chars: &mut Chars<'_>, end: Option<char>, out: &mut String) {
+    while let Some(ch) = chars.next().filter(|ch| Some(*ch) != end) {
+        match ch {
+            '\\' => match chars.next_if(|next| matches!(next, '$' | '\\' | '`' | '\n') || Some(*next) == end) {
+                Some('\n') => {}
+                escaped => out.push(escaped.unwrap_or(ch)),
+            },
+            '$' => read_variable(chars, out),
+            _ => out.push(ch),
+        }
+    }
+}
+
+/// Rewrites `$NAME` as `${NAME}`, so that the name still ends where its quotes ended it.
+fn read_variable(chars: &mut Chars<'_>, out: &mut String) {
+    out.push('$');
+    if chars.peek().is_some_and(|ch| ch.is_ascii_alphabetic() || *ch == '_') {
+        out.push('{');
+        out.extend(std::iter::from_fn(|| chars.next_if(|ch| ch.is_ascii_alphanumeric() || *ch == '_')));
+        out.push('}');
+    }
+}

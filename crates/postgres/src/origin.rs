@@ -1,0 +1,103 @@
+//! Stores in `walpost.origin` on which server a relay recorded the transaction IDs in its other tables.
+//!
+//! Physical replication and a restore keep those IDs valid, because they keep each row's `xmin`. A dump or a subscription
+//! does not. The record therefore has its position in the WAL, and its own `xmin`.
+
+use walpost_core::position::Timeline;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::time::Timestamp;
+use walpost_core::wal::startup::ServerState;
+
+use crate::admin::inspect;
+use crate::admin::support::SupportTable;
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::server_time::ServerTime;
+use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
+use crate::xid;
+
+const FORMAT_VERSION: i32 = 1;
+
+const LOAD: &str = "
+SELECT system_identifier, timeline, position, xmin::text::int8 = written_by AS is_original
+FROM walpost.origin
+WHERE (relay, format_version) = ($1, $2)
+  AND settled_xid IS NOT DISTINCT FROM (SELECT settled_xid FROM walpost.horizon WHERE relay = $1)";
+
+/// What makes each table's rows of a relay prove nothing. The ranges stay, because they show other relays that this one
+/// needs the table's rows.
+const DISCARD: [(&str, &str); 5] = [
+    ("horizon", "DELETE FROM walpost.horizon"),
+    ("coverage", "DELETE FROM walpost.coverage"),
+    ("coverage_range", "UPDATE walpost.coverage_range SET scope = 'another server'"),
+    ("statistics", "DELETE FROM walpost.statistics"),
+    ("dropped", "UPDATE walpost.dropped SET next_xid = 0"),
+];
+
+/// Returns whether the relay recorded its transaction IDs in this server's history, or `None` if nothing says where.
+///
+/// # Errors
+/// The session has ended.
+pub async fn is_in_history(session: &Session, relay: &str, server: &ServerState) -> Result<Option<bool>, Error> {
+    if !is_usable(session).await? {
+        return Ok(None);
+    }
+    let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let is_same_cluster = field::<&str>(row, "system_identifier")? == server.system.0.to_string();
+    let timeline = Timeline(field::<i64>(row, "timeline")?.try_into().unwrap_or_default());
+    let position = lsn(row, "position")?.unwrap_or(Lsn::INVALID);
+    Ok(Some(is_same_cluster && server.has_in_history(timeline, position) && field(row, "is_original")?))
+}
+
+/// Returns the time of the relay's first record.
+///
+/// # Errors
+/// The session has ended.
+pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Timestamp>, Error> {
+    if !is_usable(session).await? {
+        return Ok(None);
+    }
+    let row = session.query_one("SELECT min(created_at) FROM walpost.origin WHERE relay = $1", &[&relay]).await?;
+    Ok(field::<Option<ServerTime>>(&row, 0)?.map(|time| time.0))
+}
+
+/// Discards the relay's transaction IDs.
+///
+/// # Errors
+/// The session has ended.
+pub async fn discard(session: &Session, relay: &str) -> Result<(), Error> {
+    let mut statements = vec![BACKGROUND_WRITE.to_owned()];
+    for (table, statement) in DISCARD {
+        if inspect::may_write(session, table).await? == Some(true) {
+            statements.push(format!("{statement} WHERE relay = {}", quote_literal(relay)));
+        }
+    }
+    session.execute_batch(&statements.join("; ")).await
+}
+
+/// Records that the relay's transaction IDs belong to this server, after `statements` and in their transaction.
+///
+/// # Errors
+/// The session has ended, or a table is locked.
+pub async fn record(session: &Session, relay: &str, server: &ServerState, statements: &str) -> Result<(), Error> {
+    let relay = quote_literal(relay);
+    let record = format!(
+        "INSERT INTO walpost.origin
+         VALUES ({relay}, {FORMAT_VERSION}, '{}', {}, pg_current_wal_insert_lsn(), pg_current_xact_id()::text::int8 % {},
+                 (SELECT settled_xid FROM walpost.horizon WHERE relay = {relay}))
+         ON CONFLICT (relay) DO UPDATE
+         SET format_version = excluded.format_version, system_identifier = excluded.system_identifier,
+             timeline = excluded.timeline, position = excluded.position, written_by = excluded.written_by,
+             settled_xid = excluded.settled_xid",
+        server.system.0,
+        server.timeline.0,
+        xid::EPOCH
+    );
+    let record = if is_usable(session).await? { record.as_str() } else { "" };
+    session.execute_batch(&format!("{BACKGROUND_WRITE}; {statements}; {record}")).await
+}
+
+async fn is_usable(session: &Session) -> Result<bool, Error> {
+    Ok(SupportTable::Origin.is_usable(session).await? && SupportTable::Horizon.is_usable(session).await?)
+}

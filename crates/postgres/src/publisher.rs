@@ -1,0 +1,127 @@
+//! Stores in `walpost.publisher` how each slot or polled table was last published.
+
+use tokio_postgres::Row;
+
+use crate::admin::support::SupportTable;
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, quote_literal};
+use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+
+const FORMAT_VERSION: i32 = 1;
+
+const SELECT: &str = "SELECT source, relay, profile::text, dlq_topic, open_dead_letters FROM walpost.publisher";
+
+/// How a relay publishes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Publisher {
+    /// Its name.
+    pub relay: String,
+    /// Its slot or its polled table, as in `walpost.destination`.
+    pub source: String,
+    /// The JSON by which an instance recognizes another relay.
+    pub profile: String,
+    /// Its DLQ topic, if its dead letters are in Kafka.
+    pub dlq_topic: Option<String>,
+    /// The number of open dead letters in that topic.
+    pub open_dead_letters: i64,
+}
+
+impl Publisher {
+    /// Returns the latest record of this source, or of a relay with this name and one of these outboxes.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn previous(&self, session: &Session, outboxes: &[String]) -> Result<Option<Self>, Error> {
+        let outboxes: Vec<String> = outboxes.iter().map(|outbox| quote_literal(outbox)).collect();
+        let condition = format!(
+            "(source = {} OR (relay = {} AND profile->'filters' ?| ARRAY[{}]::text[])) ORDER BY started_at DESC",
+            quote_literal(&self.source),
+            quote_literal(&self.relay),
+            outboxes.join(", ")
+        );
+        first(session, &condition).await
+    }
+
+    /// Returns the latest record of a relay that has streamed this outbox, and is not running.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn stopped(session: &Session, outbox: &str) -> Result<Option<Self>, Error> {
+        let active = "SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE active";
+        let outbox = quote_literal(outbox);
+        first(session, &format!("profile->'filters' ? {outbox} AND source NOT IN ({active}) ORDER BY started_at DESC"))
+            .await
+    }
+
+    /// Returns the slot, unless the relay polls.
+    #[must_use]
+    pub fn slot(&self) -> Option<SlotName> {
+        SlotName::new(self.source.strip_prefix("slot ")?).ok()
+    }
+
+    /// Returns the record of the instance that is reading this slot, if it has written one.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn running(&self, session: &Session) -> Result<Option<Self>, Error> {
+        let readers = "SELECT 'slot ' || slot_name, active_pid FROM pg_replication_slots";
+        first(session, &format!("source = {} AND (source, walsender) IN ({readers})", quote_literal(&self.source)))
+            .await
+    }
+
+    /// Stores the record, unless the role cannot use the table. `walsender` is the process that streams to this instance.
+    /// The number of open dead letters stays, unless the topic has changed.
+    ///
+    /// # Errors
+    /// The session has ended, or the table is locked.
+    pub async fn store(&self, session: &Session, walsender: Option<u32>) -> Result<(), Error> {
+        let upsert = format!(
+            "INSERT INTO walpost.publisher AS stored VALUES ({}, {FORMAT_VERSION}, {}, now(), {}, {}, {}, 0)
+             ON CONFLICT (source) DO UPDATE
+             SET format_version = excluded.format_version, relay = excluded.relay, started_at = now(),
+                 walsender = excluded.walsender, profile = excluded.profile, dlq_topic = excluded.dlq_topic,
+                 open_dead_letters = CASE WHEN stored.dlq_topic = excluded.dlq_topic THEN stored.open_dead_letters ELSE 0 END",
+            quote_literal(&self.source),
+            quote_literal(&self.relay),
+            walsender.map_or("NULL".to_owned(), |pid| pid.to_string()),
+            quote_literal(&self.profile),
+            self.dlq_topic.as_deref().map_or("NULL".to_owned(), quote_literal),
+        );
+        write(session, &upsert).await
+    }
+
+    /// Stores the number of open dead letters in the DLQ topic.
+    ///
+    /// # Errors
+    /// The session has ended, or the table is locked.
+    pub async fn store_open_dead_letters(&self, session: &Session, count: u64) -> Result<(), Error> {
+        let source = quote_literal(&self.source);
+        write(session, &format!("UPDATE walpost.publisher SET open_dead_letters = {count} WHERE source = {source}"))
+            .await
+    }
+
+    fn read(row: &Row) -> Result<Self, Error> {
+        Ok(Self {
+            relay: field(row, "relay")?,
+            source: field(row, "source")?,
+            profile: field(row, "profile")?,
+            dlq_topic: field(row, "dlq_topic")?,
+            open_dead_letters: field(row, "open_dead_letters")?,
+        })
+    }
+}
+
+async fn first(session: &Session, condition: &str) -> Result<Option<Publisher>, Error> {
+    if !SupportTable::Publisher.is_usable(session).await? {
+        return Ok(None);
+    }
+    let query = format!("{SELECT} WHERE format_version = {FORMAT_VERSION} AND {condition}");
+    session.query(&query, &[]).await?.first().map(Publisher::read).transpose()
+}
+
+async fn write(session: &Session, statement: &str) -> Result<(), Error> {
+    if !SupportTable::Publisher.is_usable(session).await? {
+        return Ok(());
+    }
+    session.execute_batch(&format!("{BACKGROUND_WRITE}; {statement}")).await
+}

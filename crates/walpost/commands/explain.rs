@@ -1,0 +1,306 @@
+//! `walpost explain`: says what became of an event, or of the events of a key.
+
+mod answer;
+mod queue;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use answer::Answer;
+use queue::{Entry, Queue};
+use tokio::task::LocalSet;
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::internal::rows::{Reason, State};
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::time::Timestamp;
+use walpost_core::wal::preview::Preview;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::long_reads::mark;
+
+use super::hint::{command, quoted};
+use crate::compare::label;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::rows::dead_letters::may_be_of;
+use crate::operations::rows::state::{Evidence, States, TableStates};
+use crate::operations::rows::tables::{self, Readable};
+use crate::operations::rows::{discarded, order};
+use crate::operations::setup::SetupError;
+use crate::operations::{destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy};
+use crate::output;
+
+/// The options of `walpost explain`.
+#[derive(Debug)]
+pub(crate) struct Explain {
+    pub(crate) ids: Vec<String>,
+    pub(crate) keys: Vec<String>,
+    pub(crate) is_json: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Sought<'a> {
+    Id(&'a str),
+    Key(&'a str),
+}
+
+struct Table<'a> {
+    outbox: &'a Outbox,
+    readable: Readable,
+}
+
+/// A row that was found.
+struct Row<'a> {
+    table: &'a Table<'a>,
+    event_id: String,
+    in_table: Reason,
+    time: Option<Timestamp>,
+    topic: Option<String>,
+}
+
+struct Explainer<'a> {
+    sql: &'a sql::Session,
+    settings: &'a Settings,
+    tables: &'a [Table<'a>],
+}
+
+/// Prints a line for each row, oldest first.
+pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
+    let work = async {
+        run(&patterns::expand(settings.clone()).await.map_err(SetupError::from)?, &options).await?;
+        Ok(Exit::Success)
+    };
+    LocalSet::new().run_until(long_reads::command(&settings, work)).await
+}
+
+async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
+    let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let publications = selection::prepare(sql, settings).await?;
+    mark(sql).await?;
+    let mut tables = Vec::new();
+    for outbox in settings.outboxes().iter() {
+        tables.push(Table { outbox, readable: tables::open(sql, settings, outbox, &publications, None).await? });
+    }
+    if settings.reads(Input::Messages) {
+        complain!("note: logical messages leave no rows, so only their dead letters are found");
+    }
+    for finding in destination::changes(sql, settings).await? {
+        complain!("warning: {}", finding.without_severity());
+    }
+    let explainer = Explainer { sql, settings, tables: &tables };
+    let mut states = States::new(sql, settings, explainer.evidence().await?).await?;
+    let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();
+    let ids = ids.iter().map(|id| Sought::Id(id));
+    let mut found = Vec::new();
+    for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
+        let mut rows = Vec::new();
+        for table in &tables {
+            rows.extend(explainer.rows(&states, table, sought, found.is_empty()).await?);
+        }
+        found.push((sought, rows));
+    }
+    let queue = Queue::open(sql, settings, states.read_dead_letters().await?).await?;
+    let mut of_tables = Vec::new();
+    for table in &tables {
+        of_tables.push(states.of_table(&table.readable.table).await?);
+    }
+    for (sought, rows) in found {
+        for answer in explainer.answers(&queue, &of_tables, sought, &rows).await? {
+            answer.print(options.is_json);
+        }
+    }
+    Ok(())
+}
+
+impl<'a> Explainer<'a> {
+    async fn evidence(&self) -> Result<Evidence, SetupError> {
+        let Self { sql, settings, .. } = *self;
+        if settings.is_polling() {
+            return Ok(Evidence::Progress(None));
+        }
+        orphaned_dlq::ensure_none(sql, settings).await?;
+        let error = match slot_copy::confirmed(sql, settings).await {
+            Ok(confirmed) => return Ok(Evidence::Progress(Some(confirmed))),
+            Err(error) => CommandError::from(error),
+        };
+        let what = "using the progress that the relay stored last, so recently published rows count as pending";
+        output::warning(
+            &Diagnostic::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_messages().join("; ")),
+        );
+        Ok(Evidence::Progress(slot_copy::last_stored(sql, settings).await?))
+    }
+
+    /// Returns an ID as the server prints it, which is how a dead letter or a record of a drop has it.
+    fn as_stored(&self, id: &str) -> String {
+        let is_uuid =
+            |table: &Table<'_>| table.readable.shape.kind_of(&tables::id_path(table.outbox)) == Some(Kind::Uuid);
+        if self.tables.iter().all(is_uuid) && !self.settings.reads(Input::Messages) {
+            id.to_lowercase()
+        } else {
+            id.to_owned()
+        }
+    }
+
+    /// Reads the matching rows of one table, including those that its filters exclude.
+    async fn rows(
+        &self,
+        states: &States<'_>,
+        table: &'a Table<'a>,
+        sought: Sought<'_>,
+        reports_scan: bool,
+    ) -> Result<Vec<Row<'a>>, SetupError> {
+        let Self { sql, settings, .. } = *self;
+        let Table { outbox, readable } = table;
+        let (path, value) = match (sought, tables::key_path(outbox, &readable.shape)) {
+            (Sought::Id(id), _) => (tables::id_path(outbox), id),
+            (Sought::Key(key), Some(path)) => (path, key),
+            (Sought::Key(_), None) => return Ok(Vec::new()),
+        };
+        let mut query = selection::query(outbox, readable);
+        let filter = query.table.filter.take();
+        query.state = states.in_table(outbox, readable).await?.filtered(filter.as_deref());
+        if !query.restrict_to_value(sql, &path, value).await? && reports_scan {
+            let what = format!("this command must scan all rows of {}", outbox.table);
+            let note =
+                Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(format!("no index starts with the column {path:?}"));
+            output::error_line(&output::diagnostic("note", &note));
+        }
+        query.order = order::by_columns(sql, settings, &query).await?;
+        let mut preview = Preview::new(settings.outboxes().clone());
+        preview::route(&mut preview, sql, &query.table.relation()).await?;
+        let mut stored = query.oldest(settings.source().connection(), sql.endpoint()).await?;
+        let mut rows = Vec::new();
+        while let Some(row) = stored.next().await? {
+            let record = preview::route_stored(&mut preview, sql, &row).await?.and_then(Result::ok);
+            let topic = record.map(|record| record.topic.to_string());
+            rows.push(Row { table, event_id: row.event_id, in_table: row.in_table, time: row.time, topic });
+        }
+        Ok(rows)
+    }
+
+    /// Explains the events whose rows are gone, and then the rows.
+    async fn answers(
+        &self,
+        queue: &Queue<'_>,
+        states: &[TableStates],
+        sought: Sought<'_>,
+        rows: &[Row<'_>],
+    ) -> Result<Vec<Answer>, SetupError> {
+        let mut entries: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+        for entry in queue.entries(sought, rows).await? {
+            entries.entry(entry.event_id.clone()).or_default().push(entry);
+        }
+        let mut answers = Vec::new();
+        for (table, states) in self.tables.iter().zip(states) {
+            let name = &table.outbox.table;
+            for row in rows.iter().filter(|row| row.table.outbox.table == *name) {
+                let reason = states.reason(&row.event_id, row.in_table);
+                let same_id = entries.get_mut(&row.event_id).into_iter();
+                let own = same_id
+                    .flat_map(|entries| entries.extract_if(.., |entry| may_be_of(self.settings, &entry.outbox, name)));
+                let entry = own.filter(|entry| entry.reason == reason).last();
+                answers.push(self.of_row(queue, row, reason, entry.as_ref()).await?);
+            }
+        }
+        let mut gone: Vec<&Entry> = entries.values().flatten().collect();
+        gone.sort_by_key(|entry| entry.id);
+        let mut all = Vec::new();
+        for entry in gone {
+            let mut answer = Answer::new(&entry.event_id, entry.reason).of(&entry.outbox).without_row();
+            queue.describe(entry, &mut answer).await?;
+            all.push(answer);
+        }
+        all.append(&mut answers);
+        if all.iter().any(Answer::may_be_truncated) {
+            complain!("warning: the DLQ has only the first 100 characters of an ID, so a state may be another event's");
+        }
+        match sought {
+            Sought::Id(id) if all.is_empty() => all.push(self.of_missing_row(states, id).await?),
+            Sought::Id(_) => {}
+            Sought::Key(key) => {
+                if all.is_empty() {
+                    complain!("note: no row and no dead letter has the key {}", quoted(key));
+                }
+                self.removals().await?.iter().for_each(|removal| complain!("note: {removal}"));
+            }
+        }
+        Ok(all)
+    }
+
+    async fn of_row(
+        &self,
+        queue: &Queue<'_>,
+        row: &Row<'_>,
+        reason: Reason,
+        entry: Option<&Entry>,
+    ) -> Result<Answer, SetupError> {
+        let mut answer = Answer::new(&row.event_id, reason).of(&row.table.outbox.table);
+        answer.topic.clone_from(&row.topic);
+        answer.time = row.time.map(Timestamp::to_rfc3339);
+        match reason {
+            Reason::Unconfirmed | Reason::Ready => answer.next = Some(command("status")),
+            _ if reason.state() == State::Unproven => {
+                answer.next = row.time.map(|time| self.verification(time));
+            }
+            _ => {}
+        }
+        if let Some(entry) = entry {
+            queue.describe(entry, &mut answer).await?;
+        }
+        Ok(answer)
+    }
+
+    /// Returns the command that checks or resends the unproven rows of this time.
+    fn verification(&self, time: Timestamp) -> String {
+        let since = time.to_rfc3339();
+        let until = Timestamp::from_postgres_micros(time.postgres_micros().saturating_add(1)).to_rfc3339();
+        let has_reader = self.settings.destination().is_some_and(|destination| destination.kind.has_reader);
+        match has_reader || self.settings.kafka().is_some() {
+            true => command(&format!("reconcile --since {since}")),
+            false => command(&format!("replay --since {since} --until {until} --include-unproven")),
+        }
+    }
+
+    /// Explains an ID that neither a row nor a dead letter has.
+    async fn of_missing_row(&self, states: &[TableStates], id: &str) -> Result<Answer, SetupError> {
+        for (Table { outbox, readable }, states) in self.tables.iter().zip(states) {
+            let mut reason = states.reason(&label(id.as_bytes()), Reason::NotFollowed);
+            let drops = discarded::drops(self.sql, self.settings, outbox, &readable.table, &readable.shape).await?;
+            if let Some(drops) = drops.filter(|_| reason != Reason::Erased)
+                && let Some(is_erased) = drops.is_erased(self.sql, id).await?
+            {
+                reason = if is_erased { Reason::Erased } else { Reason::Dropped };
+            }
+            if reason.state() != State::Unproven {
+                let mut answer = Answer::new(id, reason).of(&outbox.table).without_row();
+                answer.next = Some(command("history"));
+                return Ok(answer);
+            }
+        }
+        let mut answer = Answer::new(id, Reason::NotFollowed).without_row();
+        let columns: BTreeSet<String> = self.tables.iter().map(|table| tables::id_path(table.outbox)).collect();
+        let columns = Vec::from_iter(columns).join(" or ");
+        let mut reasons = vec![format!("no row has this {columns}, and no dead letter, drop or erasure has it")];
+        reasons.extend(self.removals().await?);
+        answer.reason = reasons.join("; ");
+        Ok(answer)
+    }
+
+    /// Returns how walpost may have removed published rows.
+    async fn removals(&self) -> Result<Vec<String>, SetupError> {
+        if self.settings.is_polling() && self.settings.poll().deletes {
+            return Ok(vec!["the relay deletes each row that it has published".to_owned()]);
+        }
+        let mut removals = Vec::new();
+        for Table { outbox, .. } in self.tables {
+            if let Some(time) = history::pruned_before(self.sql, &outbox.table).await? {
+                removals.push(format!(
+                    "a prune has removed published rows of {} from before {}",
+                    outbox.table,
+                    time.to_rfc3339()
+                ));
+            }
+        }
+        Ok(removals)
+    }
+}

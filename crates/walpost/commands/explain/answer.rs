@@ -1,0 +1,64 @@
+//! What `walpost explain` prints about one event. The JSON field names are a stable interface.
+
+use serde::Serialize;
+use walpost_core::internal::rows::{Reason, State};
+use walpost_core::table::TableName;
+
+use crate::commands::dlq::printable;
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Answer {
+    id: String,
+    state: &'static str,
+    pub(super) reason: String,
+    outbox: Option<String>,
+    pub(super) topic: Option<String>,
+    pub(super) time: Option<String>,
+    has_row: bool,
+    /// The IDs for `walpost dlq`: its own, and that of the failed row that parks it.
+    pub(super) dead_letter: Option<i64>,
+    pub(super) blocked_by: Option<i64>,
+    /// The command to run next.
+    pub(super) next: Option<String>,
+}
+
+impl Answer {
+    pub(super) fn new(id: &str, reason: Reason) -> Self {
+        Self {
+            id: id.to_owned(),
+            state: reason.state().word(),
+            reason: reason.phrase().to_owned(),
+            has_row: true,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn of(self, outbox: &TableName) -> Self {
+        Self { outbox: Some(outbox.to_string()), ..self }
+    }
+
+    pub(super) fn may_be_truncated(&self) -> bool {
+        self.id.chars().count() >= 100 && self.state != State::Published.word() && self.state != State::Pending.word()
+    }
+
+    pub(super) fn without_row(self) -> Self {
+        Self { has_row: false, ..self }
+    }
+
+    pub(super) fn print(&self, is_json: bool) {
+        if is_json {
+            return say!("{}", crate::commands::dlq::json_line(self));
+        }
+        say!("{}  {}: {}", printable(&self.id), self.state, printable(&self.reason));
+        let row = match (&self.outbox, &self.time) {
+            (Some(outbox), _) if !self.has_row => Some(format!("no longer in {outbox}")),
+            (Some(outbox), Some(time)) => Some(format!("{outbox}, {time}")),
+            (outbox, _) => outbox.clone(),
+        };
+        for (label, value) in [("row:  ", &row), ("topic:", &self.topic), ("next: ", &self.next)] {
+            if let Some(value) = value {
+                say!("  {label} {}", printable(value));
+            }
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Finds the entries that `walpost dlq` lists for an event, in both modes.
+
+use walpost_core::diagnostics::code;
+use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::internal::rows::{self, Reason};
+use walpost_core::table::TableName;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::{Blocking, PolledTable};
+
+use super::answer::Answer;
+use super::{Row, Sought};
+use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::commands::hint::command;
+use crate::compare::label;
+use crate::config::Settings;
+use crate::operations::polled::Polled;
+use crate::operations::rows::dead_letters::reason_of;
+use crate::operations::setup::SetupError;
+
+#[allow(clippy::large_enum_variant, reason = "a command has one")]
+pub(super) enum Queue<'a> {
+    None,
+    Dlq(AnyDlqAdmin),
+    Polled(&'a sql::Session, PolledTable),
+}
+
+/// A dead letter, or a polled row that has failed or is parked.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) id: i64,
+    pub(super) outbox: TableName,
+    pub(super) event_id: String,
+    pub(super) reason: Reason,
+    key: Option<String>,
+    route: Option<String>,
+    topic: Option<String>,
+    /// Its last error, which may quote the payload.
+    error: Option<String>,
+    /// What an operator has requested, until the relay has done it.
+    mark: Option<State>,
+}
+
+impl<'a> Queue<'a> {
+    pub(super) async fn open(
+        sql: &'a sql::Session,
+        settings: &Settings,
+        dlq: Option<AnyDlqAdmin>,
+    ) -> Result<Self, SetupError> {
+        Ok(match Polled::of(settings) {
+            Some(polled) => Self::Polled(sql, polled.open(sql, None).await?),
+            None => dlq.map_or(Self::None, Self::Dlq),
+        })
+    }
+
+    /// Returns the entries of an ID or a key, in the order of their own IDs.
+    pub(super) async fn entries(&self, sought: Sought<'_>, rows: &[Row<'_>]) -> Result<Vec<Entry>, SetupError> {
+        let (key, id) = match sought {
+            Sought::Key(key) => (Some(key.to_owned()), None),
+            // The row has the spelling that a dead letter has.
+            Sought::Id(id) => {
+                (None, Some(rows.first().map_or_else(|| label(id.as_bytes()), |row| row.event_id.clone())))
+            }
+        };
+        let mut entries = Vec::new();
+        let keep = |entry: Entry| {
+            if id.as_ref().is_none_or(|id| *id == entry.event_id) {
+                entries.push(entry);
+            }
+        };
+        self.visit(&Filter { key, ..Filter::default() }, keep).await?;
+        Ok(entries)
+    }
+
+    /// Adds what an entry knows, and the failed row that parks it.
+    pub(super) async fn describe(&self, entry: &Entry, answer: &mut Answer) -> Result<(), SetupError> {
+        answer.dead_letter = Some(entry.id);
+        answer.topic = entry.topic.clone().or(answer.topic.take());
+        match entry.reason.state() {
+            rows::State::Dead | rows::State::Pending => {
+                if let Some(code) = entry.error.as_deref().and_then(|error| code::split(error).0) {
+                    answer.reason = format!("{} ({code})", answer.reason);
+                }
+                answer.next = Some(command(&format!("dlq show {}", entry.id)));
+            }
+            rows::State::Parked => {
+                answer.blocked_by = self.blocker(entry).await?;
+                answer.next =
+                    Some(command(&answer.blocked_by.map_or("dlq list".to_owned(), |id| format!("dlq show {id}"))));
+            }
+            _ => {}
+        }
+        if let Some(mark) = entry.mark {
+            answer.reason = format!("{}; marked for {}, which needs a running relay", answer.reason, mark.word());
+            answer.next = Some(command("status"));
+        }
+        Ok(())
+    }
+
+    /// Returns the first failed row of a key, and prefers one with the same route.
+    async fn blocker(&self, parked: &Entry) -> Result<Option<i64>, SetupError> {
+        let causes = CauseKind::ALL.iter().copied().filter(|cause| *cause != CauseKind::Parked).collect();
+        let filter = Filter { key: parked.key.clone(), causes, states: State::OPEN.to_vec(), ..Filter::default() };
+        let mut failed = Vec::new();
+        let keep =
+            |entry: Entry| failed.extend((entry.key == parked.key).then(|| (entry.route != parked.route, entry.id)));
+        self.visit(&filter, keep).await?;
+        Ok(failed.into_iter().min().map(|(_, id)| id))
+    }
+
+    async fn visit(&self, filter: &Filter, mut visit: impl FnMut(Entry)) -> Result<(), SetupError> {
+        match self {
+            Self::None => {}
+            Self::Dlq(admin) => admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed))).await?,
+            Self::Polled(sql, table) => {
+                for row in table.blocking(sql, filter).await? {
+                    visit(Entry::of_polled_row(&table.outbox().table, row));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Entry {
+    fn of_dead_letter(listed: Listed) -> Self {
+        let reason = reason_of(&listed);
+        let mark = [State::Replay, State::Drop].into_iter().find(|mark| listed.state == mark.word());
+        let Listed { id, outbox, event_id, key, route, topic, reason: error, .. } = listed;
+        Self { id, outbox, event_id: event_id.unwrap_or_default(), reason, key, route, topic, error, mark }
+    }
+
+    fn of_polled_row(outbox: &TableName, row: Blocking) -> Self {
+        let reason = match row.cause == CauseKind::Parked.word() {
+            true => Reason::BehindFailedRow,
+            false if row.state == State::Waiting.word() => Reason::Failed,
+            false => Reason::Retrying,
+        };
+        let Blocking { id, event_id, key, route, reason: error, .. } = row;
+        Self {
+            id,
+            outbox: outbox.clone(),
+            event_id: event_id.unwrap_or_default(),
+            reason,
+            key,
+            route,
+            topic: None,
+            error,
+            mark: None,
+        }
+    }
+}

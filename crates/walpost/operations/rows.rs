@@ -1,0 +1,18 @@
+//! The one answer to each question about outbox rows. Commands only select, act and print.
+//!
+//! | Question | Module |
+//! |---|---|
+//! | Which columns and rows does the relay publish? | [`tables`] |
+//! | What became of this row? | [`state`], from [`proof`], [`dead_letters`] and [`discarded`] |
+//! | May rows have been updated or deleted? | [`changes`] |
+//! | In which order did a key's rows commit? | [`order`] |
+//! | Did the stored progress come from this database? | [`origin`] |
+
+pub(crate) mod changes;
+pub(crate) mod dead_letters;
+pub(crate) mod discarded;
+pub(crate) mod order;
+pub(crate) mod origin;
+pub(crate) mod proof;
+pub(crate) mod state;
+pub(crate) mod tables;

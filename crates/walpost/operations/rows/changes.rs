@@ -1,0 +1,128 @@
+//! Answers whether rows may have been updated or deleted.
+//!
+//! PostgreSQL only counts a table's changes, and records neither their rows nor their columns. The counters prove
+//! something only for a period in which the relay has seen that they were not reset.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::internal::rows::Changed;
+use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::repair;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::statistics::{self, Statistics};
+
+use super::tables;
+use crate::config::Settings;
+use crate::operations::coverage;
+
+/// How often to check whether a transaction is still open.
+const OPEN_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An outbox's counters, and the period that they cover.
+#[derive(Debug, Clone)]
+pub(crate) struct Changes {
+    table: repair::Outbox,
+    statistics: Statistics,
+}
+
+impl Changes {
+    pub(crate) async fn read(sql: &sql::Session, settings: &Settings, name: &TableName) -> Result<Self, PostgresError> {
+        let table = repair::outbox(sql, name).await?;
+        let table = table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
+        Ok(Self { table, statistics: Statistics::read(sql, settings.name()).await? })
+    }
+
+    /// Returns the counts since the last reset.
+    pub(crate) fn counts(&self) -> repair::Changes {
+        self.table.changes
+    }
+
+    /// Answers for the rows that this transaction or a later one wrote.
+    pub(crate) fn updated(&self, oldest_xid: i64) -> Changed {
+        // An update that moves a row to another partition counts as a delete.
+        let may_have_moved = self.table.is_partitioned && self.counts().deletes > 0;
+        match oldest_xid >= self.unchanged_since() {
+            true if !may_have_moved => Changed::No,
+            false if self.counts().updates > 0 => Changed::Yes,
+            _ => Changed::Unknown,
+        }
+    }
+
+    /// Answers for the time since this transaction. The counters miss a `TRUNCATE` and a dropped partition.
+    pub(crate) fn deleted(&self, since_xid: i64) -> Changed {
+        match self.counts().deletes {
+            0 if self.statistics.cover(since_xid) => Changed::No,
+            0 => Changed::Unknown,
+            _ => Changed::Yes,
+        }
+    }
+
+    /// Returns the transaction since which no row was updated.
+    pub(crate) fn unchanged_since(&self) -> i64 {
+        self.statistics.unchanged_since(&self.table)
+    }
+
+    /// Returns the transactions that may have made an excluded row pass the filter.
+    pub(crate) fn suspects(&self) -> Range<i64> {
+        self.statistics.suspects(&self.table)
+    }
+}
+
+/// Notes a reset or an update, so that the counters prove the rows that are written from now on.
+pub(crate) async fn observe(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    let mut tables = Vec::new();
+    for outbox in settings.outboxes().iter() {
+        tables.extend(repair::outbox(sql, &outbox.table).await?);
+    }
+    Statistics::read(sql, settings.name()).await?.store(sql, settings.name(), &tables).await
+}
+
+/// Waits until the counters include the transactions that have ended, if a prune relies on them. That takes as long as
+/// any transaction that is open now.
+pub(crate) async fn await_counters(
+    sql: &sql::Session,
+    settings: &Settings,
+    mut on_wait: impl FnMut(),
+) -> Result<(), PostgresError> {
+    if !filtered_tables(sql, settings).await?.is_empty() {
+        let open = statistics::open_transactions(sql).await?;
+        sleep(OPEN_INTERVAL).await;
+        while !open.is_disjoint(&statistics::open_transactions(sql).await?) {
+            on_wait();
+            sleep(OPEN_INTERVAL).await;
+        }
+        sleep(statistics::delay(sql).await?).await;
+    }
+    observe(sql, settings).await
+}
+
+/// Warns about each filtered outbox with updates. The relay filters a row as it was inserted, but a table read sees its
+/// current values.
+pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = Vec::new();
+    for name in filtered_tables(sql, settings).await? {
+        if repair::outbox(sql, name).await?.is_none_or(|table| table.changes.updates == 0) {
+            continue;
+        }
+        let message = format!(
+            "{} the table has a filter and updated rows. An update can make an excluded row pass the filter, so the rows \
+             from before the last update are not proven: a prune keeps them, and a replay skips them",
+            codes::FILTERED_TABLE_UPDATED
+        );
+        let remedy =
+            "insert a new row instead of updating one. To find unpublished rows, run: walpost reconcile --since 7d";
+        findings.push(Finding::warning(format!("outbox {name}"), message, remedy));
+    }
+    Ok(findings)
+}
+
+async fn filtered_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<Vec<&'a TableName>, PostgresError> {
+    let publications = coverage::publications(sql, settings).await?;
+    let filtered = settings.outboxes().iter().filter(|outbox| tables::row_filter(outbox, &publications).is_some());
+    Ok(filtered.map(|outbox| &outbox.table).collect())
+}

@@ -1,0 +1,105 @@
+//! Reads what the DLQ says about the rows of each outbox.
+
+use std::collections::BTreeMap;
+
+use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::internal::rows::Reason;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::internal::dropped::Recorded;
+
+use crate::backends::dlq_admin::AnyDlqAdmin;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+
+/// Reasons by event ID. A NULL is an empty ID, and a long one is truncated to 100 characters.
+pub(crate) type ById = BTreeMap<String, Reason>;
+
+/// Dead letters, by the name that their table had when they were written. Poll mode has none.
+#[derive(Debug, Default)]
+pub(crate) struct DeadLetters(BTreeMap<TableName, ById>);
+
+impl DeadLetters {
+    /// Reads the open dead letters.
+    pub(crate) async fn open(settings: &Settings) -> Result<Self, CommandError> {
+        Self::read(open_whole(settings).await?.as_ref(), State::OPEN.to_vec(), &Recorded::default()).await
+    }
+
+    /// Also reads the dropped ones that have no record, because an earlier release dropped them, or a relay just has.
+    /// Read `recorded` before the rows.
+    pub(crate) async fn open_and_dropped(
+        admin: Option<&AnyDlqAdmin>,
+        recorded: &Recorded,
+    ) -> Result<Self, CommandError> {
+        Self::read(admin, [&State::OPEN[..], &[State::Dropped]].concat(), recorded).await
+    }
+
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
+        self.0.keys()
+    }
+
+    /// Returns those that [may belong](may_be_of) to an outbox.
+    pub(crate) fn of_table(&self, settings: &Settings, table: &TableName) -> ById {
+        let mut all = ById::new();
+        for (_, ids) in self.0.iter().filter(|(name, _)| may_be_of(settings, name, table)) {
+            for (id, reason) in ids {
+                add(&mut all, id.clone(), *reason);
+            }
+        }
+        all
+    }
+
+    async fn read(admin: Option<&AnyDlqAdmin>, states: Vec<State>, recorded: &Recorded) -> Result<Self, CommandError> {
+        let mut all = Self::default();
+        let Some(admin) = admin else { return Ok(all) };
+        let keep = |entry: Listed| {
+            let reason = reason_of(&entry);
+            let id = entry.event_id.unwrap_or_default();
+            if reason != Reason::Dropped || !recorded.contains(&id) {
+                add(all.0.entry(entry.outbox).or_default(), id, reason);
+            }
+        };
+        admin.visit(&Filter { states, ..Filter::default() }, keep).await?;
+        Ok(all)
+    }
+}
+
+/// Opens the DLQ, if the relay has one. Fails unless all of it is readable.
+pub(crate) async fn open_whole(settings: &Settings) -> Result<Option<AnyDlqAdmin>, CommandError> {
+    if settings.is_polling() || !settings.dead_letter().is_used() {
+        return Ok(None);
+    }
+    let admin = AnyDlqAdmin::open(settings).await?;
+    if admin.unreadable().is_empty() && admin.warnings().is_empty() {
+        return Ok(Some(admin));
+    }
+    let failure = Diagnostic::new(codes::DLQ_ENTRY_UNREADABLE, "cannot determine which rows are dead letters")
+        .cause("part of the DLQ is unreadable")
+        .hint("for details, run: walpost dlq list");
+    Err(CommandError::because(Exit::CheckpointRefused, failure))
+}
+
+/// Returns what a dead letter says about its row.
+pub(crate) fn reason_of(entry: &Listed) -> Reason {
+    if entry.state == State::Sent.word() {
+        Reason::Settled
+    } else if entry.state == State::Dropped.word() {
+        Reason::Dropped
+    } else if entry.cause == CauseKind::Parked.word() {
+        Reason::BehindFailedRow
+    } else {
+        Reason::Failed
+    }
+}
+
+/// Returns whether a dead letter with this table name may be of an outbox. A name that no outbox has now may be any
+/// table's former name.
+pub(crate) fn may_be_of(settings: &Settings, name: &TableName, outbox: &TableName) -> bool {
+    name == outbox || settings.all_outboxes().iter().all(|current| current.table != *name)
+}
+
+/// Of several dead letters with one ID, an open one counts.
+fn add(ids: &mut ById, id: String, reason: Reason) {
+    let known = ids.entry(id).or_insert(reason);
+    *known = reason.min(*known);
+}

@@ -1,0 +1,115 @@
+//! Answers whether the relay's stored progress came from this database, and stores new progress.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::position::Checkpoint;
+use walpost_core::wal::startup::ServerState;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::horizon::{self, Horizon};
+use walpost_postgres::internal::retention::leaves;
+use walpost_postgres::internal::{erased, origin, sequences};
+
+use super::changes;
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::operations::coverage;
+
+/// Returns whether the stored transaction IDs are this server's. An earlier release did not record their origin, but it
+/// stored none beyond its checkpoint.
+pub(crate) async fn is_own(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<bool, PostgresError> {
+    let recorded = origin::is_in_history(sql, settings.name(), server).await?;
+    Ok(recorded.unwrap_or_else(|| checkpoint.is_some_and(|checkpoint| server.has_checkpoint(checkpoint))))
+}
+
+/// Returns the relay's horizon, if it counts on this server.
+pub(crate) async fn horizon(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<Option<Horizon>, PostgresError> {
+    if !is_own(sql, settings, server, checkpoint).await? {
+        return Ok(None);
+    }
+    horizon::load(sql, settings.name(), server.system).await
+}
+
+/// Makes the stored progress this server's, and discards what another one recorded. Call it before the checkpoint is
+/// replaced.
+pub(crate) async fn claim(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<(), PostgresError> {
+    if is_own(sql, settings, server, checkpoint).await? {
+        erased::follow_renames(sql).await?;
+    } else {
+        origin::discard(sql, settings.name()).await?;
+    }
+    advance_sequences(sql).await?;
+    origin::record(sql, settings.name(), server, "").await?;
+    changes::observe(sql, settings).await
+}
+
+/// Stores the horizon: the transaction before which the relay has settled all events.
+pub(crate) async fn store_horizon(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    xid: i64,
+    is_released: bool,
+) -> Result<(), PostgresError> {
+    let horizon = Horizon { xid, files: files(sql, settings).await?, is_released };
+    horizon::store(sql, settings.name(), server, &horizon).await?;
+    changes::observe(sql, settings).await
+}
+
+/// Returns the `relfilenode` of each outbox table and partition.
+pub(crate) async fn files(sql: &sql::Session, settings: &Settings) -> Result<Vec<u32>, PostgresError> {
+    let mut files = Vec::new();
+    for outbox in settings.outboxes().iter() {
+        files.extend(leaves(sql, &outbox.table).await?.iter().map(|leaf| leaf.file));
+    }
+    Ok(files)
+}
+
+/// Advances the sequences that a move has left behind, as far as the role may.
+pub(crate) async fn advance_sequences(sql: &sql::Session) -> Result<(), PostgresError> {
+    for sequence in sequences::behind(sql).await?.iter().filter(|sequence| sequence.may_advance) {
+        sql.execute_batch(&sequence.statement).await?;
+    }
+    Ok(())
+}
+
+/// Reports the sequences that are behind, and that a start would not advance.
+pub(crate) async fn sequence_findings(sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
+    let mut findings = Vec::new();
+    for sequence in sequences::behind(sql).await?.iter().filter(|sequence| !sequence.may_advance) {
+        let message = format!(
+            "{} the sequence is behind its table, as after a move by logical replication, so new entries would sort \
+             before older ones",
+            codes::SEQUENCE_BEHIND
+        );
+        findings.push(Finding::error(&sequence.name, message, format!("as the owner, run: {}", sequence.statement)));
+    }
+    Ok(findings)
+}
+
+/// Ends the relay's periods before a command moves its checkpoint, so that no skipped row counts as published.
+pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError> {
+    let connection = settings.source().connection();
+    let sql = sql::Session::connect(connection, connection.connect_timeout()).await?;
+    let server = inspect::server_state(&sql, connection).await?;
+    // A checkpoint that cannot be read may be replaced too.
+    let stored = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
+    claim(&sql, settings, &server, stored.as_ref()).await?;
+    coverage::end_all(&sql, settings).await
+}

@@ -1,0 +1,94 @@
+//! Proves by their transaction IDs which rows the relay has settled in WAL mode.
+//!
+//! [`walpost_postgres::retention`] describes the proof.
+
+use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
+use walpost_postgres::admin::preflight;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::{Proof, Ranges, Subject};
+use walpost_postgres::retention::coverage::Period;
+
+use super::changes::Changes;
+use super::tables::{self, Readable};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::coverage;
+use crate::operations::setup::SetupError;
+
+pub(crate) const SET_UP: &str =
+    "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";
+
+/// The relay's periods, and the publications that they must match.
+pub(crate) struct Prover<'a> {
+    sql: &'a sql::Session,
+    settings: &'a Settings,
+    periods: Vec<Period>,
+    pub(crate) publications: Vec<Publication>,
+}
+
+impl<'a> Prover<'a> {
+    pub(crate) async fn load(sql: &'a sql::Session, settings: &'a Settings) -> Result<Self, PostgresError> {
+        let periods = coverage::periods(sql, settings).await?;
+        Ok(Self { sql, settings, periods, publications: coverage::publications(sql, settings).await? })
+    }
+
+    /// Returns whether the relay has begun a period for this table, even one that is no longer valid.
+    pub(crate) fn has_period(&self, table: &TableName) -> bool {
+        self.periods.iter().any(|period| period.table == *table && period.awaits_start.is_none())
+    }
+
+    /// Returns the proof for a configured outbox, or the reason why no row is proven.
+    pub(crate) async fn proof(&self, outbox: &Outbox, readable: &Readable) -> Result<Proof, SetupError> {
+        let Self { sql, settings, .. } = *self;
+        let subject = followed(sql, settings, &self.publications, &self.periods, outbox).await?;
+        let ranges = Ranges::open(sql, settings.name()).await?;
+        let mut proof = Proof::of(sql, ranges, &subject, &readable.table, readable.zone.as_deref()).await?;
+        if tables::row_filter(outbox, &self.publications).is_some() {
+            proof.suspects = Some(Changes::read(sql, settings, &outbox.table).await?.suspects());
+        }
+        Ok(proof)
+    }
+}
+
+pub(crate) fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
+    let what = format!("cannot prove that the rows of {table} were published");
+    CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
+        .into()
+}
+
+/// Describes the outbox, if the relay follows it and its period is valid.
+async fn followed(
+    sql: &sql::Session,
+    settings: &Settings,
+    publications: &[Publication],
+    periods: &[Period],
+    outbox: &Outbox,
+) -> Result<Subject, SetupError> {
+    const START: &str = "start the relay with this configuration";
+    let table = &outbox.table;
+    let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
+    let bypasses = preflight::bypasses(&paths, publications);
+    if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
+        return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
+    }
+    let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
+        None if !settings.checkpoint().is_beside_the_slot() => {
+            ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
+        }
+        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
+        Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
+            ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", START)
+        }
+        Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
+        Some(period) => match coverage::subject(sql, settings, publications, outbox, period.clone()).await? {
+            Some(subject) => return Ok(subject),
+            None => ("no publication has the table", "run: walpost check"),
+        },
+    };
+    Err(unproven(table, cause, remedy))
+}

@@ -1,0 +1,244 @@
+//! Describes an outbox table for the code that reads its rows directly.
+
+use walpost_core::connect::postgres_text::Kind;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::description::ColumnDescription;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
+use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::client::identifier::{quote_identifier, quote_table};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::json_fields::{column_path, filter_condition};
+use walpost_postgres::snapshot::{Table, TableColumn, Time};
+
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::schema_check;
+use crate::operations::setup::SetupError;
+
+/// The usual names of a column that holds the insert time, in order of preference, as [`find_column`] compares them.
+/// Add names only at the end, so that a running relay keeps its time column.
+const TIME_COLUMNS: [&str; 19] = [
+    "createdat",
+    "insertedat",
+    "occurredat",
+    "occurredon",
+    "createdon",
+    "creationtime",
+    "created",
+    "eventtime",
+    "timestamp",
+    "occurredonutc",
+    "occurredatutc",
+    "createdatutc",
+    "createdonutc",
+    "createddate",
+    "creationdate",
+    "insertedon",
+    "eventtimestamp",
+    "addedat",
+    "added",
+];
+
+/// An outbox table that the role can read.
+#[derive(Debug)]
+pub(crate) struct Readable {
+    /// The published columns and rows. Its time is the commit time until the caller chooses a column.
+    pub(crate) table: Table,
+    pub(crate) shape: inspect::Table,
+    /// The indexes of the published columns that identify a row: its replica identity, or else all of them.
+    pub(crate) key: Vec<usize>,
+    /// Whether `key` is the replica identity.
+    pub(crate) has_identity: bool,
+    /// The configured time zone, if the table's time is a column without one.
+    pub(crate) zone: Option<String>,
+}
+
+impl Readable {
+    /// Inspects the table, or returns the reason why its rows cannot be read.
+    pub(crate) async fn open(
+        sql: &sql::Session,
+        outbox: &Outbox,
+        publications: &[Publication],
+    ) -> Result<Result<Self, Finding>, PostgresError> {
+        let name = &outbox.table;
+        let error = |message: &str, remedy: String| Ok(Err(Finding::error(format!("outbox {name}"), message, remedy)));
+        let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
+        let shape = inspect::inspect_table(sql, &subject).await?.found;
+        let Some((access, shape)) = repair::outbox(sql, name).await?.zip(shape) else {
+            return error("[outbox_table_missing] the table does not exist", "correct outbox.table".to_owned());
+        };
+        if !access.may_be_read || !repair::may_use_schema(sql, &name.schema).await? {
+            let role = quote_identifier(&inspect::role(sql).await?.name);
+            let (schema, table) = (quote_identifier(&name.schema), quote_table(name));
+            let remedy = format!("run GRANT USAGE ON SCHEMA {schema} TO {role} and GRANT SELECT ON {table} TO {role}");
+            return error("[outbox_select_denied] the role cannot read the table", remedy);
+        }
+        if access.hides_rows {
+            let role = quote_identifier(&inspect::role(sql).await?.name);
+            let message = "[outbox_select_denied] row-level security may hide rows of the table from the role";
+            return error(message, format!("run ALTER ROLE {role} BYPASSRLS"));
+        }
+        let table = describe(outbox, &access, &shape, publications, Time::Commit);
+        let index = |name: &String| table.columns.iter().position(|column| column.name == *name);
+        let key: Option<Vec<usize>> = shape.identity.iter().map(index).collect();
+        let key = key.filter(|key| !key.is_empty());
+        let has_identity = key.is_some();
+        let key = key.unwrap_or_else(|| (0..table.columns.len()).collect());
+        Ok(Ok(Self { table, shape, key, has_identity, zone: None }))
+    }
+
+    /// Returns the names of the columns that identify a row.
+    pub(crate) fn key_names(&self) -> Vec<String> {
+        self.key.iter().filter_map(|index| self.table.columns.get(*index)).map(|column| column.name.clone()).collect()
+    }
+
+    /// Returns the name of the time column, or the error for a command that needs one.
+    pub(crate) fn require_time(&self) -> Result<&str, CommandError> {
+        if let Time::Column(name) = &self.table.time {
+            return Ok(name);
+        }
+        let message = format!(
+            "[time_column_needed] cannot determine the age of the rows of {}: it has no column with a usual name such \
+             as created_at; name one with --by COLUMN or outbox.time_column",
+            self.table.name
+        );
+        Err(CommandError::with_message(Exit::Usage, message))
+    }
+}
+
+/// Returns the column `by`, or the configured or usual column for the insert time.
+pub(crate) fn time_column<'a>(
+    settings: &'a Settings,
+    outbox: &'a Outbox,
+    shape: &'a inspect::Table,
+    by: Option<&'a str>,
+) -> Result<Option<&'a str>, String> {
+    let is_time = |name: &&str| is_timestamp(shape, name);
+    match by.or(settings.time_column(&outbox.table)) {
+        Some(name) if is_time(&name) => Ok(Some(name)),
+        Some(name) => Err(format!(
+            "[time_column_invalid] {} has no column \"{name}\" of type timestamp or timestamptz; choose another with \
+             --by COLUMN or outbox.time_column",
+            outbox.table
+        )),
+        None => {
+            let routed = outbox.router.options().table_field_event_timestamp.as_deref();
+            Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
+        }
+    }
+}
+
+/// Returns the configured time zone, if the table's time is a column without one.
+pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table) -> Option<String> {
+    let Time::Column(column) = &table.time else { return None };
+    let is_local = kind_of(shape, column) == Some(Kind::Timestamp);
+    settings.time_zone(&table.name).filter(|_| is_local).map(str::to_owned)
+}
+
+/// Returns the column, or the path into one, that holds an outbox's event ID.
+pub(crate) fn id_path(outbox: &Outbox) -> String {
+    column_path(&outbox.router, &outbox.router.options().table_field_event_id)
+}
+
+/// Returns the column, or the path into one, that holds an outbox's key, if the table has it.
+pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<String> {
+    let name = &outbox.router.options().table_field_event_key;
+    shape.description.column(outbox.router.source(name).column()?).map(|_| column_path(&outbox.router, name))
+}
+
+/// Returns the type of a column, if it exists.
+pub(crate) fn kind_of(shape: &inspect::Table, column: &str) -> Option<Kind> {
+    shape.kind_of(column)
+}
+
+pub(crate) fn is_timestamp(shape: &inspect::Table, column: &str) -> bool {
+    matches!(kind_of(shape, column), Some(Kind::Timestamp | Kind::Timestamptz))
+}
+
+/// Returns the timestamp column that has a usual name for the insert time.
+pub(crate) fn usual_time_column(shape: &inspect::Table) -> Option<&str> {
+    find_column(shape, &TIME_COLUMNS, |name| is_timestamp(shape, name))
+}
+
+/// Returns the accepted column whose name comes first in `names`, ignoring case and underscores.
+pub(crate) fn find_column<'a>(
+    shape: &'a inspect::Table,
+    names: &[&str],
+    accepts: impl Fn(&str) -> bool,
+) -> Option<&'a str> {
+    let columns = || shape.columns.iter().filter(|column| !column.is_generated).map(|column| column.name.as_str());
+    let named =
+        |name: &&str| columns().find(|found| found.replace('_', "").eq_ignore_ascii_case(name) && accepts(found));
+    names.iter().find_map(named)
+}
+
+/// Describes the outbox table as the replication stream would, with only its published columns and rows.
+pub(crate) fn describe(
+    outbox: &Outbox,
+    access: &repair::Outbox,
+    shape: &inspect::Table,
+    publications: &[Publication],
+    time: Time,
+) -> Table {
+    let columns = shape.description.columns.iter();
+    let published = columns.filter(|column| schema_check::is_published(&column.name, outbox, shape, publications));
+    let column = |column: &ColumnDescription| TableColumn {
+        name: column.name.clone(),
+        type_id: column.type_id,
+        type_modifier: column.type_modifier,
+    };
+    Table {
+        name: outbox.table.clone(),
+        id: access.id,
+        is_partitioned: access.is_partitioned,
+        columns: published.map(column).collect(),
+        filter: row_filter(outbox, publications),
+        time,
+    }
+}
+
+/// Returns the condition that the relay publishes a row, unless it publishes all.
+pub(crate) fn row_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
+    match (publication_filter(outbox, publications), configured_filter(outbox)) {
+        (Some(published), Some(configured)) => Some(format!("({published}) AND {configured}")),
+        (published, configured) => published.or(configured),
+    }
+}
+
+/// Returns the condition that a row passes the outbox's own filters, if it has any.
+pub(crate) fn configured_filter(outbox: &Outbox) -> Option<String> {
+    let filters = outbox.router.extensions().filters.iter();
+    let conditions: Vec<String> = filters.map(|filter| filter_condition(&outbox.router, filter)).collect();
+    (!conditions.is_empty()).then(|| conditions.join(" AND "))
+}
+
+/// Combines the row filters as pgoutput does: with OR, and a publication without a filter publishes every row.
+pub(crate) fn publication_filter(outbox: &Outbox, publications: &[Publication]) -> Option<String> {
+    let tables =
+        publications.iter().filter(|publication| publication.inserts).flat_map(|publication| &publication.tables);
+    let filters: Option<Vec<String>> = tables
+        .filter(|table| table.name == outbox.table)
+        .map(|table| table.row_filter.as_ref().map(|filter| format!("({filter})")))
+        .collect();
+    filters.filter(|filters| !filters.is_empty()).map(|filters| filters.join(" OR "))
+}
+
+/// Describes an outbox table. Its time is the column `by`, or the configured or usual one, if it has any.
+pub(crate) async fn open(
+    sql: &sql::Session,
+    settings: &Settings,
+    outbox: &Outbox,
+    publications: &[Publication],
+    by: Option<&str>,
+) -> Result<Readable, SetupError> {
+    let readable = Readable::open(sql, outbox, publications).await?;
+    let mut readable =
+        readable.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?;
+    let column = time_column(settings, outbox, &readable.shape, by);
+    let column = column.map_err(|message| CommandError::with_message(Exit::Usage, message))?;
+    readable.table.time = column.map_or(Time::Commit, |name| Time::Column(name.to_owned()));
+    readable.zone = zone_of(settings, &readable.table, &readable.shape);
+    Ok(readable)
+}
