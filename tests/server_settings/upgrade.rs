@@ -1,24 +1,9 @@
 //! The steps for a major upgrade in `docs/deploy.md`.
 
-use std::os::unix::fs::MetadataExt;
-use std::os::unix::process::CommandExt;
-use std::process::Command;
-
 use walpost_testkit::checker::{Repeats, Truth};
-use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
+use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use crate::rig::{LIMIT, Rig};
-
-/// Runs `pg_upgrade` as the owner of the data directories. Both servers are stopped.
-fn pg_upgrade(old: &Postgres, new: &Postgres) {
-    let owner = std::fs::metadata(new.data()).unwrap();
-    let mut command = Command::new(new.programs().join("pg_upgrade"));
-    command.uid(owner.uid()).gid(owner.gid()).current_dir(new.data().parent().unwrap());
-    command.args(["--username=postgres", "--no-sync"]).arg("--old-bindir").arg(old.programs());
-    command.arg("--old-datadir").arg(old.data()).arg("--new-datadir").arg(new.data());
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-}
 
 #[test]
 #[ignore = "slow: runs pg_upgrade"]
@@ -32,10 +17,7 @@ fn documented_upgrade_steps_cause_no_loss_or_duplicates() {
     let end = rig.value("SELECT pg_current_wal_lsn()");
     rig.call(&["run", "--until", &end]).assert_success();
     rig.sql(&format!("SELECT pg_drop_replication_slot('{name}')"));
-    old.stop(Stop::Fast, LIMIT).unwrap();
-    new.stop(Stop::Fast, LIMIT).unwrap();
-    pg_upgrade(&old, &new);
-    new.start_again().unwrap();
+    new.upgrade_from(&mut old).unwrap();
     rig.connect_to_port(new.endpoint().port());
     rig.call(&["run"]).assert_said(33, &[]);
     rig.call(&["checkpoint", "forget"]).assert_success();

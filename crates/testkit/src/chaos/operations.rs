@@ -16,6 +16,7 @@ mod database;
 mod deployment;
 mod evidence;
 mod locks;
+mod moves;
 mod operator;
 mod plan;
 mod readers;

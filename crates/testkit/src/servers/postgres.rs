@@ -14,7 +14,7 @@ pub use endpoint::{Database, PostgresEndpoint, Row};
 
 use super::account::Account;
 use super::daemon::Daemon;
-use super::process::{Identity, Lifetime, Process, Signal, command};
+use super::process::{Identity, Lifetime, Process, Signal, command, run};
 use super::scratch::ServerDir;
 use super::{Certificates, Result, daemon};
 
@@ -169,6 +169,23 @@ impl Postgres {
     /// Same as [`Postgres::stop`] and [`Postgres::start_again`].
     pub fn restart(&mut self, mode: Stop) -> Result<()> {
         self.stop(mode, START_LIMIT)?;
+        self.start_again()
+    }
+
+    /// Stops both servers, runs `pg_upgrade` from `old` into this empty one, and starts this one again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Command`](super::Error::Command) if `pg_upgrade` fails.
+    pub fn upgrade_from(&mut self, old: &mut Self) -> Result<()> {
+        old.stop(Stop::Fast, START_LIMIT)?;
+        self.stop(Stop::Fast, START_LIMIT)?;
+        let mut upgrade = command(self.programs().join("pg_upgrade"), Lifetime::Dependent, self.account.as_ref());
+        upgrade.args(["--username=postgres", "--no-sync"]).current_dir(self.dir.path());
+        upgrade.arg("--old-bindir").arg(old.programs());
+        upgrade.arg("--old-datadir").arg(old.data());
+        upgrade.arg("--new-datadir").arg(self.data());
+        run(upgrade, "pg_upgrade")?;
         self.start_again()
     }
 

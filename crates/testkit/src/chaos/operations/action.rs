@@ -47,6 +47,12 @@ actions! {
     ChangePublication = "change-publication", "stop publishing an outbox's inserts for a moment";
     DropSlot = "drop-slot", "terminate a relay's walsender and drop its slot";
     Failover = "failover", "kill the primary, and promote a standby that lacks the last commits";
+    Crash = "crash", "crash the server, which resets its statistics, and start it again";
+    Restore = "restore", "replace the server with a backup that lacks the last commits";
+    Upgrade = "upgrade", "run pg_upgrade, with the steps of the manual";
+    LogicalMove = "logical-move", "move to a copy that has followed the server by logical replication";
+    CopyBeside = "copy-beside", "copy the database on its server, and repair the copy under the same slot name";
+    SwitchMode = "switch-mode", "switch from poll mode to WAL mode and back, with the steps of the manual";
     Init = "init", "run walpost init again; in poll mode, without its indexes and during a long transaction";
     Prune = "prune", "run walpost prune, with an archive in some rounds";
     Backfill = "backfill", "add an outbox that has rows, and backfill it; its topic may be missing at first";

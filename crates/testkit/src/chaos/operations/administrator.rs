@@ -143,7 +143,12 @@ impl Round<'_> {
         self.database.session()?.run("ALTER SCHEMA moved RENAME TO app")?;
         self.application.rename(MAIN, "app");
         if self.plan.shape.mode == Mode::Wal {
-            self.history.gaps.push(Gap { relay: None, table: Some(MAIN), period: began..self.clock.now() });
+            self.history.gaps.push(Gap {
+                relay: None,
+                table: Some(MAIN),
+                period: began..self.clock.now(),
+                is_for_backdated_rows: false,
+            });
         }
         Ok(())
     }
@@ -189,7 +194,12 @@ impl Round<'_> {
             return Err(error);
         }
         let table = removes_table.then_some(MAIN);
-        self.history.gaps.push(Gap { relay: Some(FIRST), table, period: began..self.clock.now() });
+        self.history.gaps.push(Gap {
+            relay: Some(FIRST),
+            table,
+            period: began..self.clock.now(),
+            is_for_backdated_rows: false,
+        });
         Ok(())
     }
 

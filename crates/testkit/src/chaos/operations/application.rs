@@ -84,6 +84,7 @@ pub(super) struct Write {
     pub(super) began: Duration,
     pub(super) ended: Duration,
     pub(super) is_rolled_back: bool,
+    pub(super) is_backdated: bool,
 }
 
 /// One transaction, which writes rows of one key.
@@ -271,6 +272,7 @@ impl Application {
             began,
             ended: self.clock.now(),
             is_rolled_back: transaction.rolls_back,
+            is_backdated: transaction.age_days > 0,
         };
         let mut writes = lock(&self.writes);
         writes.extend(discarded.into_iter().map(|id| (id, Write { is_rolled_back: true, ..write.clone() })));

@@ -41,6 +41,10 @@ pub enum Rule {
     ReplayRepeats,
     /// `tail` shows new rows, and none that was rolled back.
     TailShowsCommits,
+    /// `explain` finds every row, and calls none published that the destination lacks.
+    ExplainAgrees,
+    /// No command changes the slot of another database.
+    OtherSlotKept,
 }
 
 impl fmt::Display for Rule {
@@ -57,6 +61,8 @@ impl fmt::Display for Rule {
             Self::FiltersKept => "filtered but published",
             Self::ReplayRepeats => "wrongly replayed",
             Self::TailShowsCommits => "wrongly tailed",
+            Self::ExplainAgrees => "wrongly explained",
+            Self::OtherSlotKept => "slot taken",
         })
     }
 }
@@ -103,6 +109,7 @@ pub(super) fn audit(evidence: &Evidence, history: &History) -> Vec<Violation> {
         audit.check_records(&mut findings);
         audit.check_filters(&mut findings);
         audit.check_replays(&mut findings);
+        audit.check_explanations(&mut findings);
         audits.push(audit);
     }
     if let Some(first) = audits.first() {
@@ -114,6 +121,9 @@ pub(super) fn audit(evidence: &Evidence, history: &History) -> Vec<Violation> {
     if let Some(wait) = history.longest_wait.as_ref().filter(|wait| wait.duration > MAX_WAIT) {
         let case = format!("from {:.1?}, a write waited {:.1?} for: {}", wait.began, wait.duration, wait.blocker);
         findings.add(Rule::WritersNotBlocked, case);
+    }
+    for command in &history.taken_slots {
+        findings.add(Rule::OtherSlotKept, command.clone());
     }
     for deadlock in &evidence.deadlocks {
         findings.add(Rule::WritersNotBlocked, deadlock.clone());
@@ -186,6 +196,7 @@ impl<'a> RelayAudit<'a> {
         let is_in_gap = self.history.gaps.iter().any(|gap| {
             gap.relay.is_none_or(|relay| relay == self.index)
                 && gap.table.is_none_or(|table| table == write.table)
+                && (write.is_backdated || !gap.is_for_backdated_rows)
                 && write.began <= gap.period.end
                 && write.ended >= gap.period.start
         });

@@ -43,6 +43,8 @@ pub(super) struct Gap {
     /// The table, unless it affected all.
     pub(super) table: Option<usize>,
     pub(super) period: Range<Duration>,
+    /// Whether it affected only the rows whose time is long before their commit.
+    pub(super) is_for_backdated_rows: bool,
 }
 
 /// One `dlq erase` of the first relay.
@@ -74,7 +76,10 @@ pub(super) struct History {
     pub(super) unattached_keys: BTreeSet<String>,
     /// The relay that the next fill is for.
     pub(super) last_dropped_slot: Option<usize>,
+    /// Whether a failover or a restore has lost commits.
     pub(super) has_failed_over: bool,
+    /// The commands that took the slot of another database.
+    pub(super) taken_slots: Vec<String>,
     pub(super) longest_wait: Option<Wait>,
     /// The relays that still refused to run at the end.
     pub(super) stopped_relays: BTreeSet<usize>,
@@ -122,6 +127,8 @@ pub(super) struct RelayEvidence {
     /// The records of each `walpost replay`, by the value of their header.
     pub(super) replays: BTreeMap<String, Vec<Delivery>>,
     pub(super) open_dead_letters: BTreeSet<String>,
+    /// The state that `walpost explain` gives each event, unless the binary is older than that command.
+    pub(super) explained: Option<BTreeMap<String, String>>,
 }
 
 /// The state at the end of a round.
@@ -182,6 +189,7 @@ impl Round<'_> {
             // Its report counts as an error about the rows that missed the stream.
             self.call(relay, &format!("reconcile {ALL_ROWS} --json"))?;
         }
+        let explained = self.explain_all(relay)?;
         let deployment = &self.relays[relay];
         let mut deliveries = Vec::new();
         let mut replays = BTreeMap::new();
@@ -202,7 +210,22 @@ impl Round<'_> {
             deliveries,
             replays,
             open_dead_letters: parse_dead_letters(&list.output).into_keys().collect(),
+            explained,
         })
+    }
+
+    fn explain_all(&mut self, relay: usize) -> Result<Option<BTreeMap<String, String>>, Error> {
+        let keys: BTreeSet<String> = self.application.writes().into_values().map(|write| write.key).collect();
+        let explain = self.call(relay, &format!("explain --json --key {}", Vec::from_iter(keys).join(" --key ")))?;
+        if explain.log.contains("unrecognized subcommand") {
+            return Ok(None);
+        }
+        if !explain.is_success() {
+            return Err(Error::Undone(format!("`walpost explain` failed: {}", explain.log)));
+        }
+        let answers = explain.output.lines().filter_map(|line| line.parse::<Value>().ok());
+        let state = |answer: Value| Some((answer["id"].as_str()?.to_owned(), answer["state"].as_str()?.to_owned()));
+        Ok(Some(answers.filter_map(state).collect()))
     }
 
     /// Reads the archive without walpost. A damaged file contributes only the rows before the damage.

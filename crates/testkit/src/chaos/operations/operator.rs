@@ -119,13 +119,13 @@ impl Round<'_> {
     pub(super) fn fill(&mut self, manner: Manner, random: &mut Random) -> Result<(), Error> {
         let relay = self.history.last_dropped_slot.take().unwrap_or(FIRST);
         self.while_stopped(relay, |round| {
-            let line = round.preview_fill(relay, random)?;
+            let line = round.preview_fill(relay, "", random)?;
             round.perform(relay, &format!("{line} --yes"), manner).map(drop)
         })
     }
 
-    pub(super) fn fill_to_the_end(&mut self, relay: usize, random: &mut Random) -> Result<(), Error> {
-        let line = self.preview_fill(relay, random)?;
+    pub(super) fn fill_to_the_end(&mut self, relay: usize, flags: &str, random: &mut Random) -> Result<(), Error> {
+        let line = self.preview_fill(relay, flags, random)?;
         let fill = self.call(relay, &format!("{line} --yes"))?;
         let mut corrected = line.clone();
         if !fill.is_success() && add_remedies(&mut corrected, &fill) {
@@ -135,9 +135,9 @@ impl Round<'_> {
     }
 
     /// Previews a fill, adds the flags that its refusals ask for, and returns the command.
-    fn preview_fill(&mut self, relay: usize, random: &mut Random) -> Result<String, Error> {
+    fn preview_fill(&mut self, relay: usize, flags: &str, random: &mut Random) -> Result<String, Error> {
         // Only walpost deletes rows, and it must delete no row of a gap.
-        let mut line = "repair --fill --rows-are-kept".to_owned();
+        let mut line = format!("repair --fill --rows-are-kept {flags}");
         if random.percent(30) || !self.plan.shape.tracks_commit_times {
             line += &format!(" {BY_COLUMN}");
         }
@@ -283,7 +283,8 @@ fn add_remedies(line: &mut String, refusal: &Finished) -> bool {
     let length = line.len();
     let codes = refusal.codes();
     for (code, flags) in REMEDIES {
-        if codes.contains(code) && !line.contains(flags) {
+        let option = flags.split(' ').next().unwrap_or_default();
+        if codes.contains(code) && !line.contains(option) {
             *line += &format!(" {flags}");
         }
     }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use super::Action;
 use super::Action::{
-    AttachPartition, Backfill, BadRow, ChangePublication, ChangeSink, DlqDrop, DlqErase, DlqReplay, DlqUnmark,
-    DropSlot, Failover, Fill, Init, KillRelay, LongTransaction, Migrate, NewTenant, Prune, Reconcile, RenameSchema,
-    RenameTenant, Replay, RestoreTenant, SecondInstance, SecondRelay, Tail, VacuumFull,
+    AttachPartition, Backfill, BadRow, ChangePublication, ChangeSink, CopyBeside, Crash, DlqDrop, DlqErase, DlqReplay,
+    DlqUnmark, DropSlot, Failover, Fill, Init, KillRelay, LogicalMove, LongTransaction, Migrate, NewTenant, Prune,
+    Reconcile, RenameSchema, RenameTenant, Replay, Restore, RestoreTenant, SecondInstance, SecondRelay, SwitchMode,
+    Tail, Upgrade, VacuumFull,
 };
 use crate::workload::random::Random;
 
@@ -51,6 +52,16 @@ const IN_WAL_MODE: &[&[Action]] = &[
 ];
 
 const IN_POLL_MODE: &[&[Action]] = &[&[Failover], &[Failover, Prune], &[SecondInstance, Failover, Reconcile], &[Init]];
+
+/// A plan has at most one of these, without other steps in between.
+const MOVES: &[&[Action]] = &[
+    &[BadRow, DlqReplay, Crash, Replay, Prune],
+    &[Restore, Prune, Reconcile],
+    &[Upgrade, Prune, Reconcile],
+    &[LogicalMove, BadRow, Prune, Prune],
+    &[CopyBeside, Prune],
+    &[SwitchMode, Prune],
+];
 
 /// How the relay finds new rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +134,28 @@ impl Plan {
         for action in [Tail, Replay] {
             steps.insert(random.index(steps.len() + 1), choose_step(action, &mut random));
         }
-        Self { seed, shape, steps }
+        let mut plan = Self { seed, shape, steps };
+        if seed % 5 < 3 {
+            plan.add_move(&mut random);
+        }
+        plan
+    }
+
+    fn add_move(&mut self, random: &mut Random) {
+        let is_possible = |action: &Action| match action {
+            // The standby would not follow the new server.
+            Restore | Upgrade => !self.has(Failover),
+            // Logical replication copies no new table.
+            LogicalMove => !self.has(Failover) && !self.shape.has_tenants,
+            CopyBeside => self.shape.mode == Mode::Wal,
+            SwitchMode => self.shape.mode == Mode::Poll,
+            _ => true,
+        };
+        let possible: Vec<&[Action]> =
+            MOVES.iter().copied().filter(|actions| actions.iter().all(is_possible)).collect();
+        let actions = *random.pick(&possible);
+        let start = random.index(self.steps.len() + 1);
+        self.steps.splice(start..start, actions.iter().map(|action| choose_step(*action, random)));
     }
 
     pub(super) fn has(&self, action: Action) -> bool {

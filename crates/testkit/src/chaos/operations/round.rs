@@ -146,7 +146,7 @@ impl<'a> Round<'a> {
         self.pause(Duration::from_millis(500))
     }
 
-    fn must_succeed(&mut self, line: &str) -> Result<(), Error> {
+    pub(super) fn must_succeed(&mut self, line: &str) -> Result<(), Error> {
         let command = self.call(FIRST, line)?;
         if command.is_success() {
             return Ok(());
@@ -229,6 +229,12 @@ impl<'a> Round<'a> {
             Action::ChangePublication => self.change_publication(random),
             Action::DropSlot => self.drop_slot(random),
             Action::Failover => self.fail_over(random),
+            Action::Crash => self.crash(),
+            Action::Restore => self.restore(),
+            Action::Upgrade => self.upgrade(),
+            Action::LogicalMove => self.move_logically(random),
+            Action::CopyBeside => self.copy_beside(),
+            Action::SwitchMode => self.switch_mode(),
             Action::Init => self.init_again(step.manner),
             Action::Prune => self.prune(step.manner, random),
             Action::Backfill => self.backfill(random),
@@ -249,13 +255,13 @@ impl<'a> Round<'a> {
     }
 
     /// Publishes everything that is committed, with the remedies that the relay asks for. Returns whether it did.
-    fn drain_slot(&mut self, relay: usize) -> Result<bool, Error> {
+    pub(super) fn drain_slot(&mut self, relay: usize) -> Result<bool, Error> {
         // Stopping the running instances early would hide what they do with the last rows.
         self.pause(Duration::from_millis(200))?;
         self.stop_relay(relay)?;
         let mut random = Random::for_writer(self.plan.seed, WRITERS);
         for _ in 0..RECOVERY_ATTEMPTS {
-            let position = self.database.session()?.value("SELECT pg_current_wal_flush_lsn()")?;
+            let position = self.database.direct_session("postgres")?.value("SELECT pg_current_wal_flush_lsn()")?;
             let run = self.call(relay, &format!("run --until {position}"))?;
             if run.is_success() {
                 return Ok(true);
@@ -265,7 +271,7 @@ impl<'a> Round<'a> {
                 return Ok(false);
             }
             if run.needs_repair() {
-                self.fill_to_the_end(relay, &mut random)?;
+                self.fill_to_the_end(relay, "", &mut random)?;
             } else {
                 self.call(relay, self.init_line())?;
             }

@@ -1,4 +1,4 @@
-//! The rules for filters, `replay` and `tail`.
+//! The rules for filters, `replay`, `explain` and `tail`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,6 +40,31 @@ impl RelayAudit<'_> {
                 {
                     findings.add(Rule::ReplayRepeats, format!("{id} is out of order as record {}", record.index));
                 }
+            }
+        }
+    }
+
+    pub(super) fn check_explanations(&self, findings: &mut Findings) {
+        let Some(explained) = &self.relay.explained else { return };
+        for (id, write) in
+            self.committed().filter(|(_, write)| self.relay.kinds.contains(&self.evidence.tables[write.table].kind))
+        {
+            let is_open = self.relay.open_dead_letters.contains(id);
+            let was_printed = self.index == FIRST && self.history.diverted.contains(id);
+            let state = explained.get(id).map(String::as_str);
+            let agrees = match state {
+                None => !self.evidence.in_tables.contains(id) && !is_open,
+                Some("published") => !is_open && (self.first_deliveries.contains_key(id) || was_printed),
+                Some("dead" | "parked") => is_open,
+                Some("dropped" | "erased") => self.is_discarded(id, write),
+                Some("filtered") => !self.passes_filters(&write.key),
+                Some(_) => self.passes_filters(&write.key) && (self.evidence.is_poll_mode || !is_open),
+            };
+            if !agrees {
+                findings.add(
+                    Rule::ExplainAgrees,
+                    format!("{} is {}", self.describe(id, write), state.unwrap_or("not found")),
+                );
             }
         }
     }

@@ -48,7 +48,12 @@ fn duplicates_and_dead_letters_break_no_rule() {
 #[test]
 fn a_missing_row_needs_both_a_gap_and_a_report() {
     let mut history = History::default();
-    history.gaps.push(Gap { relay: None, table: None, period: Duration::from_secs(2)..Duration::from_secs(2) });
+    history.gaps.push(Gap {
+        relay: None,
+        table: None,
+        period: Duration::from_secs(2)..Duration::from_secs(2),
+        is_for_backdated_rows: false,
+    });
     assert_eq!(broken(&evidence(&["1", "3"]), &history), [Rule::NothingLost]);
     history.processes.push(process("run", "12:00 ERROR rows of app.outbox may have been skipped"));
     assert_eq!(broken(&evidence(&["1", "3"]), &history), NO_RULE);
@@ -131,4 +136,17 @@ fn a_filtered_row_must_stay_in_its_table_and_out_of_sight() {
     let history =
         History { tailed: ["3".to_owned()].into(), missed_by_tail: vec!["1".to_owned()], ..History::default() };
     assert_eq!(broken(&evidence, &history), [Rule::NoUnpublishedRowDeleted, Rule::FiltersKept, Rule::TailShowsCommits]);
+}
+
+#[test]
+fn explain_must_find_each_row_and_call_no_missing_one_published() {
+    for (third, expected) in
+        [(Some("dead"), &[][..]), (Some("published"), &[Rule::ExplainAgrees]), (None, &[Rule::ExplainAgrees])]
+    {
+        let mut evidence = evidence(&["1", "2"]);
+        evidence.relays[0].open_dead_letters.insert("3".to_owned());
+        let states = [("1", "published"), ("2", "unproven")].into_iter().chain(third.map(|state| ("3", state)));
+        evidence.relays[0].explained = Some(states.map(|(id, state)| (id.to_owned(), state.to_owned())).collect());
+        assert_eq!(broken(&evidence, &History::default()), expected, "{third:?}");
+    }
 }
