@@ -145,3 +145,15 @@ fn operations_with_an_erasure_and_renamed_tenants() {
 fn operations_in_poll_mode_with_a_failover_and_a_changed_sink() {
     assert_round_passes(18);
 }
+
+#[test]
+#[ignore = "slow: extends operations_with_an_erasure_and_renamed_tenants"]
+fn operations_with_a_replay_after_a_crash() {
+    assert_round_passes(146);
+}
+
+#[test]
+#[ignore = "slow: extends operations_with_an_erasure_and_renamed_tenants"]
+fn operations_with_a_move_by_logical_replication() {
+    assert_round_passes(281);
+}

@@ -354,7 +354,9 @@ fn restored_server_without_slot_is_filled_since_restore() {
     backup.psql(&name, &format!("SELECT pg_drop_replication_slot('{name}')")).unwrap();
     rig.connect_to_port(backup.endpoint().port());
     rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_since_needed]", "--since TIME"]);
-    rig.call(&["repair", "--fill", "--since", &restored, "--yes"]).assert_said(0, &[&wording::published(10)]);
+    // The margin before the checkpoint's last commit also has the ten rows of the backup.
+    rig.call(&["repair", "--fill", "--since", &restored, "--yes"])
+        .assert_said(0, &["[fill_older_rows]", &wording::published(20)]);
     let relay = rig.start();
     insert(10);
     let mut consumer = rig.consumer();

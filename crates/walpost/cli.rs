@@ -56,7 +56,6 @@ For exit codes and JSON fields, run: walpost config cli";
 const HELP: &str = "\
 {about}
 {usage-heading} {usage} | --help | --version
-
 Commands:
 {subcommands}{after-help}";
 

@@ -200,6 +200,10 @@ fn assert_replays(rig: &Rig, topic: &str) {
     }
     let mut consumer = Consumer::of_topics(shared_kafka().bootstrap(), &[topic]).unwrap();
     let earlier = consumer.read_to_end(LIMIT).unwrap().len();
+    // The dead letters of the fixture have moved to another topic.
+    if rig.value("SELECT to_regclass('walpost.publisher') IS NOT NULL") == "t" {
+        rig.sql("DELETE FROM walpost.publisher");
+    }
     // The checkpoint belongs to the cluster that wrote the fixture.
     rig.call(&["checkpoint", "forget"]).assert_success();
     rig.init();

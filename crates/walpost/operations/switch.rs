@@ -86,15 +86,19 @@ pub(crate) fn polled_source(table: &TableName) -> String {
 }
 
 fn current(settings: &Settings) -> Publisher {
-    let dead_letter = settings.dead_letter();
-    let is_in_kafka = !settings.is_polling() && dead_letter.is_used() && dead_letter.store() != &DlqStoreKind::Postgres;
     Publisher {
         relay: settings.name().to_owned(),
         source: source(settings),
         profile: Profile::of(settings).to_json(),
-        dlq_topic: is_in_kafka.then(|| dead_letter.topic().to_owned()),
+        dlq_topic: readable_topic(settings).filter(|_| settings.dead_letter().is_used()).map(str::to_owned),
         open_dead_letters: 0,
     }
+}
+
+/// Returns the DLQ topic that this configuration can read, even if it writes no dead letters.
+fn readable_topic(settings: &Settings) -> Option<&str> {
+    let dead_letter = settings.dead_letter();
+    (!settings.is_polling() && dead_letter.store() != &DlqStoreKind::Postgres).then(|| dead_letter.topic())
 }
 
 async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Publisher>, PostgresError> {
@@ -124,7 +128,7 @@ pub(super) async fn abandoned_topic(
 ) -> Result<Option<Finding>, PostgresError> {
     let left = match &previous(sql, settings).await? {
         Some(Publisher { dlq_topic: Some(topic), open_dead_letters: count @ 1.., .. })
-            if current(settings).dlq_topic.as_ref() != Some(topic) =>
+            if readable_topic(settings) != Some(topic) =>
         {
             format!("has open dead letters in the Kafka topic {topic:?} ({count})")
         }

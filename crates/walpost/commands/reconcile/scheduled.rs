@@ -107,7 +107,7 @@ fn removed_rows(comparison: &Comparison, unrepaired: &Unrepaired) -> Option<Diag
     };
     let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the rows of missing events have been removed")
         .cause(format!("{} missing, such as the ID {first:?}", comparison.not_found.len()))
-        .hint(format!("resend them with walpost replay --archive. To accept the loss, {accept}"));
+        .hint(format!("if they were archived, replay them from there. To accept the loss, {accept}"));
     Some(problem)
 }
 

@@ -22,7 +22,7 @@ fn every_form_matches_equivalent_url() {
         ("jdbc:postgresql://a,b/d?user=u&targetServerType=primary&ssl=false", "postgres://u@a,b/d"),
         ("jdbc:postgresql://h/d?user=u&ssl=true", "postgres://u@h/d?sslmode=verify-full"),
         ("jdbc:postgresql://h/d?user=u&sslmode=require&ssl=true", "postgres://u@h/d?sslmode=require"),
-        ("user=u target_session_attrs=read-write gssencmode=disable client_encoding=auto", "postgres://u@"),
+        ("user=u target_session_attrs=primary gssencmode=disable client_encoding=auto", "postgres://u@"),
         ("user=u load_balance_hosts=random sslcompression=0 krbsrvname=postgres sslsni=1", "postgres://u@"),
     ] {
         assert_eq!(settings(text), settings(url), "{text}");
