@@ -113,11 +113,13 @@ pub(crate) mod in_config {
 
 /// Re-exported by `debezium::options`.
 pub(crate) mod in_debezium_options {
+    #[doc(no_inline)]
     pub use crate::debezium::options::Support as Fate;
 }
 
 /// Re-exported by `debezium`.
 pub(crate) mod in_debezium {
+    #[doc(no_inline)]
     pub use crate::debezium::Support as Fate;
 }
 

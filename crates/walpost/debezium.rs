@@ -10,6 +10,7 @@ pub mod options {
     pub use crate::compat::in_debezium_options::*;
 }
 
+#[doc(no_inline)]
 pub use options::{Entry, Group, Support};
 pub use walpost_import::page;
 
