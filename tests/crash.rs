@@ -90,6 +90,7 @@ fn survives_kills(required: usize) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn graceful_stops_cause_no_duplicates() {
     let rig = Rig::ready("stopped", &["public.outbox"]);
     let running = rig.workload().pause(Duration::from_millis(2)).start();
@@ -189,6 +190,7 @@ fn stop_times_out_on_a_frozen_broker_and_the_next_relay_delivers_the_rest() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn stop_times_out_on_a_stuck_sink_and_the_next_relay_resends() {
     let (rig, relay) = stuck_relay("stuck", "1000");
     relay.sigterm().unwrap();

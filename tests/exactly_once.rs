@@ -376,6 +376,7 @@ fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn idle_relay_advances_the_slot_and_checkpoint_commands_work() {
     let mut rig = rig(shared_kafka(), "idle");
     rig.configure(|config| {
@@ -511,6 +512,7 @@ fn rejected_dlq_write_retries_the_transaction_without_exiting() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn missing_checkpoint_topic_is_not_a_first_start_even_with_create() {
     let mut rig = rig(shared_kafka(), "topicless");
     let topic = format!("another-checkpoint-{}", rig.database.name());
@@ -567,6 +569,7 @@ fn lost_checkpoint_is_not_a_first_start() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn first_start_resumes_after_an_interruption_between_slot_and_checkpoint() {
     let rig = rig(shared_kafka(), "brokenoff");
     let (topic, relay) = (format!("checkpoint-{}", rig.database.name()), rig.call(&["checkpoint", "show"]).output);

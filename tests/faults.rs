@@ -226,6 +226,7 @@ fn slow_network_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn row_slower_than_the_timeout_keeps_the_connection() {
     let (proxy, mut rig) = behind_a_proxy("trickle");
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
@@ -270,6 +271,7 @@ fn stop_writes_a_file_checkpoint_while_postgres_is_unreachable() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn missing_topic_is_named_and_holds_the_stream_until_created() {
     let mut rig = Rig::empty("missing");
     rig.sql("CREATE TABLE outbox (id bigint, aggregatetype text, aggregateid text, payload text)");

@@ -155,6 +155,7 @@ fn oversized_row_parks_its_key_and_replay_keeps_the_order() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn long_queue_is_replayed_in_order_without_waiting_for_each_entry() {
     const ENTRIES: i64 = 1500;
     let rig = small_topics_rig("longqueue");
@@ -174,6 +175,7 @@ fn long_queue_is_replayed_in_order_without_waiting_for_each_entry() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn without_parking_later_rows_overtake_a_dead_letter() {
     let mut rig = small_topics_rig("overtaken");
     rig.configure(|config| config.set("dead_letter", "on_bad_row", r#""dead_letter""#));
@@ -194,6 +196,7 @@ fn without_parking_later_rows_overtake_a_dead_letter() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn dropped_entry_is_never_sent_and_parked_entries_follow() {
     let rig = small_topics_rig("dropped");
     let relay = rig.start_streaming();

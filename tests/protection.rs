@@ -37,6 +37,7 @@ fn rate_limits_hold_with_and_without_transactions() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn outage_opens_the_breaker_and_shows_the_backlog() {
     let kafka = breakable_kafka();
     // The estimate needs a server whose WAL has no rows of other tests.

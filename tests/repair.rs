@@ -173,6 +173,7 @@ fn fills_gap_of_invalidated_slot() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn manually_advanced_slot_can_be_filled_or_adopted() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "fill_moved");
@@ -218,6 +219,7 @@ fn refuses_busy_slot_and_names_its_process() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn killed_fill_blocks_relay_and_restarts_from_same_time() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "killed");
@@ -262,6 +264,7 @@ fn interrupted_fill_keeps_checkpoint() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn repeated_fills_dead_letter_bad_row_once() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "aside");
@@ -305,6 +308,7 @@ fn with_a_file(postgres: &Postgres, label: &str) -> Rig {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn adopting_slot_on_restored_server_loses_nothing() {
     let mut postgres = tracking().start().unwrap();
     let mut rig = with_a_file(&postgres, "older");

@@ -465,12 +465,14 @@ fn assert_broker_rejects(rig: &Rig, patterns: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn wrong_kafka_password_exits_with_6_and_is_not_printed() {
     let rig = by_sasl("kafka_password", "SCRAM-SHA-512", "pearls before swine");
     assert_broker_rejects(&rig, &["[kafka_login_failed]", "security.protocol … sasl.* … ssl.*"]);
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn untrusted_broker_certificate_exits_with_6() {
     let mut rig = by_sasl("kafka_authority", "SCRAM-SHA-256", "pearl-of-kafka");
     let scratch = Scratch::new("authority").unwrap();

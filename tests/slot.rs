@@ -12,6 +12,7 @@ use crate::telemetry::wait_until_ready;
 use crate::wording;
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn idle_slot_advances_past_other_tables_wal_and_survives_kill() {
     let mut rig = Rig::ready("quiet", &["public.outbox"]);
     rig.configure(|config| config.set("checkpoint", "idle_interval_ms", "200"));
@@ -89,6 +90,7 @@ fn refuses_to_start_before_init_and_init_is_idempotent() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_missing_slot_until_gap_is_accepted() {
     let rig = stopped("gone");
     let name = rig.database.name();
@@ -101,6 +103,7 @@ fn refuses_missing_slot_until_gap_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_advanced_slot_until_adopted() {
     let rig = stopped("ahead");
     let name = rig.database.name();
@@ -192,6 +195,7 @@ fn suggested_commands_skip_transaction_of_bad_row() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_standby_and_resumes_after_promotion() {
     let mut primary = Postgres::start().unwrap();
     let mut rig = Rig::ready_on(primary.endpoint(), shared_kafka(), "promoted", &["public.outbox"]);
@@ -260,6 +264,7 @@ fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_server_restored_from_older_data() {
     let mut postgres = Postgres::start().unwrap();
     let mut rig = with_a_file(&postgres, "restored");

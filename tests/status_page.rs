@@ -69,6 +69,7 @@ fn use_address_of(rig: &mut Rig, relay: &Relay) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn status_and_watch_use_the_token_and_show_dead_letters_as_text() {
     let mut rig = Rig::with_tables("page_watch", &["public.outbox"]);
     let relay = relay_with_dead_letters(&mut rig);

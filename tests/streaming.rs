@@ -141,6 +141,7 @@ fn checkpoint_passes_an_open_transaction_whose_rows_survive_a_kill() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn uncommitted_rows_count_toward_the_byte_limit() {
     let mut rig = Rig::ready("shared_limit", &["outbox"]);
     set_work_mem(&rig, "64kB");

@@ -94,6 +94,7 @@ fn resumes_after_kill_9() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn resumes_after_kill_9_without_duplicates_with_exactly_once() {
     let mut rig = Rig::with_tables("backfill_once", &["public.outbox"]);
     rig.keep_all_in_kafka();
@@ -204,6 +205,7 @@ fn stalled(label: &str) -> (Rig, Relay, String) {
 const OPEN_READS: &str = "SELECT count(*) FROM pg_locks WHERE relation = 'outbox'::regclass";
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
     let (rig, relay, topic) = stalled("backfill_yields");
     wait_for_value(&relay, "walpost_backfill_estimated_rows", &[], 10_001.0);

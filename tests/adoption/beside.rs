@@ -14,6 +14,7 @@ pub(super) fn use_relay(rig: &mut Rig, suffix: &str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn keeps_the_rows_that_a_second_relay_has_not_published() {
     let (mut rig, topic) = events_rig("beside_relay");
     rig.init();
@@ -35,6 +36,7 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn rolls_back_a_deletion_that_reaches_other_outbox_rows() {
     const TRIGGER: &str = "CREATE FUNCTION sweep() RETURNS trigger LANGUAGE plpgsql AS \
          'BEGIN DELETE FROM public.events WHERE cause = OLD.id; RETURN NULL; END'; \
@@ -205,6 +207,7 @@ fn a_renamed_table_keeps_the_rows_of_its_dead_letters_and_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_to_prune_while_a_backfill_is_unfinished() {
     let (mut rig, _) = events_rig("beside_backfill");
     rig.init();

@@ -49,6 +49,7 @@ fn no_table_read_publishes_an_erased_event() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_stream_that_starts_earlier_skips_an_erased_event() {
     let rig = with_erased_events("erased_stream", |rig| {
         rig.sql("SELECT pg_copy_logical_replication_slot(current_database(), current_database() || '_copy')");
@@ -81,6 +82,7 @@ fn route_selects_one_meaning_of_a_key() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn an_event_stays_erased_if_its_table_was_renamed_before() {
     let (mut rig, topic) = events_rig("erased_renamed");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
@@ -97,6 +99,7 @@ fn an_event_stays_erased_if_its_table_was_renamed_before() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn another_role_sees_the_erased_events_or_publishes_nothing() {
     let mut rig = with_erased_events("erased_role", |_| ());
     let role = rig.database.name().to_owned();

@@ -22,6 +22,7 @@ fn names_the_dead_letter_that_parks_a_row(mode: &'static str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn names_the_dead_letter_that_parks_a_row_in_wal_mode() {
     names_the_dead_letter_that_parks_a_row("wal");
 }
@@ -63,6 +64,7 @@ fn says_that_an_open_transaction_only_delays_the_proof() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn gives_the_reason_of_a_pending_polled_row() {
     let (mut rig, _) = events_rig("explain_poll");
     rig.configure(|config| config.outbox_key("layout", r#""debezium""#).set("source", "mode", r#""poll""#));

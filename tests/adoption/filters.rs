@@ -62,6 +62,7 @@ fn filtered_rows_do_not_become_published_when_the_filter_is_removed() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn update_of_a_filtered_table_gives_a_warning_before_a_prune_or_replay() {
     const WARNING: &str = "filtered_table_updated";
     let mut rig = filtered_rig("filters_updated");

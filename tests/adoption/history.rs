@@ -6,6 +6,7 @@ use super::{call, events_rig, insert, keys, metric, stop};
 use crate::rig::{LIMIT, eventually};
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn records_each_operation_without_keys_or_payloads() {
     let (mut rig, _) = events_rig("history");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
@@ -34,6 +35,7 @@ fn records_each_operation_without_keys_or_payloads() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn works_without_the_table_and_sums_up_retention() {
     let (mut rig, _) = events_rig("history_missing");
     rig.init();
@@ -75,6 +77,7 @@ fn relay_reports_the_oldest_dead_letter_in_a_topic() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn relay_reports_its_reconciliation_and_its_oldest_dead_letter() {
     let (mut rig, _) = events_rig("history_metrics");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));

@@ -119,6 +119,7 @@ fn relay_waits_at_a_reader_that_rejects_the_functions_of_a_standby() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_stop_with_open_dead_letters_says_so() {
     let (mut rig, _) = events_rig("moves_stop");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));

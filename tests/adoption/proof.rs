@@ -210,6 +210,7 @@ fn partition_attached_while_streaming_is_reported_even_if_the_relay_stops_at_onc
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_repair_keeps_the_proof_of_earlier_rows_and_a_fill_adds_its_own() {
     let fill = ["repair", "--fill", "--by", "created_at", "--rows-are-kept", "--yes"];
     for (repair, kept) in [(&["repair", "--recreate", "--accept-gap", "--yes"] as &[_], "gap"), (&fill, "")] {

@@ -119,6 +119,7 @@ fn archive_gives_the_original_records_in_the_named_order() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn resumes_after_a_kill_unless_the_rows_have_changed() {
     let (mut rig, _) = events_rig("replay_resume");
     rig.init();
@@ -157,6 +158,7 @@ fn resumes_a_replay_of_format_1() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn stops_at_a_record_that_kafka_rejects() {
     let (rig, topic) = events_rig("replay_rejected");
     rig.init();

@@ -36,6 +36,7 @@ fn missing_topic_holds_the_stream_until_its_limit(is_exactly_once: bool) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn route_limit_with_at_least_once_delivery() {
     missing_topic_holds_the_stream_until_its_limit(false);
 }

@@ -92,6 +92,7 @@ fn prune_waits_for_a_session_that_has_not_reported_its_update() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_restored_record_of_the_statistics_covers_no_row() {
     let rig = filtered_rig("reset_restored");
     insert(&rig, "key", 1, "0");

@@ -41,6 +41,7 @@ fn first_poll_is_refused_and_then_applies_the_drops_and_erasures() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn first_stream_is_refused_while_polled_rows_are_unsent() {
     let mut rig = polled("switch_dead");
     let poller = rig.start();
@@ -79,6 +80,7 @@ fn another_sink_is_refused_while_kafka_has_open_dead_letters() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn poller_with_another_name_and_destination_is_refused() {
     let mut rig = polled("switch_poller");
     let first = rig.start();

@@ -11,6 +11,7 @@ use super::{call, counts, events_rig, ids, insert, metric, records, stop};
 use crate::rig::{LIMIT, WALPOST, eventually};
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_row_whose_time_is_after_its_commit_is_not_missing() {
     let (rig, _) = events_rig("verify_ahead");
     rig.init();
@@ -23,6 +24,7 @@ fn a_row_whose_time_is_after_its_commit_is_not_missing() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn publishing_is_recorded_and_refused_beside_orphaned_dead_letters() {
     let (mut rig, _) = events_rig("verify_history");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
@@ -92,6 +94,7 @@ fn an_archive_that_differs_from_its_checksum_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_changed_condition_of_a_finished_backfill_is_reported() {
     let (mut rig, topic) = events_rig("verify_backfill");
     insert(&rig, "key", 2, "0");

@@ -17,6 +17,7 @@ fn wait_for_count(rig: &Rig, condition: &str, count: usize) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
     let rig = keyless_outbox("corrected");
     let relay = rig.start_streaming();

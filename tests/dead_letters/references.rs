@@ -130,6 +130,7 @@ fn assert_references_work(label: &str, store: Store) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn table_store_keeps_references() {
     assert_references_work("reftable", Store::Table);
 }

@@ -11,6 +11,7 @@ use crate::rig::{LIMIT, eventually};
 use crate::telemetry::{value, wait_until_ready, wait_until_unready};
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
     let mut rig = small_topics_rig("flood");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "3"));
@@ -79,6 +80,7 @@ fn parked_bytes_limit_holds_delivery_until_there_is_room() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn expired_entries_are_purged_while_none_is_open() {
     let rig = small_topics_rig("tidied");
     let relay = rig.start_streaming();

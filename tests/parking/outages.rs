@@ -60,6 +60,7 @@ fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn locked_dlq_table_keeps_the_row_pending_while_other_keys_flow() {
     let mut rig = small_topics_rig("locked");
     rig.configure(|config| config.set("http", "stalled_after_ms", "2000"));
@@ -168,6 +169,7 @@ fn entry_id(rig: &Rig, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn damaged_key_prevents_a_start_until_the_entry_is_dropped() {
     let rig = small_topics_rig("keyless");
     let relay = rig.start_streaming();

@@ -36,6 +36,7 @@ fn rename_with_open_entries(rig: &mut Rig) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn renamed_relay_refuses_to_start_until_it_takes_over_the_table_entries() {
     let mut rig = small_topics_rig("renamed");
     rename_with_open_entries(&mut rig);

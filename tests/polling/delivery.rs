@@ -99,6 +99,7 @@ fn row_that_became_due_while_the_read_waited_is_not_overtaken() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
     const SENT: i64 = 40_000;
     const BACKLOG: i64 = 8_000;

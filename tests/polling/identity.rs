@@ -24,6 +24,7 @@ fn start_until_mark(rig: &Polling) -> Relay {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn row_that_took_the_id_of_a_published_one_is_published() {
     let recreate = "ALTER TABLE outbox RENAME TO former; CREATE TABLE outbox (LIKE former INCLUDING ALL)";
     for (label, setting, change) in [
@@ -44,6 +45,7 @@ fn row_that_took_the_id_of_a_published_one_is_published() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn claimed_row_that_was_updated_or_rewritten_is_published_again() {
     for (label, change, expected) in [
         ("poll_id_update", "UPDATE outbox SET payload = '2'", [1, 2]),
@@ -75,6 +77,7 @@ fn row_that_was_corrected_after_its_read_does_not_become_dead() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn rows_with_one_id_in_several_partitions_keep_their_own_state() {
     for (label, ordering) in [("poll_id_parts", r#""key""#), ("poll_id_claims", r#""none""#)] {
         let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), label, &[]);

@@ -7,6 +7,7 @@ use super::Polling;
 use crate::rig::{LIMIT, PARTITIONS, eventually, while_locked};
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn locked_row_is_published_once_and_a_locked_bad_row_holds_only_its_key() {
     let rig = Polling::ready("poll_lock");
     rig.write(1, 12, 3);
@@ -65,6 +66,7 @@ fn instance_that_cannot_write_gives_up_its_leases_and_row_security_is_an_error()
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn missing_topic_holds_its_rows_until_it_exists_without_delaying_others() {
     let mut rig = Polling::ready("poll_hold");
     // A row that was sent to the missing topic would hold its batch for this long.

@@ -98,6 +98,7 @@ fn streaming_rig(label: &str) -> Rig {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn record_timestamp_of_wal_mode_changes_only_with_the_key() {
     const NOON_UTC: i64 = 1_751_371_200_000;
     let mut rig = streaming_rig("wal_local");

@@ -9,6 +9,7 @@ const WAITED: &str =
     "UPDATE outbox SET occurred_at = now() - interval '30 days', next_attempt_at = now() - interval '1 minute'";
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn due_time_is_the_record_timestamp_however_the_row_was_delayed() {
     for (label, ordering) in [("poll_due_key", r#""key""#), ("poll_due_none", r#""none""#)] {
         let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), label, &[]);

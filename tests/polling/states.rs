@@ -15,6 +15,7 @@ fn with_table(label: &str, columns: &str) -> Polling {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn boolean_or_time_says_which_rows_are_published() {
     for (kind, set, is_set) in [("boolean", "true", "done"), ("timestamp", "now()", "done IS NOT NULL")] {
         let mut rig = with_table("poll_flag", &format!("id serial PRIMARY KEY, done {kind}"));

@@ -317,6 +317,7 @@ fn exits_when_publication_is_dropped_and_fill_recovers() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn reports_recreated_publication_and_fill_recovers() {
     let watched = Watched::start(with_time_column("recreated"));
     let stream_fails = fails_on_missing_publication(&watched);

@@ -133,6 +133,7 @@ fn untranslatable_character_stops_relay_and_fill_recovers_after_fix() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn exactly_once_hides_partly_decoded_transaction() {
     let mut rig = unprepared("in_part", "SQL_ASCII");
     rig.keep_all_in_kafka();

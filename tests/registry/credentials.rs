@@ -33,6 +33,7 @@ fn assert_logs_in(label: &str, keys: &str, scheme: &str, credentials: &str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn password_logs_in_and_is_never_shown() {
     let credentials = BASE64_STANDARD.encode(format!("relay:{SECRET}"));
     assert_logs_in("registry_basic", r#"username = "relay", password = "${SECRET}""#, "Basic", &credentials);

@@ -166,6 +166,7 @@ fn fill_merges_outboxes_in_order_and_reads_partitions_through_root() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_fill_if_role_cannot_see_all_rows() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "unseen");

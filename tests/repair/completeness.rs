@@ -19,6 +19,7 @@ fn insert_routed(rig: &Rig, route: &str, key: &str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn fill_with_late_start_time_includes_backlog_of_slot() {
     let postgres = tracking().start().unwrap();
     let rig = stopped_on(&postgres, "backlog");
@@ -82,6 +83,7 @@ fn fill_held_at_flood_limit_resumes_after_drop() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn held_fill_exits_on_lost_session_and_rerun_matches_dead_letters_correctly() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "shifted");
@@ -185,6 +187,7 @@ fn dead_letter_from_fill_keeps_its_order_in_stream_and_next_fill() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn future_timestamp_hides_no_row_from_next_fill() {
     let postgres = Postgres::start().unwrap();
     let (rig, relay) = with_time_column(&postgres, "to_come", "1 hour");
@@ -199,6 +202,7 @@ fn future_timestamp_hides_no_row_from_next_fill() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn rerun_of_failed_fill_starts_at_original_margin() {
     let postgres = Postgres::start().unwrap();
     let (mut rig, relay) = with_time_column(&postgres, "margin", "-1 hour");

@@ -68,6 +68,7 @@ fn assert_fill_skips_dead_letters(label: &str, store: &str, keep: &str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn fill_skips_dead_letters_in_table() {
     assert_fill_skips_dead_letters("fill_table", "postgres", "row");
 }

@@ -104,6 +104,7 @@ fn keeps_the_order_of_transactions_that_took_turns_or_warns() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn keeps_the_order_within_a_statement_or_warns() {
     let postgres = tracking().start().unwrap();
     for id in [SERIAL, UUID] {

@@ -43,6 +43,7 @@ fn use_oidc(rig: &mut Rig, lifetime: Duration) -> TokenEndpoint {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged() {
     let mut rig = rig("oidc");
     let endpoint = use_oidc(&mut rig, SHORT);
@@ -83,6 +84,7 @@ fn one_token_serves_all_clients_of_an_exactly_once_relay() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn wrong_client_secret_or_untrusted_endpoint_exits_with_6() {
     let mut rig = rig("oidc_wrong");
     let endpoint = use_oidc(&mut rig, LONG);

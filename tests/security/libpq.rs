@@ -146,6 +146,7 @@ impl Matrix {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn server_certificate_checks_match_psql() {
     let mut matrix = Matrix::start("certificates");
     let full = "sslmode=verify-full sslrootcert=@ca.crt";

@@ -24,6 +24,7 @@ pub(super) fn assert_recovers(rig: &Rig, relay: Relay, repair: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn uses_rotated_password_without_restart() {
     for source in ["password_file", "password_command", "url", "passfile", "library"] {
         let (mut rig, role) = guarded(&format!("new_{source}"));

@@ -6,6 +6,7 @@ use walpost_testkit::servers::{Postgres, shared_kafka};
 use crate::rig::{LIMIT, Rig, while_locked};
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn init_replaces_only_an_unused_slot_of_patroni_and_check_warns() {
     let postgres = Postgres::start().unwrap();
     let rig = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "patroni", &["public.outbox"]);

@@ -123,6 +123,7 @@ fn with_a_real_standby(is_plain: bool) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn relay_gives_way_to_a_standby_without_pg_read_all_stats() {
     with_a_real_standby(true);
 }

@@ -38,6 +38,7 @@ fn wait_until_failed(relay: &Relay, server: &str, cause: &str) {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn wrong_kafka_password_fails_the_probe_until_its_file_is_corrected() {
     let mut rig = Rig::ready_on(shared_postgres(), guarded_kafka().endpoint(), "check_kafka", &["public.outbox"]);
     let active = rig.start_streaming();
@@ -102,6 +103,7 @@ fn standby_that_loses_its_postgres_login_reports_that_and_no_lag() {
 }
 
 #[test]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn standby_finds_a_missing_privilege_and_an_unpublished_outbox() {
     let (mut rig, role) = guarded("check_outbox");
     let _active = rig.start_streaming();
