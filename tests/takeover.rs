@@ -136,8 +136,9 @@ fn instance_that_wakes_after_deadline_purges_its_queue() {
     rig.assert_delivered(Repeats::Forbidden);
     let lines = first.log_lines();
     first.sigcont().unwrap();
-    wait_until_unready(&first, "standing_by", &format!("process {}", rig.walsender().unwrap()));
+    // After a freeze of ten seconds, the relay is rightly not live until its event loop has run again.
     first.wait_for_log_since(lines, "[standing_by]", LIMIT).unwrap();
+    wait_until_unready(&first, "standing_by", &format!("process {}", rig.walsender().unwrap()));
     network.pass();
     let is_saved = format!("SELECT (commit_time > '{since}') IS TRUE FROM walpost.checkpoint");
     eventually("the second instance's checkpoint", || rig.value(&is_saved) == "t");

@@ -14,7 +14,7 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::rows::dead_letters::reason_of;
 use crate::operations::setup::SetupError;
 
-/// Returns the note about skipped dead letters .
+/// Returns the note about skipped dead letters.
 pub(super) async fn preview_note(settings: &Settings) -> Result<Option<String>, CommandError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
