@@ -36,6 +36,31 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
 }
 
 #[test]
+#[ignore = "slow: extends keeps_the_rows_that_a_second_relay_has_not_published"]
+fn keeps_the_rows_that_a_second_relay_has_missed() {
+    let (mut rig, _) = events_rig("beside_missed");
+    let first = rig.config.clone();
+    rig.init();
+    insert(&rig, "before_second", 1, "0");
+    use_relay(&mut rig, "_b");
+    rig.configure(|config| config.set("source", "publication", r#""second""#));
+    rig.init();
+    insert(&rig, "published", 1, "0");
+    let is_released = "SELECT max(released_xid) > (SELECT max(xmin::text::int8) FROM events) FROM walpost.horizon";
+    eventually("the second relay's horizon", || rig.catch_up().status.success() && rig.value(is_released) == "t");
+    rig.sql("ALTER PUBLICATION second SET (publish = '')");
+    insert(&rig, "missed", 1, "0");
+    rig.sql("ALTER PUBLICATION second SET (publish = 'insert')");
+    insert(&rig, "seen", 1, "0");
+    eventually("the second relay's horizon", || rig.catch_up().status.success() && rig.value(is_released) == "t");
+    rig.configure(|_| first);
+    rig.catch_up();
+    // The second relay cannot know whether its publication was restored before the last row.
+    prune_published(&rig).assert_said(0, &["removed 2 rows", "2 rows: the relay … _b"]);
+    assert_eq!(keys(&rig), "missed seen");
+}
+
+#[test]
 #[ignore = "slow: starts many processes or waits for timers"]
 fn rolls_back_a_deletion_that_reaches_other_outbox_rows() {
     const TRIGGER: &str = "CREATE FUNCTION sweep() RETURNS trigger LANGUAGE plpgsql AS \

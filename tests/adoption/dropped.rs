@@ -51,6 +51,26 @@ fn does_not_apply_to_a_later_row_with_the_same_id() {
 
 #[test]
 #[ignore = "slow: extends survives_a_rename_and_the_expiry_of_its_dead_letter"]
+fn applies_to_one_row_without_an_event_id() {
+    let (mut rig, _) = events_rig("dropped_null");
+    rig.sql("ALTER TABLE events DROP CONSTRAINT events_pkey, ALTER id DROP NOT NULL, ALTER id DROP DEFAULT");
+    rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
+    rig.init();
+    let relay = rig.start_streaming();
+    rig.sql("INSERT INTO events (aggregateid, headers) VALUES ('bad', '1')");
+    wait_for_open(&rig, 1);
+    call(&rig, "dlq drop --all --yes").assert_success();
+    wait_for_open(&rig, 0);
+    stop(relay);
+    rig.sql("UPDATE events SET headers = NULL; DELETE FROM walpost.dead_letter");
+    rig.drop_slot();
+    insert(&rig, "later", 1, "0");
+    call(&rig, "repair --fill --by created_at --rows-are-kept --yes").assert_said(0, &["1 row published"]);
+    assert_eq!(records(&rig).iter().map(|record| record.key_text()).collect::<Vec<_>>(), ["later"]);
+}
+
+#[test]
+#[ignore = "slow: extends survives_a_rename_and_the_expiry_of_its_dead_letter"]
 fn record_goes_with_its_row_or_follows_it_into_the_archive() {
     let (rig, _) = with_dropped_event("dropped_pruned");
     rig.sql("DELETE FROM walpost.dead_letter; UPDATE walpost.dropped SET dropped_at = now() - interval '1 year'");

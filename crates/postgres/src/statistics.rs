@@ -43,7 +43,8 @@ WHERE datname = current_database() AND usesysid IS NOT NULL AND application_name
 #[derive(Debug, Clone)]
 pub struct Statistics {
     reset_at: i64,
-    first_xid: i64,
+    /// The transaction at which the relay began to follow its outboxes.
+    pub(crate) first_xid: i64,
     since_xid: i64,
     /// For each outbox with updates, their number and the transaction since which it has not grown.
     updated: BTreeMap<u32, (i64, i64)>,

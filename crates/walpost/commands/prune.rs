@@ -161,7 +161,7 @@ fn print_tally(target: &Target, tally: &Tally) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
     print_count(target.name(), tally.published.unsigned_abs(), target.cutoff);
 
-    let other_relay = target.slowest_relay.as_ref().map(prune::other_relay_reason).unwrap_or_default();
+    let other_relay = target.other_relays.first().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
         (tally.unconfirmed, Reason::Unconfirmed.phrase()),
         (tally.dead_letters, Reason::Failed.phrase()),

@@ -153,7 +153,7 @@ pub(crate) fn partitions_blocked(table: &TableName) -> Finding {
 pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
     let name = quote_literal(&relay.name);
     format!(
-        "the relay {:?} has not confirmed them, or has open dead letters in Kafka. If that relay is retired, run: \
+        "the relay {:?} has not confirmed them, has missed them, or has open dead letters in Kafka. If it is retired, run: \
          DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}",
         relay.name
     )
@@ -239,9 +239,12 @@ impl Inspector<'_> {
         criteria.cutoff = has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?);
         criteria.id_column = tables::id_path(outbox);
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
-        let slowest_relay = self.slowest_relay(table).await?;
-        other_readers::in_wal_mode(sql, settings, &table.name, slowest_relay.as_ref()).await?;
-        criteria.dead_letters = self.dead_letters(table, slowest_relay.as_ref()).await?;
+        let slot = settings.source().slot();
+        let mut other_relays =
+            retention::other_relays(sql, settings.name(), slot, &self.server, table, &criteria.id_column).await?;
+        other_relays.sort_by_key(|relay| relay.released_xid);
+        other_readers::in_wal_mode(sql, settings, &table.name, other_relays.first()).await?;
+        criteria.dead_letters = self.dead_letters(table, other_relays.first()).await?;
 
         let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
         Ok(Target {
@@ -252,16 +255,9 @@ impl Inspector<'_> {
             criteria,
             side_effects: self.side_effects.clone(),
             cutoff: has_cutoff.then_some(cutoff),
-            slowest_relay,
+            other_relays,
             partitions_before: drops_partitions.then_some(cutoff),
         })
-    }
-
-    async fn slowest_relay(&self, table: &Table) -> Result<Option<OtherRelay>, PostgresError> {
-        let Self { sql, settings, .. } = *self;
-        let others =
-            retention::other_relays(sql, settings.name(), settings.source().slot(), &self.server, table).await?;
-        Ok(others.into_iter().min_by_key(|relay| relay.released_xid))
     }
 
     /// Returns the event IDs of the open dead letters of this relay and of others.

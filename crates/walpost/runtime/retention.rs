@@ -160,7 +160,7 @@ struct Warnings {
 impl Warnings {
     fn log(&mut self, target: &Target, tally: &Tally) {
         let table = target.name();
-        let stuck = target.slowest_relay.as_ref().filter(|relay| self.is_stuck(table, relay.released_xid));
+        let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
         let stuck = stuck.filter(|_| tally.for_other_relays > 0);
         let is_due = self.logged_at.get(table).is_none_or(|logged_at| logged_at.elapsed() >= WARNING_INTERVAL);
         if !is_due || (tally.unproven == 0 && stuck.is_none()) {

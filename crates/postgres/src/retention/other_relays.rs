@@ -1,8 +1,12 @@
 //! Finds the rows that other relays on the same table still need.
 
+use std::collections::BTreeMap;
+
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::ServerState;
 
+use super::event_id;
+use super::ranges::Ranges;
 use crate::admin::inspect;
 use crate::admin::support::SupportTable;
 use crate::client::error::Error;
@@ -10,7 +14,8 @@ use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 use crate::dlq::text;
 use crate::snapshot::Table;
-use crate::{horizon, origin};
+use crate::statistics::Statistics;
+use crate::{horizon, origin, xid};
 
 // A period's setup starts with the name of the slot.
 const WITH_PERIOD: &str = "
@@ -38,10 +43,12 @@ pub struct OtherRelay {
     pub name: String,
     /// It no longer needs the rows of older transactions, apart from those in `walpost.dead_letter`.
     pub released_xid: i64,
+    /// The condition that it has not missed the row `o`, because it followed the table then or had not begun to.
+    pub(super) has_not_missed: String,
 }
 
 /// Returns the other relays that have followed this table. One that used `own_slot` is this relay under an earlier
-/// name.
+/// name. `id_column` is the column for the `id` header.
 ///
 /// # Errors
 /// The session has ended, or the role cannot read `walpost.coverage`.
@@ -51,8 +58,9 @@ pub async fn other_relays(
     own_slot: &SlotName,
     server: &ServerState,
     table: &Table,
+    id_column: &str,
 ) -> Result<Vec<OtherRelay>, Error> {
-    let mut slots = std::collections::BTreeMap::<String, Option<SlotName>>::new();
+    let mut slots = BTreeMap::<String, Option<SlotName>>::new();
     // A relay has no period while it is being repaired.
     if SupportTable::CoverageRange.is_usable(session).await? {
         for row in session.query(WITH_RANGES, &[&own_name, &table.id]).await? {
@@ -66,9 +74,30 @@ pub async fn other_relays(
     let mut relays = Vec::new();
     for (name, slot) in slots {
         let released_xid = released_xid(session, &name, slot.as_ref(), server).await?;
-        relays.push(OtherRelay { name, released_xid });
+        let has_not_missed = has_not_missed(session, &name, table, id_column).await?;
+        relays.push(OtherRelay { name, released_xid, has_not_missed });
     }
     Ok(relays)
+}
+
+/// A relay's horizon also passes the rows that it has skipped, for example while its publication was interrupted. Only
+/// its ranges show those.
+async fn has_not_missed(session: &Session, relay: &str, table: &Table, id_column: &str) -> Result<String, Error> {
+    let Some(ranges) = Ranges::open(session, relay).await? else { return Ok("true".to_owned()) };
+    let id = event_id(id_column);
+    // Most partitions have the same condition.
+    let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for range in ranges.of_any_scope(table.id).await? {
+        leaves_by_condition.entry(range.contains(&id, false)).or_default().push(range.leaf.to_string());
+    }
+    if leaves_by_condition.is_empty() {
+        return Ok("true".to_owned());
+    }
+    let mut sql = format!("{} < {}", xid::of_row(), Statistics::read(session, relay).await?.first_xid);
+    for (condition, leaves) in leaves_by_condition {
+        sql.push_str(&format!(" OR (o.tableoid = ANY ('{{{}}}') AND {condition})", leaves.join(",")));
+    }
+    Ok(sql)
 }
 
 async fn released_xid(

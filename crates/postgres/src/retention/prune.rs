@@ -6,6 +6,7 @@ use walpost_core::time::Timestamp;
 use super::coverage::Period;
 use super::event_id;
 use super::leaves::leaves;
+use super::other_relays::OtherRelay;
 use super::partitions::Partition;
 use super::proof::{Confirmed, Proof};
 use super::ranges::Subject;
@@ -112,7 +113,7 @@ impl<'a> Pruner<'a> {
         let time = if criteria.has_time { table.time.clone() } else { Time::Commit };
         let proof = Proof::of(session, None, &subject, &Table { time, ..table.clone() }, None).await?;
         let horizon = horizon::widen(session, criteria.horizon).await?;
-        Ok(pruner(session, table, criteria, proof.state(Confirmed::before(horizon)), None, None))
+        Ok(pruner(session, table, criteria, proof.state(Confirmed::before(horizon)), &[], None))
     }
 
     /// Counts the expired rows of the table, or of one partition.
@@ -224,19 +225,21 @@ impl<'a> Pruner<'a> {
     }
 }
 
-/// Creates a pruner. It keeps the rows of the transaction `released` and later ones for other relays. The criteria's own
-/// horizon is ignored.
+/// Creates a pruner. It keeps the rows that the other relays still need. The criteria's own horizon is ignored.
 #[must_use]
 pub fn pruner<'a>(
     session: &'a Session,
     table: &'a Table,
     criteria: Criteria,
     state: StateSql,
-    released: Option<i64>,
+    others: &[OtherRelay],
     side_effects: Option<&SideEffects>,
 ) -> Pruner<'a> {
     let only = if table.is_partitioned { "" } else { "ONLY " };
-    let is_before = |limit: i64| format!("({} < {limit})", xid::of_row());
+    let mut is_released = "true".to_owned();
+    for OtherRelay { released_xid, has_not_missed, .. } in others {
+        is_released.push_str(&format!(" AND {} < {released_xid} AND ({has_not_missed})", xid::of_row()));
+    }
     Pruner {
         session,
         table,
@@ -244,7 +247,7 @@ pub fn pruner<'a>(
         id: event_id(&criteria.id_column),
         is_expired: criteria.cutoff.map_or("true".to_owned(), |cutoff| table.time.compared("<", cutoff)),
         state: state.filtered(table.filter.as_deref()).number(),
-        is_released: released.map_or("true".to_owned(), is_before),
+        is_released,
 
         before_delete: side_effects.map(SideEffects::start).unwrap_or_default(),
         criteria,

@@ -38,7 +38,7 @@ const WRITERS_INTERVAL: Duration = Duration::from_millis(50);
 const LOAD: &str = "
 SELECT id, leaf, created_by, period_xid, links, storage, from_xid, until_xid, began_at, is_complete, is_migrated,
        unproven_ids <> '{}' AS has_list
-FROM walpost.coverage_range WHERE (relay, format_version, outbox, scope) = ($1, $2, $3, $4)";
+FROM walpost.coverage_range WHERE (relay, format_version, outbox) = ($1, $2, $3) AND scope = coalesce($4, scope)";
 
 const OTHER_SCOPE: &str = "SELECT FROM walpost.coverage_range WHERE (relay, outbox) = ($1, $2) AND scope <> $3 LIMIT 1";
 
@@ -106,6 +106,12 @@ impl<'a> Ranges<'a> {
 
     pub(super) async fn load(&self, subject: &Subject) -> Result<Vec<Range>, Error> {
         let rows = self.session.query(LOAD, &[&self.relay, &FORMAT_VERSION, &subject.outbox, &subject.scope]).await?;
+        rows.iter().map(Range::read).collect()
+    }
+
+    /// Returns the ranges of an outbox, also those from before a change of the sink or a filter.
+    pub(super) async fn of_any_scope(&self, outbox: u32) -> Result<Vec<Range>, Error> {
+        let rows = self.session.query(LOAD, &[&self.relay, &FORMAT_VERSION, &outbox, &None::<&str>]).await?;
         rows.iter().map(Range::read).collect()
     }
 

@@ -31,8 +31,8 @@ pub(crate) struct Target {
     pub(super) side_effects: SideEffects,
     /// The time before which rows have expired, or `None` if all have.
     pub(crate) cutoff: Option<Timestamp>,
-    /// The other relay on this table that is furthest behind.
-    pub(crate) slowest_relay: Option<OtherRelay>,
+    /// The other relays on this table, the one that is furthest behind first.
+    pub(crate) other_relays: Vec<OtherRelay>,
     /// The time before which whole partitions are dropped, if walpost maintains them.
     pub(super) partitions_before: Option<Timestamp>,
     pub(super) archive: Option<Archive>,
@@ -144,8 +144,7 @@ impl Target {
     }
 
     fn pruner<'a>(&'a self, sql: &'a sql::Session) -> Pruner<'a> {
-        let released = self.slowest_relay.as_ref().map(|relay| relay.released_xid);
         let criteria = self.criteria.clone();
-        retention::pruner(sql, &self.table, criteria, self.state.clone(), released, Some(&self.side_effects))
+        retention::pruner(sql, &self.table, criteria, self.state.clone(), &self.other_relays, Some(&self.side_effects))
     }
 }
