@@ -14,7 +14,10 @@ CREATE TABLE IF NOT EXISTS walpost.publisher (
     profile           jsonb       NOT NULL,
     -- The DLQ topic, if the dead letters are in Kafka, and the number of open ones there.
     dlq_topic         text,
-    open_dead_letters bigint      NOT NULL
+    open_dead_letters bigint      NOT NULL,
+    -- What the relay has seen, for later checks: its publications, its topics' partitions, the table's counters, and
+    -- its progress within a large transaction. Each member is optional.
+    observed          jsonb       NOT NULL DEFAULT '{}'
 );
 
 COMMENT ON TABLE walpost.publisher IS 'The modes of walpost relays. Change one with --confirm-sink-change.';

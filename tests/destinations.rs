@@ -14,24 +14,24 @@ use walpost_testkit::servers::Certificates;
 
 use crate::rig::{Rig, eventually};
 
-const MODES: [&str; 2] = ["wal", "poll"];
-const TOPIC: &str = "outbox.event.order";
+pub(crate) const MODES: [&str; 2] = ["wal", "poll"];
+pub(crate) const TOPIC: &str = "outbox.event.order";
 
 /// A database with walpost's own outbox, whose relay publishes to a destination.
-struct Shop {
-    rig: Rig,
+pub(crate) struct Shop {
+    pub(crate) rig: Rig,
     arrived: Sequences,
 }
 
 impl Shop {
-    fn open(mode: &str, server: &dyn Server, port: u16) -> Self {
+    pub(crate) fn open(mode: &str, server: &dyn Server, port: u16) -> Self {
         let mut rig = Rig::empty("destination");
         let database = rig.value("SELECT current_database()");
         rig.sql(&format!("ALTER DATABASE {database} SET walpost.max_event_bytes = 2000000"));
         server.create_topic(TOPIC).unwrap();
         rig.configure(|config| {
             let config = config.set("source", "mode", &toml_string(mode)).set("poll", "lease_ms", "3000");
-            // A busy key takes a round trip for each event, also after `run --until` has reached its position.
+            // A busy key takes a round trip for each event, also while the relay stops.
             let config = config.set("stop", "timeout_ms", "100000");
             server.configure(config.outbox("public.outbox", &[]).outbox_key("layout", r#""walpost""#), &[port])
         });
@@ -39,16 +39,16 @@ impl Shop {
         Self { rig, arrived: Sequences::default() }
     }
 
-    fn set(&mut self, section: &str, key: &str, value: &str) {
+    pub(crate) fn set(&mut self, section: &str, key: &str, value: &str) {
         self.rig.configure(|config| config.set(section, key, value));
     }
 
-    fn call(&self, line: &str) -> Ended {
+    pub(crate) fn call(&self, line: &str) -> Ended {
         self.rig.call(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Writes numbered events. `key` is an SQL expression, in which `n` counts them.
-    fn write(&self, count: u32, key: &str) {
+    pub(crate) fn write(&self, count: u32, key: &str) {
         self.rig.sql(&format!(
             "SELECT count(walpost.enqueue('order', ({key})::text, 'Changed', to_jsonb(n), numbered => true)) \
              FROM generate_series(1, {count}) AS n"
@@ -57,7 +57,7 @@ impl Shop {
 
     /// Waits until this many distinct events have arrived in all, checks their order, and returns the new records.
     #[track_caller]
-    fn expect(&mut self, server: &dyn Server, total: usize) -> Vec<Received> {
+    pub(crate) fn expect(&mut self, server: &dyn Server, total: usize) -> Vec<Received> {
         let mut new = Vec::new();
         eventually(&format!("{total} events"), || {
             let records = server.take(TOPIC).unwrap();
@@ -112,7 +112,7 @@ impl Shop {
         }
     }
 
-    fn has_dead_letter(&self, reason: &str) -> bool {
+    pub(crate) fn has_dead_letter(&self, reason: &str) -> bool {
         self.call("dlq list --json").output.says(reason)
     }
 }

@@ -36,7 +36,7 @@ fn lines_about_an_event_identify_it_without_its_payload() {
     assert_eq!(event_fields(&relay, "event_published", "1"), json!(["a\n", "c1", "Placed", 1]));
     let large = "(SELECT string_agg(md5(n::text), 'secret') FROM generate_series(1, 900) AS n)";
     rig.sql(&format!("INSERT INTO events VALUES (2, 'b', 'Paid', 'c2', {large})"));
-    assert_eq!(event_fields(&relay, "record_retried", "2"), json!(["b", "c2", "Paid", 1]));
+    assert_eq!(event_fields(&relay, "record_refused", "2"), json!(["b", "c2", "Paid", 1]));
     assert_eq!(event_fields(&relay, "row_dead_lettered", "2"), json!(["b", "c2", "Paid", 2]));
     eventually("the dead letter", || rig.value("SELECT count(*) FROM walpost.dead_letter") == "1");
     rig.call(&["dlq", "drop", "1", "--yes"]).assert_success();

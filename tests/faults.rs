@@ -356,6 +356,10 @@ fn retries_after_a_refused_batch_do_not_flood_the_log() {
     rig.insert("a", 1, 1000);
     relay.wait_for_log("[records_retried]", LIMIT).unwrap();
     let before_summary = relay.log().split("code=\"records_retried\"").next().unwrap_or_default().to_owned();
-    assert_eq!(before_summary.count_lines("[record_retried]"), 10, "{before_summary}");
+    assert_eq!(
+        before_summary.count_lines("[record_retried]") + before_summary.count_lines("[record_refused]"),
+        10,
+        "{before_summary}"
+    );
     relay.kill9().unwrap();
 }

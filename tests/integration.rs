@@ -27,6 +27,7 @@ mod documentation;
 mod engine;
 mod exactly_once;
 mod faults;
+mod health;
 mod import;
 mod input;
 mod json_fields;

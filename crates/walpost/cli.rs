@@ -25,7 +25,9 @@ use std::time::{Duration, SystemTime};
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
-use execute::{check_config, finish, inspecting, load, print, with_log, with_options, with_settings, write_out};
+use execute::{
+    check_config, finish, inspecting, load, print, with_log, with_options, with_settings, without_database, write_out,
+};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
@@ -52,11 +54,10 @@ Examples:
 
 For exit codes and JSON fields, run: walpost config cli";
 
-/// clap's default layout without its list of options and its blank lines, so that all commands fit on one screen.
+/// clap's default layout without headings, options or blank lines, so that all commands fit on one screen.
 const HELP: &str = "\
 {about}
 {usage-heading} {usage} | --help | --version
-Commands:
 {subcommands}{after-help}";
 
 /// Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling.
@@ -101,6 +102,12 @@ enum Command {
     /// Prints a short table, followed by one line for each problem. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
+    /// Wait until all earlier events are out; exits with 9 on a timeout
+    ///
+    /// Returns once every event that was committed before the call is published, filtered, dropped or erased. Exits
+    /// with 5 while a dead letter is open. Waits for a backfill, but not for open transactions or events that are
+    /// scheduled for later. Needs only the database, and writes nothing. See docs/waiting.md.
+    Wait(Wait),
     /// Print new events as they would be published; consumes nothing
     ///
     /// Applies the filters, contracts and redaction of the configuration. Prints JSON lines into a pipe, and a readable
@@ -195,9 +202,24 @@ struct Run {
     /// Exit once all transactions before this LSN are published and checkpointed
     #[arg(long, value_name = "LSN")]
     until: Option<Lsn>,
+    /// Publish the events that are committed now, and exit
+    ///
+    /// Beside a live instance, waits for that one instead. Like --until, exits with 9 if no event is settled for a
+    /// minute. See docs/waiting.md.
+    #[arg(long, conflicts_with = "until")]
+    drain: bool,
     /// Allow a switch to the stdout or null sink, or a change of sink or mode that abandons a slot or dead letters
     #[arg(long)]
     confirm_sink_change: bool,
+}
+
+#[derive(Debug, Args)]
+struct Wait {
+    #[command(flatten)]
+    config: ConfigFile,
+    /// How long to wait, such as 30s or 5m
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    timeout: Duration,
 }
 
 #[derive(Debug, Args)]
@@ -372,11 +394,11 @@ fn config_flag_hint(error: &clap::Error) -> Option<String> {
 
 fn perform(command: Command) -> Exit {
     match command {
-        Command::Run(Run { config, until, confirm_sink_change }) => with_log(&config, async |mut settings| {
+        Command::Run(Run { config, until, drain, confirm_sink_change }) => with_log(&config, async |mut settings| {
             if confirm_sink_change {
                 destination::confirm(&mut settings).await?;
             }
-            commands::run(settings, until).await
+            if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
         Command::Init(Init { config, with_outbox, partitioned, with_coverage, with_enqueue, grant_to, dry_run }) => {
             let options = commands::Init { with_outbox, is_dry_run: dry_run };
@@ -409,11 +431,12 @@ fn perform(command: Command) -> Exit {
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
         Command::Shadow(shadow) => with_options(shadow.into_options(), commands::shadow),
-        Command::Status(Status { config, watch: true, .. }) => inspecting(&config, commands::watch),
+        Command::Status(Status { config, watch: true, .. }) => without_database(&config, commands::watch),
         Command::Status(Status { config, json, .. }) => {
             let form = if json { commands::StatusFormat::Json } else { commands::StatusFormat::Table };
             inspecting(&config, |settings| commands::status(settings, form))
         }
+        Command::Wait(Wait { config, timeout }) => inspecting(&config, |settings| commands::wait(settings, timeout)),
         Command::Contract(contract) => finish(async { contract.perform() }),
         Command::Dlq(dlq::Command::Action(dlq)) => {
             let note = dlq.note();

@@ -36,6 +36,7 @@ mod run;
 mod shadow;
 mod status;
 mod tail;
+mod wait;
 
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
@@ -56,12 +57,14 @@ pub(crate) use reconcile::{Reconcile, reconcile};
 pub(crate) use repair::repair_with;
 pub use repair::{Fill, RecoveryOption, Repair, repair};
 pub(crate) use replay::{Replay, Request as ReplayRequest, replay};
+pub(crate) use run::drain;
 pub use run::run;
 #[cfg(feature = "kafka")]
 pub(crate) use shadow::{Shadow, shadow};
 pub(crate) use status::watch;
 pub use status::{StatusFormat, status};
 pub(crate) use tail::{Tail, tail};
+pub(crate) use wait::wait;
 
 #[doc(hidden)]
 pub use crate::compat::in_commands::*;

@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::io::Write as _;
 
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
 
@@ -53,7 +54,7 @@ exits! {
     Configuration = 3,
     /// PostgreSQL rejected a request, and an operator must fix the cause
     SourceRefused = 4,
-    /// `walpost check` or `contract check` found a problem, or `reconcile` or `shadow` a difference
+    /// `walpost check` or `contract check` found a problem, `reconcile` or `shadow` a difference, or `wait` a dead letter
     Findings = 5,
     /// The sink rejected a request, and an operator must fix the cause
     SinkRefused = 6,
@@ -61,7 +62,7 @@ exits! {
     BadRow = 7,
     /// Cannot write to standard output, or its reader closed the pipe
     OutputClosed = 8,
-    /// The relay stopped with pending records; the next start publishes them again
+    /// The relay stopped with pending records, which the next start publishes again, or `walpost wait` timed out
     ForcedStop = 9,
     /// `walpost status` found a problem
     Unwell = 10,
@@ -179,6 +180,16 @@ impl CommandError {
     /// Creates an error from one message.
     pub fn with_message(exit: Exit, message: impl Into<String>) -> Self {
         Self { exit, cause: anyhow::Error::msg(message.into()) }
+    }
+
+    /// Creates the error for invalid arguments.
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::with_message(Exit::Usage, message)
+    }
+
+    /// Creates the error for a problem in the database that an operator must fix.
+    pub(crate) fn refusal(finding: &Finding) -> Self {
+        Self::with_message(Exit::SourceRefused, finding.without_severity())
     }
 
     /// Creates an error from several independent messages.

@@ -6,6 +6,7 @@
 
 pub mod allocator;
 pub mod backends;
+mod checks;
 pub mod cli;
 pub mod commands;
 mod compare;

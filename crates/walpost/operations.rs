@@ -2,19 +2,19 @@
 
 pub(crate) mod backfill;
 pub(crate) mod coverage;
+pub(crate) mod delivery;
 pub(crate) mod destination;
 pub(crate) mod dlq_listing;
-
+pub(crate) mod endpoint;
 pub(crate) mod history;
-
 pub(crate) mod long_reads;
+pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;
 pub(crate) mod patterns;
 pub(crate) mod polled;
 pub(crate) mod preview;
 pub(crate) mod profile;
 pub(crate) mod prune;
-pub(crate) mod registry_check;
 pub(crate) mod rows;
 pub(crate) mod schema_check;
 pub(crate) mod selection;
@@ -24,5 +24,4 @@ pub(crate) mod slot_copy;
 pub(crate) mod status_words;
 pub(crate) mod support;
 pub(crate) mod switch;
-
 pub(crate) mod trial;

@@ -10,6 +10,7 @@
 pub(crate) mod clock;
 pub(crate) mod event_log;
 pub mod events;
+pub(crate) mod findings;
 pub(crate) mod guard;
 pub mod health;
 mod horizon;

@@ -312,6 +312,22 @@ tests:
       - { alertname: WalpostPublicationBroke, eval_time: 60m, exp_alerts: *PublicationBroke }
       - { alertname: WalpostPublicationBroke, eval_time: 70m, exp_alerts: [] }
 
+  - name: a finding fires until its cause is gone, and a note does not
+    interval: 1m
+    input_series:
+      - { series: 'walpost_findings{job="orders", instance="a", code="rows_unclaimed", severity="warning"}', values: 1x4 stale }
+      - { series: 'walpost_findings{job="orders", instance="a", code="topic_single_replica", severity="note"}', values: 1x10 }
+    alert_rule_test:
+      - { alertname: WalpostFinding, eval_time: 1m, exp_alerts: [] }
+      - alertname: WalpostFinding
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, code: rows_unclaimed }
+            exp_annotations:
+              summary: orders reports rows_unclaimed
+              runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-check-needs-attention
+      - { alertname: WalpostFinding, eval_time: 6m, exp_alerts: [] }
+
   - name: slot metrics are absent and then old, and a polling relay is quiet
     interval: 1m
     input_series:

@@ -169,6 +169,14 @@ groups:
           summary: "{{ $labels.job }} may have skipped rows; its log names the outbox"
           runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#events-are-missing
 
+      - alert: WalpostFinding
+        expr: max by (namespace, job, code) (walpost_findings{severity!="note"}) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} reports {{ $labels.code }}"
+          runbook_url: https://github.com/walpost/walpost/blob/main/docs/runbook.md#a-check-needs-attention
+
       - alert: WalpostSlotMetricsStale
         # A polling relay has no slot metrics.
         expr: |-

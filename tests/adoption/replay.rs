@@ -209,7 +209,9 @@ fn uses_commit_order_until_rows_are_updated_or_rewritten() {
     rig.catch_up();
     let times = |records: Vec<Received>| records.iter().map(|record| record.timestamp_ms).collect::<Vec<_>>();
     let original = times(records(&rig));
-    call(&rig, "replay --since 1h --yes").assert_said(0, &["ordered by commit time", "from one statement"]);
+    let replay = call(&rig, "replay --since 1h --yes");
+    replay.assert_said(0, &["ordered by commit time"]);
+    assert!(!replay.log.says("[replay_order_unproven]"), "{}", replay.log);
     assert_first_deliveries_count_to(&replayed(&rig), 3);
     assert_eq!(times(replayed(&rig)), original);
     rig.sql("UPDATE events SET payload = 'x' WHERE id = 1");

@@ -34,7 +34,8 @@ fn add_command(names: &mut Names, command: &[&str]) {
         let mut words = line.split_whitespace();
         match (indent, section) {
             (0, _) => section = line,
-            (2, "Commands:") => {
+            // The first page lists its commands without a heading.
+            (2, _) if section == "Commands:" || section.starts_with("Usage: walpost <COMMAND>") => {
                 if let Some(subcommand) = words.next().filter(|word| *word != "help") {
                     add_command(names, &[command, &[subcommand]].concat());
                 }

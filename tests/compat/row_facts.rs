@@ -42,3 +42,16 @@ fn missing_events_of_version_1_are_reported() {
     load(&rig, "history");
     rig.start().wait_for_log("[reconcile_differs] … 77", LIMIT).unwrap();
 }
+
+#[test]
+#[ignore = "slow: extends version_1_applies"]
+fn observed_partitions_of_version_1_are_compared() {
+    let mut rig = rig_with_outbox();
+    let bootstrap = rig.kafka.bootstrap().to_owned();
+    rig.configure(|config| config.kafka(&bootstrap));
+    rig.kafka.create_topic("compat.observed", 2).unwrap();
+    rig.init();
+    load(&rig, "publisher");
+    rig.sql("UPDATE walpost.publisher SET dlq_topic = NULL");
+    rig.call(&["check"]).assert_said(0, &["[topic_partitions_changed] … had 1 partitions and now has 2"]);
+}

@@ -77,7 +77,7 @@ fn instance_with_another_sink_key_or_ordering_is_refused_until_the_others_stop()
         rig.configure(|_| config);
         // A recorded sink would cause another refusal first.
         rig.sql("DELETE FROM walpost.destination");
-        rig.call(&["check"]).assert_said(0, &["[poll_settings_differ]", setting]);
+        rig.call(&["check"]).assert_said(5, &["[poll_settings_differ]", setting]);
         rig.start().wait(LIMIT).unwrap().assert_said(4, &["[poll_settings_differ]", setting, "stop all instances"]);
     }
     rig.configure(|_| original.clone().set("poll", "batch_rows", "7").set("poll", "lease_ms", "1000"));
@@ -131,5 +131,5 @@ fn settings_are_compared_once_init_has_added_their_column() {
     relay.stop(LIMIT).unwrap().assert_success();
     rig.start_polling().stop(LIMIT).unwrap().assert_success();
     rig.sql(include_str!("../formats/polling-settings-1.sql"));
-    rig.call(&["check"]).assert_said(0, &["[poll_settings_differ] … recorded-1 … sink.type"]);
+    rig.call(&["check"]).assert_said(5, &["[poll_settings_differ] … recorded-1 … sink.type"]);
 }

@@ -29,10 +29,9 @@ fn to_wal(rig: &mut Polling, poller: Relay) -> Relay {
 
 fn to_poll(rig: &mut Polling, relay: Relay) -> Relay {
     let name = rig.database.name().to_owned();
-    let own = |sql: &str| sql.replace("'walpost'", &format!("'{name}'"));
-    let position = rig.value(documented_sql("SET status = 'sent'"));
-    let is_confirmed = own(documented_sql("confirmed_flush_lsn")).replace("POSITION", &position);
-    eventually("the slot to pass the position", || rig.value(&is_confirmed) == "t");
+    let own = |sql: &str| sql.replace("'walpost'", &format!("'{name}'")).replace(" walpost;", &format!(" {name};"));
+    rig.sql(documented_sql("SET status = 'sent'"));
+    rig.call(&["wait", "--timeout", "100s"]).assert_success();
     relay.stop(LIMIT).unwrap().assert_success();
     rig.call(&["dlq", "list"]).assert_said(0, &["no dead letters"]);
     rig.call(&["checkpoint", "forget"]).assert_success();

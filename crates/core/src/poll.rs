@@ -122,6 +122,9 @@ pub struct Read {
     pub buckets: Vec<u8>,
     /// The limits for each bucket. The row that crosses the byte limit is the last one.
     pub limit: Window,
+    /// Unstable. The keys whose rows the read leaves out.
+    #[doc(hidden)]
+    pub skipped_keys: Vec<i64>,
 }
 
 /// The result of [`Request::Lease`].

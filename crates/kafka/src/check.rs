@@ -1,10 +1,12 @@
 //! Checks brokers and topics before anything is sent, and reports all errors and weak settings at once.
 //!
-//! The check creates and writes nothing. It cannot verify write access, because brokers report a missing Write ACL only
-//! to a client that writes.
+//! The check creates and writes nothing. It cannot verify write access to a topic, because brokers report a missing
+//! Write ACL only to a client that writes.
 
+mod idempotence;
 mod lookup;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 pub use lookup::TopicLookup;
@@ -13,12 +15,13 @@ use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::topic_name;
+use walpost_core::internal::{codes, topic_name};
 
 use crate::client::context::Context;
 use crate::client::topic_configs::value_of;
 use crate::client::{Client, creation_error_message, topic_configs};
 use crate::producer::is_legal_topic;
+use crate::producer::partition_counts::fetch_count;
 use crate::settings::Settings;
 
 /// The time limit for the whole check.
@@ -41,7 +44,9 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
         .iter()
         .map(|warning| {
             let (message, remedy) = warning.rsplit_once("; ").unwrap_or((warning, ""));
-            Finding::new(Severity::Warning, "sink settings", message, remedy)
+            // Kafka Connect does that by default, so an imported configuration does too.
+            let is_usual = codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(message);
+            Finding::new(if is_usual { Severity::Note } else { Severity::Warning }, "sink settings", message, remedy)
         })
         .collect();
     let deadline = Instant::now() + LIMIT;
@@ -85,10 +90,34 @@ pub fn max_record_bytes(settings: &Settings) -> Option<usize> {
     settings.message_max_bytes().parse().ok()
 }
 
+/// Returns how long the producer waits for a broker's answer.
+#[must_use]
+pub fn request_timeout(settings: &Settings) -> Duration {
+    Duration::from_millis(settings.get("request.timeout.ms").parse().unwrap_or_default())
+}
+
+/// Returns the last partition count of each topic that a producer with these settings has seen.
+#[must_use]
+pub fn seen_partitions(settings: &Settings) -> BTreeMap<String, usize> {
+    settings.seen_partitions().counts().clone()
+}
+
+/// Returns the partition counts of those topics that the brokers describe within a few seconds.
+pub async fn current_partitions(settings: &Settings, topics: Vec<String>) -> BTreeMap<String, usize> {
+    let read_only = settings.with("allow.auto.create.topics", "false");
+    let look_up = move || {
+        let client = Client::new(&read_only, Context::quiet(&read_only)).ok()?;
+        let deadline = Instant::now() + LIMIT_WHEN_DOWN;
+        let topics = topics.into_iter().take_while(|_| Instant::now() < deadline);
+        Some(topics.filter_map(|topic| fetch_count(&client, &topic).ok().map(|count| (topic, count))).collect())
+    };
+    tokio::task::spawn_blocking(look_up).await.ok().flatten().unwrap_or_default()
+}
+
 /// Checks that the brokers are reachable and the topics exist. Returns the findings and the existing topics.
 fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
     // A metadata request would otherwise create the topics that it names.
-    let read_only = settings.with("allow.auto.create.topics", "false");
+    let read_only = idempotence::observable(&settings.with("allow.auto.create.topics", "false"));
     let client = match Client::new(&read_only, Context::new(settings)) {
         Ok(client) => client,
         Err(error) => {
@@ -116,6 +145,7 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
             Err(finding) => findings.push(finding),
         }
     }
+    findings.extend(idempotence::finding(&client));
     (findings, existing)
 }
 

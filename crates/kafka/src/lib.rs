@@ -40,7 +40,9 @@ pub use transaction::Transactional;
 /// Unstable: only the walpost binary may use this module, and any release can change it.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::check::{TopicLookup, log_in, max_record_bytes};
+    pub use crate::check::{
+        TopicLookup, current_partitions, log_in, max_record_bytes, request_timeout, seen_partitions,
+    };
     pub use crate::producer::partitioner::{key_hash, partitioner_name};
     pub use crate::reader::events::{Removals, is_compacted, partition_count, removals, topic_exists};
 }

@@ -12,7 +12,7 @@
 pub(crate) mod batching;
 pub(crate) mod by_topic;
 mod cause;
-mod partition_counts;
+pub(crate) mod partition_counts;
 pub(crate) mod partitioner;
 pub(crate) mod probe;
 pub(crate) mod record;

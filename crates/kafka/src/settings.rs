@@ -14,7 +14,7 @@ mod validation;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use error::SettingError;
@@ -44,7 +44,27 @@ pub struct Settings {
     linger: Option<Duration>,
     tokens: Tokens,
     topic_creation: Option<Arc<TopicCreation>>,
+    seen_partitions: SeenPartitions,
 }
+
+/// The last partition count of each topic that a producer has seen. Copies of the settings share it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SeenPartitions(Arc<Mutex<BTreeMap<String, usize>>>);
+
+impl SeenPartitions {
+    pub(crate) fn counts(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The counts are no setting, so they never make two settings differ.
+impl PartialEq for SeenPartitions {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for SeenPartitions {}
 
 /// Default properties. The delivery guarantees depend on the first five.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -114,7 +134,8 @@ impl Settings {
         errors.extend(validation::queue_size_error(&properties));
         if errors.is_empty() {
             let (secret_files, tokens) = (BTreeMap::new(), Tokens::default());
-            Ok(Self { properties, secret_files, warnings, linger, tokens, topic_creation: None })
+            let seen_partitions = SeenPartitions::default();
+            Ok(Self { properties, secret_files, warnings, linger, tokens, topic_creation: None, seen_partitions })
         } else {
             Err(errors)
         }
@@ -181,6 +202,10 @@ impl Settings {
     pub fn transaction_timeout(&self) -> Duration {
         let value = self.properties.get(TIMEOUT).map_or(TRANSACTION_TIMEOUT, String::as_str);
         Duration::from_millis(value.parse().unwrap_or(0))
+    }
+
+    pub(crate) fn seen_partitions(&self) -> &SeenPartitions {
+        &self.seen_partitions
     }
 
     /// Returns a copy with one property set, without validation.

@@ -2,6 +2,7 @@
 
 pub(crate) mod discovery;
 pub mod failover;
+pub(crate) mod functions;
 pub mod inspect;
 pub mod patroni;
 pub mod preflight;

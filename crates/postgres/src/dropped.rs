@@ -218,8 +218,10 @@ impl Drops {
         let any = format!("EXISTS (SELECT FROM walpost.dropped WHERE {} AND dropped.place = 'table')", self.selection);
         let is_old = before.map(|before| table.time.compared("<", before));
         let source = table.source_where([any, self.in_table()].into_iter().chain(is_old));
-        let rows = session.query(&format!("SELECT DISTINCT encode({}, 'hex') {source}", self.id_hash), &[]).await?;
-        rows.iter().map(|row| field(row, 0)).collect()
+        session
+            .query_values(&format!("SELECT DISTINCT encode({}, 'hex') {source}", self.id_hash), &[])
+            .await
+            .map(BTreeSet::from_iter)
     }
 
     /// Records that a prune has removed these rows, and deletes the records of rows that were gone `keep` after their

@@ -85,7 +85,7 @@ pub async fn count(session: &Session) -> Result<i64, Error> {
     if may_read(session, "erased").await? != Some(true) {
         return Ok(0);
     }
-    field(&session.query_one("SELECT count(*) FROM walpost.erased", &[]).await?, 0)
+    session.query_value("SELECT count(*) FROM walpost.erased", &[]).await
 }
 
 /// Records that the events of these dead letters must never be published. `outboxes` has the OID of each one's table.

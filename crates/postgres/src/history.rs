@@ -124,7 +124,7 @@ pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Re
 /// The table cannot be read.
 pub async fn progress(session: &Session, relay: &str, id: i64) -> Result<Option<String>, Error> {
     let query = "SELECT max(progress::text) FROM walpost.history WHERE (id, relay, format_version) = ($1, $2, $3)";
-    field(&session.query_one(query, &[&id, &relay, &FORMAT_VERSION]).await?, 0)
+    session.query_value(query, &[&id, &relay, &FORMAT_VERSION]).await
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.
@@ -144,7 +144,7 @@ pub async fn latest(session: &Session, relay: &str, operation: &str, subject: &s
 pub async fn pruned_before(session: &Session, table: &str) -> Result<Option<Timestamp>, Error> {
     let query = "SELECT max(pruned_before) FROM walpost.history
                  WHERE starts_with(subject, $1 || ', ') AND events IS DISTINCT FROM 0";
-    let time: Option<ServerTime> = field(&session.query_one(query, &[&table]).await?, 0)?;
+    let time: Option<ServerTime> = session.query_value(query, &[&table]).await?;
     Ok(time.map(|time| time.0))
 }
 

@@ -131,5 +131,5 @@ pub async fn backlog(session: &Session, slot: &SlotName) -> Result<Option<Backlo
 /// # Errors
 /// The session has ended.
 pub async fn widen(session: &Session, recent: u32) -> Result<i64, Error> {
-    field(&session.query_one(&format!("SELECT {}", xid::widened(&recent.to_string())), &[]).await?, 0)
+    session.query_value(&format!("SELECT {}", xid::widened(&recent.to_string())), &[]).await
 }

@@ -1,5 +1,7 @@
 //! Unstable: only the walpost binary may use this module, and any release can change it.
 
+pub use crate::admin::inspect::table::table_shape;
+
 /// Where the events of a slot or a polled table go.
 pub mod destination {
     pub use crate::destination::*;
@@ -62,6 +64,17 @@ pub mod stored {
 /// The transaction up to which a relay has settled the events.
 pub mod horizon {
     pub use crate::horizon::*;
+}
+
+/// The start of a slot's backlog.
+pub mod scan {
+    pub use crate::wal::temporary::scan::*;
+}
+
+/// The checks that the released preflight lacks.
+pub mod checks {
+    pub use crate::admin::functions::denied_functions;
+    pub use crate::wal::slot::two_phase_finding;
 }
 
 /// The JSON fields of an outbox in SQL.

@@ -1,5 +1,7 @@
 //! Stores in `walpost.publisher` how each slot or polled table was last published.
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
 
 use crate::admin::support::SupportTable;
@@ -109,6 +111,44 @@ impl Publisher {
             open_dead_letters: field(row, "open_dead_letters")?,
         })
     }
+}
+
+/// Returns what the relay of a source has observed under this name, if that is stored and readable.
+///
+/// # Errors
+/// The session has ended.
+pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
+    if !SupportTable::Publisher.is_usable(session).await? {
+        return Ok(None);
+    }
+    let query = "SELECT (observed -> $2::text)::text FROM walpost.publisher WHERE source = $1 AND observed ? $2::text";
+    let Some(row) = session.query(query, &[&source, &name]).await?.pop() else { return Ok(None) };
+    Ok(serde_json::from_str(field(&row, 0)?).ok())
+}
+
+/// Stores an observation, unless the relay has no record.
+///
+/// # Errors
+/// The session has ended, or the table is locked.
+pub async fn observe(session: &Session, source: &str, name: &str, value: &impl Serialize) -> Result<(), Error> {
+    let member = quote_literal(&serde_json::json!({ name: value }).to_string());
+    let source = quote_literal(source);
+    write(session, &format!("UPDATE walpost.publisher SET observed = observed || {member} WHERE source = {source}"))
+        .await
+}
+
+/// Returns the profiles of the other relays that have a slot.
+///
+/// # Errors
+/// The session has ended.
+pub async fn other_profiles(session: &Session, source: &str) -> Result<Vec<String>, Error> {
+    const OTHERS: &str = "
+        SELECT profile::text FROM walpost.publisher
+        WHERE source <> $1 AND source IN (SELECT 'slot ' || slot_name FROM pg_replication_slots)";
+    if !SupportTable::Publisher.is_usable(session).await? {
+        return Ok(Vec::new());
+    }
+    session.query_values(OTHERS, &[&source]).await
 }
 
 async fn first(session: &Session, condition: &str) -> Result<Option<Publisher>, Error> {

@@ -24,7 +24,7 @@ pub(crate) mod side_effects;
 pub use prune::{Criteria, Pruner, Removed, Tally};
 
 use crate::client::error::Error;
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 pub(crate) use crate::json_fields::event_id;
 pub use crate::xid::oldest_running_xid;
 
@@ -33,5 +33,5 @@ pub use crate::xid::oldest_running_xid;
 /// # Errors
 /// The session has ended.
 pub async fn may_delete(session: &Session, table: u32) -> Result<bool, Error> {
-    field(&session.query_one("SELECT has_table_privilege($1::oid, 'DELETE')", &[&table]).await?, 0)
+    session.query_value("SELECT has_table_privilege($1::oid, 'DELETE')", &[&table]).await
 }

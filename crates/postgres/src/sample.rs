@@ -1,5 +1,8 @@
-//! Reads a bounded sample of a table's newest rows, however large the table is.
+//! Reads a bounded sample of a table's newest rows, or of its values, however large the table is.
 
+mod values;
+
+pub use values::ValueSearch;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::table::TableName;

@@ -55,5 +55,5 @@ pub async fn behind(session: &Session) -> Result<Vec<Behind>, Error> {
 /// Returns whether the role owns all of these sequences.
 pub(crate) async fn are_owned(session: &Session) -> Result<bool, Error> {
     let query = format!("SELECT coalesce(bool_and(is_owned), false) FROM ({SEQUENCES}) AS sequences");
-    field(&session.query_one(&query, &[]).await?, 0)
+    session.query_value(&query, &[]).await
 }

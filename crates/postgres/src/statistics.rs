@@ -58,7 +58,7 @@ impl Statistics {
     /// # Errors
     /// The session has ended.
     pub async fn read(session: &Session, relay: &str) -> Result<Self, Error> {
-        let reset: ServerTime = field(&session.query_one(RESET_AT, &[]).await?, 0)?;
+        let reset: ServerTime = session.query_value(RESET_AT, &[]).await?;
         let reset_at = reset.0.postgres_micros();
         let mut statistics =
             Self { reset_at, first_xid: NEVER, since_xid: NEVER, updated: BTreeMap::new(), is_stored: false };
@@ -109,7 +109,7 @@ impl Statistics {
         if is_current || !SupportTable::Statistics.is_usable(session).await? {
             return Ok(());
         }
-        let next: i64 = field(&session.query_one(&format!("SELECT {}", xid::NEXT), &[]).await?, 0)?;
+        let next: i64 = session.query_value(&format!("SELECT {}", xid::NEXT), &[]).await?;
         let mut updated = BTreeMap::new();
         for outbox in outboxes.iter().filter(|outbox| outbox.changes.updates > 0) {
             updated.insert(outbox.id, (outbox.changes.updates, self.unchanged_since(outbox).min(next)));
@@ -140,7 +140,7 @@ pub async fn open_transactions(session: &Session) -> Result<BTreeSet<String>, Er
         WHERE virtualxid = virtualtransaction AND datname = current_database() AND usesysid IS NOT NULL
           AND application_name <> current_setting('application_name')
           AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE active)";
-    session.query(OPEN, &[]).await?.iter().map(|row| field(row, 0)).collect()
+    session.query_values(OPEN, &[]).await.map(BTreeSet::from_iter)
 }
 
 /// Returns how long it can take until the counters include the transactions that have ended.
@@ -148,7 +148,7 @@ pub async fn open_transactions(session: &Session) -> Result<BTreeSet<String>, Er
 /// # Errors
 /// The session has ended.
 pub async fn delay(session: &Session) -> Result<Duration, Error> {
-    let seconds: f64 = field(&session.query_one(DELAY, &[]).await?, 0)?;
+    let seconds: f64 = session.query_value(DELAY, &[]).await?;
     Ok(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }
 
@@ -165,4 +165,15 @@ async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i
         }
     }
     Ok(starts.into_iter().min())
+}
+
+/// Returns the estimated rows of a table and its partitions. Unlike `n_tup_ins`, it excludes rolled-back inserts.
+///
+/// # Errors
+/// The session has ended.
+pub async fn live_rows(session: &Session, table: u32) -> Result<i64, Error> {
+    const LIVE: &str = "
+        SELECT coalesce(sum(n_live_tup), 0)::int8 FROM pg_stat_user_tables
+        WHERE relid = $1 OR relid IN (SELECT relid FROM pg_partition_tree($1::oid))";
+    session.query_value(LIVE, &[&table]).await
 }

@@ -372,7 +372,7 @@ const STOP_INCOMPLETE: i32 = 9;
 /// Whether the broker rejected a record after SIGTERM. A stopping relay then leaves the pending rows to the next start.
 fn was_rejected_while_stopping(log: &str) -> bool {
     let after_signal = log.rsplit_once(r#"code="stopping""#).map_or("", |(_, rest)| rest);
-    after_signal.contains(r#"code="record_retried""#)
+    after_signal.contains(r#"code="record_retried""#) || after_signal.contains(r#"code="record_refused""#)
 }
 
 /// Describes the violation if the relay exited on its own, or with a non-zero code.

@@ -126,6 +126,23 @@ impl Error {
         }
     }
 
+    pub(crate) fn exit(&self) -> Exit {
+        match self {
+            error if error.is_about_content() => Exit::CheckpointRefused,
+            Self::Table(error) => Exit::of_source(error.class()),
+            #[cfg(feature = "kafka")]
+            Self::Topic(DlqError::Read(error)) if error.is_retried() => Exit::Unreachable,
+            #[cfg(feature = "kafka")]
+            Self::Topic(DlqError::Write(failure))
+                if failure.class == walpost_core::diagnostics::failure::Class::Sink =>
+            {
+                Exit::Unreachable
+            }
+            #[cfg(feature = "kafka")]
+            Self::Topic(_) => Exit::SinkRefused,
+        }
+    }
+
     /// Returns the message, including its causes.
     #[must_use]
     pub fn message(&self) -> String {
@@ -141,21 +158,7 @@ impl Error {
 
 impl From<Error> for CommandError {
     fn from(error: Error) -> Self {
-        let exit = match &error {
-            error if error.is_about_content() => Exit::CheckpointRefused,
-            Error::Table(error) => Exit::of_source(error.class()),
-            #[cfg(feature = "kafka")]
-            Error::Topic(DlqError::Read(error)) if error.is_retried() => Exit::Unreachable,
-            #[cfg(feature = "kafka")]
-            Error::Topic(DlqError::Write(failure))
-                if failure.class == walpost_core::diagnostics::failure::Class::Sink =>
-            {
-                Exit::Unreachable
-            }
-            #[cfg(feature = "kafka")]
-            Error::Topic(_) => Exit::SinkRefused,
-        };
-        Self::with_message(exit, error.with_remedy())
+        Self::with_message(error.exit(), error.with_remedy())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::output;
-use crate::telemetry::log;
+use crate::telemetry::{lock_wait, log};
 
 /// Runs a command, and prints its errors to standard error.
 pub(super) fn finish(command: impl Future<Output = Outcome>) -> Exit {
@@ -33,7 +33,7 @@ pub(super) fn with_settings<F>(config: &ConfigFile, command: impl FnOnce(Setting
 where
     F: Future<Output = Outcome>,
 {
-    with_settings_for(Purpose::Routing, config, command)
+    with_settings_for(Purpose::Routing, config, |settings| reporting_waits(settings, command))
 }
 
 /// Like [`with_settings`], for a command that neither routes nor archives rows.
@@ -41,7 +41,24 @@ pub(super) fn inspecting<F: Future<Output = Outcome>>(
     config: &ConfigFile,
     command: impl FnOnce(Settings) -> F,
 ) -> Exit {
+    without_database(config, |settings| reporting_waits(settings, command))
+}
+
+/// Like [`inspecting`], for a command that must not connect to the database.
+pub(super) fn without_database<F: Future<Output = Outcome>>(
+    config: &ConfigFile,
+    command: impl FnOnce(Settings) -> F,
+) -> Exit {
     with_settings_for(Purpose::Inspection, config, command)
+}
+
+/// Runs a command, and prints each lock or transaction that it waits for.
+async fn reporting_waits<F: Future<Output = Outcome>>(
+    settings: Settings,
+    command: impl FnOnce(Settings) -> F,
+) -> Outcome {
+    let connection = settings.source().connection().clone();
+    lock_wait::reporting(&connection, |wait| output::error_line(&wait.to_string()), Box::pin(command(settings))).await
 }
 
 fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit

@@ -9,7 +9,7 @@ use crate::operations::prune::archive::{OpenError, Rows};
 
 /// Prints the JSON Lines of each file, and stops at the first error.
 pub(crate) fn read(files: &[PathBuf], key_files: &[PathBuf]) -> Outcome {
-    let usage = |message| CommandError::with_message(Exit::Usage, message);
+    let usage = |message| CommandError::usage(message);
     let keys = key_files.iter().map(|path| key_file::read(path, &Process)).collect::<Result<Vec<_>, _>>();
     let keys = keys.map_err(usage)?;
     for path in files {

@@ -1,7 +1,6 @@
 //! `walpost checkpoint`: shows or changes the checkpoint, either while no relay runs or to fence a running one.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use walpost_core::position::Checkpoint as Stored;
 use walpost_core::wal::startup;
@@ -10,16 +9,15 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 
 use super::Outcome;
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
+use crate::operations::setup::start_error;
 
 use crate::operations::rows::origin;
-use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::telemetry::events;
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A `walpost checkpoint` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +81,7 @@ pub async fn checkpoint(settings: Settings, action: Checkpoint) -> Outcome {
 async fn show(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let mut store = factory::store(settings);
-    let (stored, stale_warning) = store.peek().await.map_err(|error| checkpoint_error(&error))?;
+    let (stored, stale_warning) = store.peek().await?;
     stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}"));
     say!("store:      {}", store.place());
     match &stored {
@@ -126,13 +124,11 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
     };
     let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));
     if matches!(state, StartState::WrongDatabase { .. }) {
-        let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-        return Err(CommandError::with_message(Exit::of_start(&state), message));
+        return Err(start_error(&state));
     }
-    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
+    origin::end_periods(settings).await?;
     let mut store = factory::store(settings);
-    let adopted =
-        store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
+    let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
     say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
     if let Some(pid) = slot.active_pid {
         say!(
@@ -145,7 +141,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
 
 async fn forget(settings: &Settings) -> Outcome {
     let mut store = factory::store(settings);
-    if store.forget().await.map_err(|error| checkpoint_error(&error))? {
+    if store.forget().await? {
         say!("deleted the checkpoint in {}", store.place());
     } else {
         say!("there is no checkpoint to delete in {}", store.place());
@@ -155,17 +151,17 @@ async fn forget(settings: &Settings) -> Outcome {
 
 async fn copy(settings: &Settings, to: &Target) -> Outcome {
     let (mut from, mut to) = (factory::store(settings), factory::store_of(settings, &to.store(settings)?));
-    to.create().await.map_err(|error| checkpoint_error(&error))?;
-    let copied = from.copy_to(&mut to).await.map_err(|error| checkpoint_error(&error))?;
+    to.create().await?;
+    let copied = from.copy_to(&mut to).await?;
     say!("copied the checkpoint at {} from {} to {}", copied.position, from.place(), to.place());
     Ok(Exit::Success)
 }
 
-async fn server_and_slot(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
+pub(super) async fn server_and_slot(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
     let connection = settings.source().connection();
-    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
-    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_error(&error))?;
-    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_error(&error))?;
+    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
+    let slot = inspect::slot_state(&sql, settings.source().slot()).await?;
+    let server = inspect::server_state(&sql, connection).await?;
     Ok((server, slot))
 }
 

@@ -19,8 +19,6 @@ mod status;
 mod topic;
 mod url;
 
-use std::time::Duration;
-
 use walpost_core::diagnostics::finding::Severity;
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::client::sql;
@@ -30,13 +28,12 @@ use self::draft::Draft;
 use self::facts::Facts;
 use self::file::Request;
 use self::library::Library;
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::setup::SetupError;
 use crate::operations::trial;
 use crate::output;
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The options of `walpost config new`.
 #[derive(Debug)]
@@ -159,5 +156,5 @@ fn print_next_step(draft: &Draft) {
 }
 
 fn usage(message: String) -> CommandError {
-    CommandError::with_message(Exit::Usage, message)
+    CommandError::usage(message)
 }

@@ -49,13 +49,13 @@ pub(crate) fn check_contracts(directory: &Path, against: Option<&Path>, is_json:
 }
 
 fn read(directory: &Path) -> Result<Files, CommandError> {
-    contract_files::read(directory).map_err(|reason| CommandError::with_message(Exit::Usage, printable(&reason)))
+    contract_files::read(directory).map_err(|reason| CommandError::usage(printable(&reason)))
 }
 
 fn compile_released(directory: &Path) -> Result<Contracts, CommandError> {
     Contracts::compile(&read(directory)?).map_err(|problems| {
         let message = problems.first().map(|problem| located(directory, problem)).unwrap_or_default();
-        CommandError::with_message(Exit::Usage, message)
+        CommandError::usage(message)
     })
 }
 

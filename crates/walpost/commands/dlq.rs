@@ -142,7 +142,7 @@ async fn reject_missing_ids(admin: &AnyDlqAdmin, ids: &[i64]) -> Result<(), Comm
         "[dlq_entry_not_found] {missing}, so nothing was marked; to list the dead letters, run: {}",
         command("dlq list")
     );
-    Err(CommandError::with_message(Exit::Usage, message))
+    Err(CommandError::usage(message))
 }
 
 async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
@@ -211,14 +211,14 @@ async fn show(
     rows: Option<RowReader>,
 ) -> Outcome {
     if let Some(entry) = admin.unreadable().iter().find(|entry| entry.id == id) {
-        return Err(CommandError::with_message(Exit::Usage, describe_unreadable(entry)));
+        return Err(CommandError::usage(describe_unreadable(entry)));
     }
     let Some((listed, mut entry)) = admin.show(id).await? else {
         let message = format!(
             "[dlq_entry_not_found] dead letter {id} does not exist; to list the dead letters, run: {}",
             command("dlq list")
         );
-        return Err(CommandError::with_message(Exit::Usage, message));
+        return Err(CommandError::usage(message));
     };
     let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
     let suggests_correction = is_unroutable && entry.row.reference.is_none();
@@ -244,7 +244,7 @@ async fn show(
                      record; to see the row, run: {}",
                     command(&format!("dlq show {id}"))
                 );
-                return Err(CommandError::with_message(Exit::Usage, message));
+                return Err(CommandError::usage(message));
             };
             if entry.row.reference.is_some() {
                 let message = format!(
@@ -253,7 +253,7 @@ async fn show(
                     printable(&entry.table.to_string()),
                     command(&format!("dlq show {id} --payload --fetch"))
                 );
-                return Err(CommandError::with_message(Exit::Usage, message));
+                return Err(CommandError::usage(message));
             }
             let payload = record.value.as_deref().unwrap_or_default();
             if std::io::stdout().is_terminal() {
@@ -271,10 +271,7 @@ async fn fetch_row(rows: &mut RowReader, id: i64, entry: DeadLetter) -> Result<D
     let Some(reference) = entry.row.reference.clone() else { return Ok(entry) };
     let row = rows.fetch(&entry).await.map_err(|error| CommandError::from(dlq::Error::from(error)))?;
     let row = row.map_err(|reason| {
-        CommandError::with_message(
-            Exit::Usage,
-            format!("[dlq_entry_unsendable] cannot send dead letter {id}: {}", printable(&reason)),
-        )
+        CommandError::usage(format!("[dlq_entry_unsendable] cannot send dead letter {id}: {}", printable(&reason)))
     })?;
     if !reference.is_of(&row) {
         complain!("{}", printable(&dlq::changed(id, &entry)));
@@ -293,7 +290,7 @@ fn validate_marking(marking: &Marking) -> Result<(), CommandError> {
     } else {
         return Ok(());
     };
-    Err(CommandError::with_message(Exit::Usage, message))
+    Err(CommandError::usage(message))
 }
 
 /// Deletes the unreadable dead letters that `dlq drop` selects by ID, and returns whether there were any. The command
@@ -328,7 +325,7 @@ fn reject_empty_time_range(filter: &Filter) -> Result<(), CommandError> {
     if is_empty {
         let message =
             "[dlq_time_range_empty] no dead letter can match: --until is not later than --since; swap the two values";
-        return Err(CommandError::with_message(Exit::Usage, message));
+        return Err(CommandError::usage(message));
     }
     Ok(())
 }

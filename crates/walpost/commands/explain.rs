@@ -74,7 +74,7 @@ pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
 }
 
 async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
-    let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     let publications = selection::prepare(sql, settings).await?;
     mark(sql).await?;
     let mut tables = Vec::new();

@@ -87,12 +87,12 @@ pub(crate) async fn import_for(import: Import, purpose: Purpose) -> Outcome {
             "[import_several_connectors] cannot write {count} configurations to standard output: each connector needs \
              its own file; choose a directory with -o DIR"
         );
-        return Err(CommandError::with_message(Exit::Usage, message));
+        return Err(CommandError::usage(message));
     }
     if import.into.is_some() && imported.len() > 1 {
         let message = "[import_several_connectors] cannot import several connectors into one relay's configuration; \
                        pass only the files of the connector that this relay replaces";
-        return Err(CommandError::with_message(Exit::Usage, message));
+        return Err(CommandError::usage(message));
     }
     match &import.folder {
         None if import.into.is_some() => {}

@@ -6,8 +6,8 @@ use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::codes;
 use walpost_postgres::admin::setup::Plan;
 
-use super::check::try_rows;
 use super::hint;
+use crate::checks::{Context, User};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::operations::long_reads;
@@ -89,7 +89,7 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
 
 /// Tries the existing rows, and names the next step.
 async fn finish(settings: &Settings) {
-    for finding in try_rows(settings).await.findings {
+    for finding in &Context::new(settings, User::Init).trial().await.findings {
         match finding.severity {
             Severity::Note if codes::ROWS_NOT_TRIED.is_code_of(&finding.sentence) => {}
             Severity::Note => say!("note: {}", finding.without_severity()),

@@ -31,7 +31,7 @@ pub fn man(command: Command, directory: &Path) -> Outcome {
 fn write_error(directory: &Path, cause: &io::Error) -> CommandError {
     let directory = directory.display();
     let message = format!("[output_failed] cannot write man pages to {directory}: {cause}; pass an existing directory");
-    CommandError::with_message(Exit::Usage, message)
+    CommandError::usage(message)
 }
 
 #[cfg(test)]

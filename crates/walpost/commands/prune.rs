@@ -12,13 +12,14 @@ use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
 use super::counted;
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::operations::rows::changes;
 use crate::operations::rows::dead_letters::DeadLetters;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::Audit;
-use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
@@ -37,7 +38,7 @@ pub(crate) struct Prune {
 
 /// Prints what each outbox would lose and keep, and removes the rows if `--yes` was given.
 pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
-    let usage = |message| CommandError::with_message(Exit::Usage, message);
+    let usage = |message| CommandError::usage(message);
     let older_than = options.older_than.or(settings.retention().older_than);
     let older_than = older_than
         .ok_or_else(|| usage("the age of the rows to remove is missing; add an option such as --older-than 7d"))?;
@@ -69,7 +70,7 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
 
 /// In the wrong time zone, rows expire hours too early or too late.
 async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError> {
-    let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     for finding in local_time::of_outboxes(&sql, settings).await? {
         say!("warning: {}", finding.without_severity());
     }
@@ -99,7 +100,7 @@ async fn run_polled(
 }
 
 async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_agreed: bool) -> Result<(), SetupError> {
-    let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let sql = settings.connect(sql::BULK_TIMEOUT).await?;
     let spinner = progress::wait("finding the unconfirmed transactions");
     mark(&sql).await?;
     let confirmed = slot_copy::confirmed(&sql, settings).await?;

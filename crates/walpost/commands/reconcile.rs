@@ -86,7 +86,7 @@ async fn compare(
     reader.require_existing(&options.topics).await?;
     let expanded = patterns::expand(configured.clone()).await?;
     let settings = &expanded;
-    let session = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let session = settings.connect(sql::BULK_TIMEOUT).await?;
     let sql = &session;
     let mut states = States::new(sql, settings, Evidence::Topics).await?;
     let tables = open_tables(sql, settings, &states, options.by.as_deref()).await?;
@@ -142,7 +142,7 @@ async fn compare(
 /// Fails if an event could count as missing although it is a dead letter, or was dropped or erased.
 async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
     if let Some(finding) = support::hidden_erasures(sql).await? {
-        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+        return Err(CommandError::refusal(&finding).into());
     }
     if !settings.is_polling() {
         orphaned_dlq::ensure_none(sql, settings).await?;
@@ -208,7 +208,7 @@ async fn open_tables(
     states: &States<'_>,
     by: Option<&str>,
 ) -> Result<Vec<Table>, SetupError> {
-    let usage = |message: &str| Err(CommandError::with_message(Exit::Usage, message).into());
+    let usage = |message: &str| Err(CommandError::usage(message).into());
     if !backfill::pending(sql, settings, true).await?.is_empty() {
         return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");
     }

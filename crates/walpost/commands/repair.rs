@@ -38,7 +38,6 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
 use crate::operations::history::Audit;
 use crate::operations::rows::origin;
-use crate::operations::setup::{checkpoint_error, postgres_error};
 use crate::operations::{coverage, long_reads, patterns};
 
 /// Long, because counting the rows of a large outbox table is slow.
@@ -106,7 +105,7 @@ pub(crate) async fn repair_with(settings: Settings, request: Repair, note: Optio
 }
 
 async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outcome {
-    let settings = patterns::expand(configured.clone()).await.map_err(|error| postgres_error(&error))?;
+    let settings = patterns::expand(configured.clone()).await?;
     let mut diagnosis = Diagnosis::read(configured, &settings).await?;
     if let Some(warning) = &diagnosis.stale_warning {
         // A report may use a checkpoint that could be stale, but a recovery option must not.
@@ -154,21 +153,20 @@ impl Diagnosis {
 
     async fn read(configured: &Settings, settings: &Settings) -> Result<Self, CommandError> {
         let connection = settings.source().connection();
-        let refused = |error| postgres_error(&error);
-        let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(refused)?;
+        let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
         let setup = factory::setup(settings, false);
-        let facts = setup::facts(&sql, &setup).await.map_err(refused)?;
-        let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(refused)?;
+        let facts = setup::facts(&sql, &setup).await?;
+        let slot = inspect::slot_state(&sql, settings.source().slot()).await?;
         let mut store = factory::store(settings);
         let can_store_checkpoint = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (stored, stale_warning) = match can_store_checkpoint {
-            true => store.peek().await.map_err(|error| checkpoint_error(&error))?,
+            true => store.peek().await?,
             false => (None, None),
         };
-        let server = inspect::server_state(&sql, connection).await.map_err(refused)?;
+        let server = inspect::server_state(&sql, connection).await?;
         let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
         let slot_alone = startup::compare(&server, slot.as_ref(), None, &factory::wanted(settings));
-        let horizon = origin::horizon(&sql, settings, &server, stored.as_ref()).await.map_err(refused)?;
+        let horizon = origin::horizon(&sql, settings, &server, stored.as_ref()).await?;
         let horizon = horizon.filter(|_| stored.is_some());
         let configured = configured.clone();
         Ok(Self {
@@ -252,8 +250,7 @@ impl Diagnosis {
     /// With `may_skip_rows`, ends all those periods, so that pruning does not take skipped rows for published ones.
     async fn lock(&self, settings: &Settings, may_skip_rows: bool) -> Result<(), CommandError> {
         let slot = settings.source().slot();
-        let locked =
-            walpost_postgres::admin::repair::lock(&self.sql, slot).await.map_err(|error| postgres_error(&error))?;
+        let locked = walpost_postgres::admin::repair::lock(&self.sql, slot).await?;
         locked.map_err(|pid| {
             let process = pid.map(|pid| format!(" (server process {pid})")).unwrap_or_default();
             CommandError::with_message(
@@ -261,14 +258,12 @@ impl Diagnosis {
                 format!("[repair_in_progress] another session{process} is repairing the slot \"{slot}\""),
             )
         })?;
-        origin::claim(&self.sql, &self.configured, &self.server, self.stored.as_ref())
-            .await
-            .map_err(|error| postgres_error(&error))?;
+        origin::claim(&self.sql, &self.configured, &self.server, self.stored.as_ref()).await?;
         let updated = match may_skip_rows {
             true => coverage::end_all(&self.sql, settings).await,
             false => coverage::update(&self.sql, &self.configured, Occasion::Change).await,
         };
-        updated.map_err(|error| postgres_error(&error))
+        updated.map_err(CommandError::from)
     }
 }
 

@@ -45,7 +45,7 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     // The stdout sink reserves standard output for records.
     let is_quiet = options.is_agreed && settings.prints_records();
     let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
-    let sql = sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let sql = settings.connect(sql::BULK_TIMEOUT).await?;
     let progress = Progress::load(&sql, settings, options).await?;
     let request = &progress.request;
     request.validate(settings)?;
@@ -64,7 +64,7 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     if tally.events() > 0 {
         #[cfg(feature = "kafka")]
         topics::check(settings, request, &tally).await?;
-        plan::warn_about_order(settings, request, &plans);
+        plan::warn_about_order(settings, request, &plans, tally.may_have_ties);
         tally.warn_about_unknown_discards(settings, drops_recorded_since);
         tally.warn_about_null_payloads();
     }

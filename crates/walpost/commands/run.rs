@@ -1,21 +1,25 @@
 //! `walpost run`: publishes events until stopped.
 
+use std::future::pending;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use tokio::sync::watch::Sender;
 use tokio::task::LocalSet;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
 
-use super::{Outcome, check};
+use super::Outcome;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, require_wal};
+use crate::runtime::drain::{Drain, until_stalled};
 use crate::runtime::signals::Stop;
 use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
-use crate::runtime::{dlq_age, guard, poll, retention, systemd};
+use crate::runtime::{checker, dlq_age, guard, partitions, poll, retention, systemd};
 use crate::telemetry::clock::Clock;
 use crate::telemetry::health::Limits;
 use crate::telemetry::log::instance;
@@ -29,24 +33,78 @@ use crate::telemetry::{server, stall};
 /// How long to wait for the sink to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Delays the background check of the database and brokers, so that it does not slow down the first events. The check
-/// only logs warnings.
-const CHECK_AFTER: Duration = Duration::from_millis(200);
-
 /// Publishes events until a signal arrives, or until the LSN `until` is checkpointed.
 ///
 /// # Errors
 /// The relay hit an error that it does not retry.
 pub async fn run(settings: Settings, until: Option<Lsn>) -> Outcome {
-    // The session, the watcher and the checkpoint writer share one thread, so they need no locks.
-    LocalSet::new().run_until(relay(settings, until)).await
-}
-
-async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     if until.is_some() {
         require_wal(&settings, "--until")?;
     }
-    let clock = Clock::start();
+    let stalled = async |status: &SharedStatus| match until {
+        Some(_) => Err(until_stalled(&settings, status).await),
+        None => pending().await,
+    };
+    relay_until(&settings, until.map_or(End::Signal, End::Position), stalled).await
+}
+
+/// Publishes the events that are committed now, or waits until another instance has.
+pub(crate) async fn drain(settings: Settings) -> Outcome {
+    let mut drain = Drain::start(&settings).await?;
+    if !drain.wait_for_other().await? {
+        relay_until(&settings, End::Drained(drain.end()), async |status| drain.wait_for_own(status).await).await?;
+    }
+    drain.finish().await?;
+    Ok(Exit::Success)
+}
+
+/// When a relay ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum End {
+    Signal,
+    Position(Lsn),
+    /// In WAL mode, the relay reads no further than the position.
+    Drained(Option<Lsn>),
+}
+
+/// Runs the relay, and stops it when `watch` returns.
+async fn relay_until(
+    settings: &Settings,
+    end: End,
+    watch: impl AsyncFnOnce(&SharedStatus) -> Result<(), CommandError>,
+) -> Outcome {
+    let status = SharedStatus::new(Clock::start());
+    let stopper = Sender::new(false);
+    let work = async {
+        let mut relay = Box::pin(partitions::recording(
+            settings,
+            &status,
+            relay(settings.clone(), end, status.clone(), stopper.clone()),
+        ));
+        let watched = tokio::select! {
+            outcome = &mut relay => return outcome.and_then(|exit| ended_by_itself(end, exit)),
+            watched = watch(&status) => watched,
+        };
+        stopper.send_replace(true);
+        match relay.await {
+            Err(error) if error.exit != Exit::ForcedStop => Err(error),
+            // Only later events can be left after a drain.
+            _ => watched.map(|()| Exit::Success),
+        }
+    };
+    // The session, the watcher and the checkpoint writer share one thread, so they need no locks.
+    LocalSet::new().run_until(work).await
+}
+
+/// A script must not take a drain that a signal has ended for a complete one.
+fn ended_by_itself(end: End, exit: Exit) -> Outcome {
+    let End::Drained(_) = end else { return Ok(exit) };
+    let failure = Diagnostic::new(codes::STOP_INCOMPLETE, "stopped before the drain had finished");
+    Err(CommandError::because(Exit::ForcedStop, failure.hint("the next run publishes the rest")))
+}
+
+async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Sender<bool>) -> Outcome {
+    let clock = status.clock();
     let source = settings.source();
     tracing::info!(
         code = "starting",
@@ -59,12 +117,17 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
         sink = settings.sink_place(),
         "starting"
     );
-    let status = SharedStatus::new(clock);
+
     tokio::task::spawn_local(status.clone().beat());
     tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
     status.measurements().redactions = settings.redaction_matches();
-    start_http(&settings, &status)?;
-    let stop = Stop::listen().map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    let is_drain = matches!(end, End::Drained(_));
+    match start_http(&settings, &status) {
+        // Two drains may overlap, and the exit code reports a drain's failure.
+        Err(error) if is_drain => tracing::debug!(%error, "draining without the HTTP endpoints"),
+        started => started?,
+    }
+    let stop = Stop::listen_with(stopper).map_err(|error| CommandError::because(Exit::Unexpected, error))?;
     let mut sink =
         SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
@@ -75,14 +138,8 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
     tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
     let mut recorder = Recorder::new(status.clone());
     let exporter = Exporter::start(&settings, &status, &mut recorder.tracer);
-    let check_settings = settings.clone();
-    let on_first_stream = move || {
-        let check_settings = check_settings.clone();
-        tokio::task::spawn_local(async move {
-            tokio::time::sleep(CHECK_AFTER).await;
-            check::log_findings(&check_settings).await;
-        });
-    };
+    let checked = settings.clone();
+    let on_first_stream = || drop(tokio::task::spawn_local(checker::run(checked.clone(), status.clone())));
     if let Some(polled) = Polled::of(&settings) {
         let outcome = poll::run(polled, (&mut sink, stop), recorder, on_first_stream).await;
         tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
@@ -90,7 +147,13 @@ async fn relay(settings: Settings, until: Option<Lsn>) -> Outcome {
             tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
         });
     }
-    let supervisor = Supervisor::of_sink(settings, until, sink, stop, clock, seed(), recorder);
+    let until = match end {
+        End::Signal => None,
+        End::Position(position) => Some(position),
+        End::Drained(position) => position,
+    };
+    let mut supervisor = Supervisor::of_sink(settings, until, sink, stop, clock, seed(), recorder);
+    supervisor.awaits_stop = is_drain;
     #[cfg(feature = "kafka")]
     if let Some(topic) = supervisor.open_dlq().into_topic() {
         tokio::task::spawn_local(dlq_age::follow_topic(topic, status.clone()));

@@ -3,42 +3,29 @@
 //! The command works while no relay is running, and changes nothing. A failed query becomes a finding, and the rest of
 //! the report is still printed.
 
+mod delivery;
 mod dlq;
 mod json;
 mod poll;
-mod relay;
+
 mod report;
 mod watch;
 
-use std::time::Duration;
+use delivery::Delivery;
 
-use dlq::DlqStatus;
-use relay::Readiness;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
-use walpost_core::position::Checkpoint;
-use walpost_core::wal::startup;
-use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_postgres::admin::usage::{Usage, usage};
-use walpost_postgres::admin::{inspect, preflight};
-use walpost_postgres::client::error::Error;
-use walpost_postgres::client::sql;
+use walpost_core::diagnostics::finding::Severity;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::poll::Summary;
 pub(crate) use watch::watch;
 
 use super::Outcome;
+use crate::checks::dlq::DlqStatus;
+use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::operations::polled::Polled;
-use crate::operations::{backfill, destination, schema_check};
-use crate::telemetry::events;
-use crate::telemetry::guard::Assessment;
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The slot is reported as near its limit when less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains.
-const SAFE_SHARE: u64 = 10;
+use crate::operations::endpoint::{self, Readiness};
 
 /// The output format of `walpost status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,39 +37,23 @@ pub enum StatusFormat {
 }
 
 /// Everything that the report shows.
-struct Status {
-    database: Result<Database, String>,
+struct Status<'a> {
+    /// `None` if the database cannot be queried, or the polled table is not set up.
+    source: Option<Source<'a>>,
     relay: Readiness,
+    /// What the database shows, if the relay has not answered.
+    delivery: Option<Delivery>,
     /// One message per problem. Empty if the relay is healthy.
     findings: Vec<String>,
-    /// Warnings that do not affect the exit code, currently the publications' row filters.
+    /// These two do not affect the exit code.
+    warnings: Vec<String>,
     notes: Vec<String>,
 }
 
-/// The results of querying the database and the stores.
-struct Database {
-    usage: Usage,
-    server: ServerState,
-    /// The stored checkpoint, or why it cannot be read.
-    stored: Result<Option<Checkpoint>, String>,
-    /// Why a newer checkpoint than `stored` may exist.
-    stale_warning: Option<String>,
-    /// Where the checkpoint is stored.
-    store: String,
-    /// The state that a starting relay would find, or `None` if the checkpoint cannot be read.
-    start: Option<StartState>,
-    /// Why outbox rows would not reach the relay through the publications.
-    publication_problem: Option<String>,
-    /// Columns that a router needs but cannot get from its outbox table or publication.
-    schema_mismatches: Vec<String>,
-    /// The row filters of the outboxes.
-    filters: Vec<String>,
-    /// The error message if the database role may not use replication.
-    role: Option<String>,
-    /// The error message if the relay would refuse the configured sink.
-    sink_change: Option<String>,
-    is_backfilling: bool,
-    dlq: DlqStatus,
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Slot(&'a Position, &'a DlqStatus),
+    Table(&'a Summary),
 }
 
 /// Prints the status report. Returns [`Exit::Unwell`] if it has any findings.
@@ -90,14 +61,21 @@ struct Database {
 /// # Errors
 /// None at present: every failure is reported as a finding.
 pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
-    if let Some(polled) = Polled::of(&settings) {
-        return Ok(poll::status(polled, format).await);
+    let context = Context::new(&settings, User::Status);
+    let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
+    let mut status =
+        Status { source: None, relay, delivery: None, findings: Vec::new(), warnings: Vec::new(), notes: Vec::new() };
+    match source {
+        Ok(source) => {
+            status.source = source;
+            status.add_checks(&context).await;
+        }
+        Err(error) => {
+            status.findings.push(format!("[database_unavailable] cannot query the database: {}", chain(&error)));
+        }
     }
-    let (database, relay) = tokio::join!(query_database(&settings), relay::query(&settings));
-    let database = database.map_err(|error| chain(&error));
-    let findings = findings(&settings, &database, &relay);
-    let notes = database.as_ref().map(|database| database.filters.clone()).unwrap_or_default();
-    let status = Status { database, relay, findings, notes };
+    status.add_relay();
+    status.add_delivery(&settings).await;
     match format {
         StatusFormat::Table => report::table(&settings, &status),
         StatusFormat::Json => json::print(&settings, &status),
@@ -105,136 +83,61 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
     Ok(if status.findings.is_empty() { Exit::Success } else { Exit::Unwell })
 }
 
-async fn query_database(settings: &Settings) -> Result<Database, Error> {
-    let source = settings.source();
-    let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
-    let mut store = crate::backends::factory::store(settings);
-    // Read the slot first, then the checkpoint, then the server's WAL position, as the relay does. All three advance
-    // while a relay runs, so in another order the slot could appear to be ahead of the checkpoint.
-    let slot = inspect::slot_state(&sql, source.slot()).await?;
-    let peeked = store.peek().await.map_err(|error| events::with_remedy(&error.message(), error.remedy().as_deref()));
-    let (stored, stale_warning) =
-        peeked.map_or_else(|reason| (Err(reason), None), |(stored, stale_warning)| (Ok(stored), stale_warning));
-    let server = inspect::server_state(&sql, source.connection()).await?;
-    let usage = usage(&sql, source.slot()).await?;
-    let published = inspect::publications(&sql, source.publications()).await?;
-    let subject = crate::backends::factory::subject(settings);
-    let missing = inspect::missing_tables(&sql, &subject.outboxes).await?;
-    let is_prepared = slot.is_some() || matches!(stored, Ok(Some(_)));
-    let check_publications = if is_prepared { preflight::gap } else { preflight::unprepared };
-    let bypasses = preflight::bypasses(&inspect::insert_paths(&sql, &subject.outboxes).await?, &published);
-    let bypass = bypasses.into_iter().find(preflight::Bypass::is_error).map(|bypass| bypass.finding);
-    let publication_problem =
-        bypass.or_else(|| check_publications(&published, &missing, &subject)).map(|finding| finding.to_string());
-    let schema_mismatches = match schema_check::of_outboxes(&sql, settings, &published).await {
-        Ok(schema_mismatches) => schema_mismatches.iter().map(Finding::to_string).collect(),
-        Err(error) => vec![format!("[check_failed] cannot inspect the outbox tables: {}", chain(&error))],
-    };
-    let filters = preflight::filters(&published, &subject).iter().map(Finding::without_severity).collect();
-    let role = preflight::no_replication(&inspect::verified_role(&sql, source.connection()).await?)
-        .map(|finding| finding.to_string());
-    let sink_change = destination::refusal(&sql, settings).await?.map(|finding| finding.without_severity());
-    let dlq = dlq::query(&sql, settings).await;
-    let start = stored.as_ref().ok().map(|stored| compare(settings, &server, slot, stored.as_ref()));
-    Ok(Database {
-        usage,
-        server,
-        stored,
-        stale_warning,
-        store: store.place(),
-        start,
-        publication_problem,
-        schema_mismatches,
-        filters,
-        role,
-        sink_change,
-        // `check` reports a progress table that cannot be read.
-        is_backfilling: backfill::is_under_way(&sql, settings).await.unwrap_or(false),
-        dlq,
-    })
+async fn read_source(context: &Context) -> Result<Option<Source<'_>>, PostgresError> {
+    if context.configured.is_polling() {
+        return Ok(context.summary().await?.map(Source::Table));
+    }
+    Ok(Some(Source::Slot(context.position().await?, context.dlq().await?)))
 }
 
-/// Compares the slot with the checkpoint as if no process were using the slot. A slot that is still being created
-/// counts as busy.
-fn compare(
-    settings: &Settings,
-    server: &ServerState,
-    slot: Option<SlotState>,
-    stored: Option<&Checkpoint>,
-) -> StartState {
-    let idle = slot.map(|slot| SlotState { active_pid: slot.active_pid.filter(|_| slot.is_in_creation()), ..slot });
-    startup::compare(server, idle.as_ref(), stored, &crate::backends::factory::wanted(settings))
+impl Status<'_> {
+    async fn add_checks(&mut self, context: &Context) {
+        let report = checks::run(context, Server::Postgres).await;
+        for finding in report.findings {
+            self.messages(finding.severity).push(finding.without_severity());
+        }
+        self.findings
+            .extend(report.failure.map(|error| format!("[check_failed] cannot finish the checks: {}", chain(&error))));
+    }
+
+    /// Adds what the relay reports. Its findings can be a minute old, so they are at most warnings.
+    fn add_relay(&mut self) {
+        self.findings.extend(self.relay.reasons());
+        // The relay's warning of the guard also has an estimate of the time left.
+        for problem in self.relay.problems() {
+            self.findings.retain(|finding| !has_same_code(finding, &problem));
+            self.findings.push(problem);
+        }
+        let known = [self.findings.clone(), self.warnings.clone(), self.notes.clone()].concat();
+        for (severity, message) in self.relay.findings() {
+            if !known.iter().any(|known| has_same_code(known, &message)) {
+                self.messages(severity).push(message);
+            }
+        }
+    }
+
+    async fn add_delivery(&mut self, settings: &Settings) {
+        // A relay that responds but is not ready reports its own reason.
+        let Some(source) = self.source.filter(|_| self.relay.reasons().is_empty()) else { return };
+        let has_answered = matches!(self.relay, Readiness::Responded { .. });
+        let delivery = match delivery::without_relay(settings, source) {
+            Some(delivery) => delivery,
+            None if has_answered => return,
+            None => delivery::judge(settings, source, &self.findings).await,
+        };
+        self.findings.extend(delivery.problem.clone());
+        self.delivery = Some(delivery);
+    }
+
+    fn messages(&mut self, severity: Severity) -> &mut Vec<String> {
+        match severity {
+            Severity::Error => &mut self.findings,
+            Severity::Warning => &mut self.warnings,
+            Severity::Note => &mut self.notes,
+        }
+    }
 }
 
-fn findings(settings: &Settings, database: &Result<Database, String>, relay: &Readiness) -> Vec<String> {
-    let mut findings = Vec::new();
-    match database {
-        Ok(database) => add_database_findings(settings, database, relay, &mut findings),
-        Err(reason) => findings.push(format!("[database_unavailable] cannot query the database: {reason}")),
-    }
-    findings.extend(relay.reasons());
-    let assessment = database.as_ref().ok().and_then(|database| Assessment::of_slot(settings.guard(), &database.usage));
-    findings.extend(guard_warning(assessment, relay));
-    findings.extend(reconcile_warning(relay));
-    findings
-}
-
-/// Returns the problem that the relay's last reconciliation found.
-fn reconcile_warning(relay: &Readiness) -> Option<String> {
-    let Readiness::Responded { response, .. } = relay else { return None };
-    let mut warnings = response["warnings"].as_array()?.iter().filter_map(|warning| warning.as_str());
-    let wanted = [codes::RECONCILE_DIFFERS, codes::RECONCILE_FAILED];
-    warnings.find(|warning| wanted.iter().any(|code| code.is_code_of(warning))).map(str::to_owned)
-}
-
-/// Returns the guard's warning. The relay's own is preferred, because it has an estimate of the time left.
-fn guard_warning(assessment: Option<Assessment>, relay: &Readiness) -> Option<String> {
-    let own = assessment?.warning()?;
-    let Readiness::Responded { response, .. } = relay else { return Some(own) };
-    let mut warnings = response["warnings"].as_array().into_iter().flatten().filter_map(|warning| warning.as_str());
-    Some(warnings.find(|warning| code::split(warning).0 == code::split(&own).0).unwrap_or(&own).to_owned())
-}
-
-fn add_database_findings(settings: &Settings, database: &Database, relay: &Readiness, findings: &mut Vec<String>) {
-    if let Err(reason) = &database.stored {
-        findings.push(reason.clone());
-    }
-    findings.extend(database.stale_warning.clone());
-    let refusal = database.start.as_ref().filter(|state| state.start().is_none());
-    findings.extend(refusal.map(|state| events::with_remedy(&state.message(), state.remedy().as_deref())));
-    match &database.publication_problem {
-        // If a table is not published at all, reporting each of its columns adds nothing.
-        Some(publication_problem) => findings.push(publication_problem.clone()),
-        None => findings.extend(database.schema_mismatches.iter().cloned()),
-    }
-    findings.extend(database.role.clone());
-    findings.extend(database.sink_change.clone());
-    findings.extend(database.dlq.finding(settings));
-    if database.is_backfilling && matches!(relay, Readiness::NotQueried) {
-        findings
-            .push("[backfilling] streaming starts after the backfill; its progress is in walpost.backfill".to_owned());
-    }
-    let Some(slot) = &database.usage.slot else { return };
-    // A relay that responds but is not ready reports its own reason.
-    if slot.active_pid.is_none() && refusal.is_none() && relay.reasons().is_empty() {
-        findings.push(format!(
-            "[slot_inactive] no relay is reading the slot {}; run: walpost run",
-            settings.source().slot()
-        ));
-    }
-    if slot.wal_status.as_deref() == Some("unreserved") {
-        findings.push(
-            "[slot_unreserved] the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at \
-             the server's next checkpoint"
-                .to_owned(),
-        );
-    } else if let Some((safe, limit)) = slot.safe_bytes.zip(database.usage.limit)
-        && u64::try_from(safe).unwrap_or_default() < limit / SAFE_SHARE
-    {
-        let left = report::bytes(u64::try_from(safe).unwrap_or_default());
-        findings.push(format!(
-            "[slot_near_limit] the slot may be invalidated after {left} more WAL, when it reaches \
-             max_slot_wal_keep_size"
-        ));
-    }
+fn has_same_code(one: &str, other: &str) -> bool {
+    code::split(one).0 == code::split(other).0
 }

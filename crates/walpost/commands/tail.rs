@@ -57,7 +57,7 @@ pub(crate) async fn tail(settings: Settings, options: Tail) -> Outcome {
 
 async fn run(settings: &Settings, options: &Tail) -> Result<(), SetupError> {
     let settings = &patterns::expand(settings.clone()).await?;
-    let sql = &sql::Session::connect(settings.source().connection(), sql::BULK_TIMEOUT).await?;
+    let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     let outboxes = options.selection.narrow(sql, settings.all_outboxes()).await?;
     let tables = Tables { sql, settings, options, outboxes };
     let mut printer = Printer::new(options.is_json);

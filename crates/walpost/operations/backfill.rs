@@ -201,6 +201,20 @@ pub(crate) async fn is_under_way(sql: &sql::Session, settings: &Settings) -> Res
     Ok(false)
 }
 
+/// Returns the number of rows that the backfills have published, or `None` if all have finished.
+pub(crate) async fn progress(sql: &sql::Session, settings: &Settings) -> Result<Option<u64>, PostgresError> {
+    if !may_be_pending(sql, settings).await? {
+        return Ok(None);
+    }
+    let mut rows = 0;
+    if inspect::may_write(sql, "backfill").await? == Some(true) {
+        for Backfill { table, .. } in settings.backfills() {
+            rows += backfill::load(sql, settings.name(), table).await?.map_or(0, |stored| stored.rows);
+        }
+    }
+    Ok(Some(rows))
+}
+
 /// Returns the statement that makes a backfill start again.
 pub(crate) fn restart_statement(settings: &Settings, table: &TableName) -> String {
     let [relay, schema, table] = [settings.name(), table.schema.as_str(), table.table.as_str()].map(quote_literal);

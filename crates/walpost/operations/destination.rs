@@ -3,23 +3,19 @@
 //! A slot and a polled table each have one position, whichever sink reads from it. Events that go to `stdout` or `null`
 //! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
 
-use std::time::Duration;
-
 use walpost_core::diagnostics::finding::{Finding, Severity};
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
-use crate::operations::setup::postgres_error;
 use crate::operations::switch::{self, source};
 use crate::operations::{backfill, coverage};
 use crate::telemetry::events;
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns an error for each change of the sink or the mode that needs a confirmation, and a warning for any other.
 pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
@@ -100,16 +96,14 @@ pub(crate) async fn set_up(sql: &sql::Session, settings: &Settings, is_new: bool
 /// Records the configured sink, whatever the previous one was, and lets this process make any other change.
 pub(crate) async fn confirm(settings: &mut Settings) -> Result<(), CommandError> {
     settings.confirms_change = true;
-    let confirm = async {
-        let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
-        destination::store(&sql, &source(settings), &current(settings)).await?;
-        // Without walpost.destination, the periods are the only record.
-        if !settings.is_polling() && sink_change(settings, previous(&sql, settings).await?).is_some() {
-            coverage::end_all(&sql, settings).await?;
-        }
-        Ok(())
-    };
-    confirm.await.map_err(|error| postgres_error(&error))
+
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    destination::store(&sql, &source(settings), &current(settings)).await?;
+    // Without walpost.destination, the periods are the only record.
+    if !settings.is_polling() && sink_change(settings, previous(&sql, settings).await?).is_some() {
+        coverage::end_all(&sql, settings).await?;
+    }
+    Ok(())
 }
 
 fn current(settings: &Settings) -> Destination {

@@ -53,7 +53,7 @@ async fn query(settings: &Settings) -> Result<Listing, SetupError> {
         ..Filter::default()
     };
     if let Some(polled) = Polled::of(settings) {
-        let sql = polled.connect(TIMEOUT).await?;
+        let sql = polled.settings.connect(TIMEOUT).await?;
         let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
         return Ok(Listing { rows: rows.into_iter().map(from_outbox).collect(), error: None });
     }

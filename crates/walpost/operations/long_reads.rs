@@ -18,7 +18,7 @@ use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::output;
-use crate::telemetry::{events, lock_wait};
+use crate::telemetry::events;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,12 +39,12 @@ struct Watch {
     blocked: Option<i32>,
 }
 
-/// Runs a command. Prints what it waits for, and stops it if one of its reads blocks another process.
+/// Runs a command, and stops it if one of its reads blocks another process.
 pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outcome>) -> Outcome {
     let connection = settings.source().connection();
     let print_warning = |message: &str| output::error_line(&format!("warning: {message}"));
     let watch = start_watcher(connection, drop, print_warning);
-    let work = lock_wait::reporting(connection, |wait| output::error_line(&wait.to_string()), work);
+
     let outcome = Box::pin(work).await;
     if outcome.is_err()
         && let Some(pid) = finish_check(watch).await.blocked

@@ -28,7 +28,7 @@ pub(crate) async fn ensure_none(sql: &sql::Session, settings: &Settings) -> Resu
     match letters(sql, settings).await {
         Ok(None) => Ok(()),
         Ok(Some(finding)) => Err(CommandError::with_message(Exit::CheckpointRefused, finding.without_severity())),
-        Err(LookupError::Postgres(error)) => Err(super::setup::postgres_error(&error)),
+        Err(LookupError::Postgres(error)) => Err(error.into()),
         Err(LookupError::Letters(error)) => Err(error.into()),
     }
 }

@@ -21,7 +21,7 @@ pub(crate) async fn expand(settings: Settings) -> Result<Settings, PostgresError
     if !settings.reads(Input::Pattern) {
         return Ok(settings);
     }
-    let sql = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     Ok(settings.with_matching(&matching(&sql, &settings).await?.0))
 }
 

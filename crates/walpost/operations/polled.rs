@@ -1,17 +1,14 @@
 //! Inspects and opens the outbox table of poll mode.
 
-use std::time::Duration;
-
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::dlq::OnBadRow;
-use walpost_core::dlq::admin::Filter;
+
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
-use walpost_postgres::client::identifier::quote_literal;
+
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::support::{self, Wanted};
-use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, hazards, profiles, records_settings};
+use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, profiles, records_settings};
 use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
 
@@ -22,12 +19,8 @@ use crate::operations::rows::tables;
 use crate::operations::schema_check;
 use crate::operations::schema_check::local_time;
 use crate::operations::setup::SetupError;
-use crate::operations::trial::statuses;
 
-/// The timeout for each statement of a relay, and of the commands that read only unsent rows.
-pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-
-const STOP_ALL: &str = "to change this setting, stop all instances first";
+pub(crate) const STOP_ALL: &str = "to change this setting, stop all instances first";
 
 /// The settings of a relay in poll mode.
 #[derive(Debug, Clone, Copy)]
@@ -42,10 +35,6 @@ impl<'a> Polled<'a> {
     pub(crate) fn of(settings: &'a Settings) -> Option<Self> {
         let outbox = settings.outboxes().first().filter(|_| settings.is_polling())?;
         Some(Self { settings, outbox, options: settings.poll() })
-    }
-
-    pub(crate) async fn connect(self, timeout: Duration) -> Result<sql::Session, PostgresError> {
-        sql::Session::connect(self.settings.source().connection(), timeout).await
     }
 
     /// Plans the setup, and adds the router's errors that the plan would not fix.
@@ -69,69 +58,17 @@ impl<'a> Polled<'a> {
         Ok(plan)
     }
 
-    fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
+    pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
         let message = tables::time_column(self.settings, self.outbox, shape, None).err()?;
         Some(Finding::error("outbox.time_column", message, ""))
     }
 
-    /// Returns everything that `walpost check` reports about the database.
-    pub(crate) async fn findings(self, sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
-        let plan = self.plan(sql, false).await?;
-        let mut findings = self.plan_findings(&plan, self.settings.source().may_create());
-        if let Some(shape) = &plan.table {
-            findings.extend(local_time::of_table(sql, self.settings, self.outbox, shape).await?);
-        }
-        let is_usable = refuse_errors(&findings).is_ok();
-        if let Some(shape) = &plan.table {
-            findings.extend(statuses::findings(sql, self, shape).await?);
-        }
-        if let Some(shape) = plan.table.filter(|_| is_usable) {
-            findings.extend(self.time_column_error(&shape));
-            findings.extend(self.hazards(sql, shape).await?);
-        }
-        let (slot, database) = (self.settings.source().slot(), self.settings.source().connection().database());
-        let is_left = |state: &walpost_core::wal::startup::SlotState| {
-            state.active_pid.is_none() && state.database.as_deref() == Some(database)
-        };
-        if inspect::slot_state(sql, slot).await?.as_ref().is_some_and(is_left) {
-            let message = format!("[poll_slot_unused] poll mode does not read the slot {slot}, which retains WAL");
-            let remedy = format!(
-                "if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: \
-                 SELECT pg_drop_replication_slot({})",
-                quote_literal(slot.as_str())
-            );
-            findings.push(Finding::warning("source.slot", message, remedy));
-        }
-        Ok(findings)
-    }
-
-    /// Returns the warnings about a table that is set up.
-    async fn hazards(self, sql: &sql::Session, shape: inspect::Table) -> Result<Vec<Finding>, PostgresError> {
-        let time = tables::time_column(self.settings, self.outbox, &shape, None).unwrap_or_default().map(str::to_owned);
-        let table = PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref());
-        let mut findings = hazards(sql, &table).await?;
-        let (failed, parked) = table.count_blocking(sql, &Filter::default()).await?;
-        if failed > 0 && self.options.settings.is_ordered && self.options.settings.on_bad_row != OnBadRow::DeadLetter {
-            let message = format!(
-                "[poll_keys_blocked] dead or retrying rows block the later events of their keys (failed: {failed}, \
-                 parked: {parked})"
-            );
-            let remedy = "to see them, run: walpost dlq list";
-            findings.push(Finding::warning(format!("outbox {}", self.outbox.table), message, remedy));
-        }
-        if records_settings(sql).await?
-            && let Some(conflict) = self.shared_settings(&table).conflict(sql, &table).await?
-        {
-            findings.push(Finding::warning(format!("outbox {}", self.outbox.table), describe(&conflict), STOP_ALL));
-        }
-        findings.extend(
-            self.differences(sql, &table)
-                .await?
-                .into_iter()
-                .map(|(_, finding)| finding)
-                .max_by_key(|finding| finding.severity),
-        );
-        Ok(findings)
+    /// Returns the table of a plan, unless a relay cannot poll it.
+    pub(crate) fn table_of(self, plan: &Plan) -> Option<PolledTable> {
+        refuse_errors(&self.plan_findings(plan, false)).ok()?;
+        let shape = plan.table.as_ref()?;
+        let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
+        Some(PolledTable::new(self.outbox.clone(), self.options.clone(), shape.clone(), time))
     }
 
     pub(crate) fn shared_settings(self, table: &PolledTable) -> SharedSettings {
@@ -162,7 +99,7 @@ impl<'a> Polled<'a> {
         let shape =
             plan.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
         let time = tables::time_column(self.settings, self.outbox, &shape, by).map(|time| time.map(str::to_owned));
-        let time = time.map_err(|message| CommandError::with_message(Exit::Usage, message))?;
+        let time = time.map_err(CommandError::usage)?;
         Ok(PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref()))
     }
 
@@ -190,7 +127,7 @@ impl<'a> Polled<'a> {
     }
 
     /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.
-    fn plan_findings(self, plan: &Plan, may_create: bool) -> Vec<Finding> {
+    pub(crate) fn plan_findings(self, plan: &Plan, may_create: bool) -> Vec<Finding> {
         let all = plan.findings.iter().chain(&plan.missing_privileges);
         let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
         let is_needed = |target| target != Target::Optional && !(may_create && target == Target::Own);
@@ -203,7 +140,7 @@ impl<'a> Polled<'a> {
     }
 }
 
-fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {
+pub(crate) fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {
     format!("[poll_settings_differ] the running instance {instance} polls the same rows with {difference}")
 }
 
@@ -228,5 +165,5 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
         "[needs_wal_mode] {what} works only in WAL mode, but source.mode is \"poll\"; to see the state of the table, \
          run: walpost status"
     );
-    Err(CommandError::with_message(Exit::Usage, message))
+    Err(CommandError::usage(message))
 }

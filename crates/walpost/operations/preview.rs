@@ -83,7 +83,7 @@ pub(crate) async fn new_slot(
     if let Some(mut finding) = preflight::gap(&coverage::publications(sql, settings).await?, &missing, &subject) {
         // The usual remedy repairs a relay's slot, and no such slot is involved.
         remedy.clone_into(&mut finding.remedy);
-        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+        return Err(CommandError::refusal(&finding).into());
     }
     let _spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
     let source = settings.source();

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
+use walpost_core::router::internal;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 
 use crate::config::Settings;
 
@@ -76,6 +78,17 @@ impl Profile {
         let remedy =
             "for a second destination, use WAL mode with a slot of its own. To replace that relay, stop it first";
         Some(Finding::error("name", message, remedy))
+    }
+
+    /// Returns the values of a column that this filter or another relay includes. Returns `None` unless the outbox has
+    /// several relays, and each has an include list for that column.
+    pub(crate) fn included_by_all(others: &[String], table: &TableName, own: &internal::Filter) -> Option<Vec<String>> {
+        let others = others.iter().filter_map(|profile| serde_json::from_str::<Self>(profile).ok());
+        let mut values = Vec::new();
+        for filters in others.filter_map(|mut profile| profile.filters.remove(&table.to_string())) {
+            values.extend(filters.into_iter().find(|filter| filter.includes && filter.name == own.name)?.values);
+        }
+        (own.includes && !values.is_empty()).then(|| [values, own.values.clone()].concat())
     }
 
     fn passes_nothing_of(&self, other: &Self) -> bool {

@@ -138,7 +138,7 @@ pub(crate) async fn table_findings(
 }
 
 /// Returns the warning about a default partition that is too large for new partitions.
-pub(crate) fn partitions_blocked(table: &TableName) -> Finding {
+fn partitions_blocked(table: &TableName) -> Finding {
     let message = "[partitions_not_created] new rows go to the default partition, which is too large to create daily \
                    partitions beside it: the server would block all writers while it reads that partition";
     let remedy = format!(

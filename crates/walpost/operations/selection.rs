@@ -5,9 +5,10 @@ use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::record::Record;
 use walpost_core::router::internal::Filter;
 use walpost_core::router::outbox::{Outbox, Outboxes};
-use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
+use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::stored::RowQuery;
+use walpost_postgres::internal::table_shape;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
@@ -71,8 +72,7 @@ impl Selection {
         }
         let column = outbox.router.source(&extensions.type_column).column();
         let Some(column) = column.filter(|_| !self.types.is_empty()) else { return Ok(None) };
-        let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-        let shape = inspect::inspect_table(sql, &subject).await?.found;
+        let shape = table_shape(sql, &outbox.table).await?;
         let is_missing = shape.is_some_and(|shape| shape.description.column(column).is_none());
         let cause = format!("the table has no column \"{column}\"");
         Ok(is_missing.then(|| obstacle("--type").cause(cause).hint("name the column in outbox.type_column")))
@@ -82,7 +82,7 @@ impl Selection {
 /// Returns the publications that limit a table read. Fails if the read could include erased events.
 pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<Vec<Publication>, SetupError> {
     if let Some(finding) = support::hidden_erasures(sql).await? {
-        return Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into());
+        return Err(CommandError::refusal(&finding).into());
     }
     if settings.is_polling() { Ok(Vec::new()) } else { Ok(coverage::publications(sql, settings).await?) }
 }

@@ -134,15 +134,40 @@ impl From<CommandError> for SetupError {
     }
 }
 
+impl From<&PostgresError> for CommandError {
+    fn from(error: &PostgresError) -> Self {
+        let message = events::with_remedy(&chain(error), error.remedy());
+        Self::with_message(Exit::of_source(error.class()), message)
+    }
+}
+
+impl From<PostgresError> for CommandError {
+    fn from(error: PostgresError) -> Self {
+        Self::from(&error)
+    }
+}
+
+impl From<CheckpointError> for CommandError {
+    fn from(error: CheckpointError) -> Self {
+        Self::with_message(error.exit(), error.with_remedy())
+    }
+}
+
 impl From<SetupError> for CommandError {
     fn from(error: SetupError) -> Self {
         match error {
-            SetupError::Postgres(error) => postgres_error(&error),
-            SetupError::Checkpoint(error) => checkpoint_error(&error),
+            SetupError::Postgres(error) => error.into(),
+            SetupError::Checkpoint(error) => error.into(),
             SetupError::Letters(error) => error.into(),
             SetupError::Refused(error) => error,
         }
     }
+}
+
+/// Returns the error of a relay that cannot start in this state.
+pub(crate) fn start_error(state: &StartState) -> CommandError {
+    let message = events::with_remedy(&state.message(), state.remedy().as_deref());
+    CommandError::with_message(Exit::of_start(state), message)
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
@@ -229,8 +254,7 @@ impl Preparation {
         // The plan does not check the system identifier, so on the wrong server it would only report a missing slot.
         let is_of_another_system = facts.slot.is_none() && matches!(state, StartState::OtherSystem { .. });
         if is_of_another_system || is_refused(&state) && plan.obstacles.is_empty() && plan.lacks.is_empty() {
-            let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-            return Err(CommandError::with_message(Exit::of_start(&state), message).into());
+            return Err(start_error(&state).into());
         }
         let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
         Ok(Self {
@@ -277,7 +301,7 @@ impl Preparation {
     /// Fails if the relay would refuse to start because of its dead letters. The setup is needed to confirm that change.
     pub(crate) async fn ensure_no_abandoned_dead_letters(&self, settings: &Settings) -> Result<(), SetupError> {
         let Some(finding) = destination::abandoned_dead_letters(&self.sql, settings).await? else { return Ok(()) };
-        Err(CommandError::with_message(Exit::SourceRefused, finding.without_severity()).into())
+        Err(CommandError::refusal(&finding).into())
     }
 
     /// Checks each router against its table, or against the reference table if the plan creates it.
@@ -487,14 +511,14 @@ async fn load_checkpoint(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bo
     }
 }
 
-/// Converts a PostgreSQL error to a command error, with its remedy and exit code.
-pub(crate) fn postgres_error(error: &PostgresError) -> CommandError {
-    let message = events::with_remedy(&chain(error), error.remedy());
-    CommandError::with_message(Exit::of_source(error.class()), message)
-}
-
-/// Converts a checkpoint store error to a command error, with its remedy and exit code.
-pub(crate) fn checkpoint_error(error: &crate::backends::checkpoint::Error) -> CommandError {
-    let message = events::with_remedy(&error.message(), error.remedy().as_deref());
-    CommandError::with_message(error.exit(), message)
+impl SetupError {
+    /// Returns whether the same request may succeed later without an operator.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Postgres(error) => error.class().is_retried(),
+            Self::Checkpoint(error) => error.is_retried(),
+            Self::Letters(error) => error.exit() == Exit::Unreachable,
+            Self::Refused(error) => error.exit == Exit::Unreachable,
+        }
+    }
 }

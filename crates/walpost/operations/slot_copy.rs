@@ -10,12 +10,12 @@ use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
+use super::setup::start_error;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::rows::origin;
 use crate::operations::setup::SetupError;
-use crate::telemetry::events;
 
 /// The most unconfirmed WAL that is decoded for a horizon. The server stores everything that it decodes for a query.
 const MAX_DECODED_BYTES: i64 = 8 << 20;
@@ -74,7 +74,7 @@ pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Resu
     Ok(horizon.map(|horizon| Confirmed::before(horizon.xid)))
 }
 
-async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
+pub(super) async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, SetupError> {
     let source = settings.source();
     let original = Some(source.slot());
     let copy = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), original).await?;
@@ -82,7 +82,7 @@ async fn copy(sql: &sql::Session, settings: &Settings) -> Result<TemporarySlot, 
 }
 
 /// Compares the slot with the checkpoint, and fails if the relay could not start.
-async fn start_state(
+pub(crate) async fn start_state(
     sql: &sql::Session,
     settings: &Settings,
 ) -> Result<(StartState, ServerState, Option<Checkpoint>), SetupError> {
@@ -100,6 +100,5 @@ async fn start_state(
     if let Some(warning) = stale_warning {
         return Err(CommandError::with_message(Exit::Unreachable, warning).into());
     }
-    let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-    Err(CommandError::with_message(Exit::of_start(&state), message).into())
+    Err(start_error(&state).into())
 }

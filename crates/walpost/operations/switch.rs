@@ -1,21 +1,23 @@
 //! Keeps a relay that changes its mode or its sink from forgetting what it has left behind.
 
 use walpost_core::diagnostics::finding::Finding;
+use walpost_postgres::internal::table_shape;
 
 use walpost_core::internal::codes;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{self, OutboxSubject};
+use walpost_postgres::admin::inspect::{self};
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
-use walpost_postgres::internal::publisher::Publisher;
+use walpost_postgres::internal::publisher::{self, Publisher};
 use walpost_postgres::internal::{horizon, retention};
 use walpost_postgres::poll::PolledTable;
 
 use super::history::Audit;
+use super::observed::Counters;
 use super::polled::Polled;
 use super::profile::Profile;
 use super::rows::{discarded, tables};
@@ -50,7 +52,27 @@ pub(super) async fn adopt(
     settings: &Settings,
     walsender: Option<u32>,
 ) -> Result<(), PostgresError> {
-    current(settings).store(sql, walsender).await
+    let has_polled = previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_none());
+    current(settings).store(sql, walsender).await?;
+    match Polled::of(settings) {
+        Some(polled) => Counters::advance(sql, polled, has_polled).await,
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the relay last published in WAL mode.
+pub(super) async fn has_streamed(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    Ok(previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_some()))
+}
+
+/// Returns the profiles of the other relays in WAL mode.
+pub(crate) async fn other_profiles(sql: &sql::Session, settings: &Settings) -> Result<Vec<String>, PostgresError> {
+    publisher::other_profiles(sql, &source(settings)).await
+}
+
+/// Returns whether the instance that reads the slot keeps its record up to date. An earlier release has none.
+pub(super) async fn is_recorded(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
+    Ok(current(settings).running(sql).await?.is_some())
 }
 
 /// Compares a standby with the instance that is reading its slot.
@@ -294,8 +316,7 @@ async fn polled_table(
     if inspect::may_write(sql, "lease").await? != Some(true) {
         return Ok(None);
     }
-    let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-    let Some(shape) = inspect::inspect_table(sql, &subject).await?.found else { return Ok(None) };
+    let Some(shape) = table_shape(sql, &outbox.table).await? else { return Ok(None) };
     let columns = settings.poll().for_table(&shape).columns;
     let needed = [&columns.id, &columns.status, &columns.attempt_count, &columns.next_attempt_at];
     let is_set_up = needed.iter().all(|name| shape.kind_of(name).is_some());

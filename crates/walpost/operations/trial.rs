@@ -14,14 +14,15 @@ use walpost_core::connect::postgres_text::oid;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::RouteError;
+use walpost_core::internal::{RouteError, is_quotable};
 use walpost_core::record::Record;
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication, Table};
+use walpost_postgres::admin::inspect::{Publication, Table};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::sample::{Unsampled, has_large_object, newest_rows};
+use walpost_postgres::internal::table_shape;
 
 use super::rows::tables;
 use super::{coverage, schema_check};
@@ -59,8 +60,7 @@ impl Trial {
                 trial.findings.push(Finding::note("outboxes", message, ""));
                 break;
             }
-            let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-            let found = inspect::inspect_table(sql, &subject).await?.found;
+            let found = table_shape(sql, &outbox.table).await?;
             let Some(shape) = found.filter(|shape| matches!(shape.kind, 'r' | 'p')) else { continue };
             let table = TableTrial { settings, outbox, shape: &shape, subject: format!("outbox {}", outbox.table) };
             trial.findings.extend(table.large_object());
@@ -285,4 +285,18 @@ fn listed(topics: &BTreeSet<String>) -> String {
         count if count <= MAX_LISTED => format!("the topics {}", names.join(", ")),
         count => format!("the topics {} and {} more", names.join(", "), count - MAX_LISTED),
     }
+}
+
+/// Lists the first values of a column for a message. Empty text stands for NULL too.
+pub(crate) fn shown_values(values: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let mut names = Vec::new();
+    for value in values.into_iter().take(MAX_LISTED) {
+        names.push(match value.as_ref() {
+            "" => "NULL or empty".to_owned(),
+            value if is_quotable(value) => format!("{value:?}"),
+            _ => "text that may be event data".to_owned(),
+        });
+    }
+    names.dedup();
+    names.join(" or ")
 }

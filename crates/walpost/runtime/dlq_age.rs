@@ -65,7 +65,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
 async fn oldest(settings: &Settings) -> Result<Option<Duration>, SetupError> {
     let filter = Filter { states: State::OPEN.to_vec(), limit: Some(1), ..Filter::default() };
     if let Some(polled) = Polled::of(settings) {
-        let sql = polled.connect(TIMEOUT).await?;
+        let sql = polled.settings.connect(TIMEOUT).await?;
         let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
         return Ok(rows.first().and_then(|row| row.age));
     }

@@ -22,10 +22,11 @@ pub use checkpointer::Checkpointer;
 pub use describer::{DescribeTimeouts, Describer, describer_for};
 pub use dlq_writer::DlqWriter;
 use report::Report;
-use throttled_log::ConclusionLog;
 pub(crate) use throttled_log::LossLog;
+use throttled_log::{ConclusionLog, DeadLetterLog};
 use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::internal::FollowRenames as _;
@@ -125,11 +126,12 @@ where
         failures: 0,
         failures_since: None,
         failed_attempts: BTreeMap::new(),
-        dead_letter_count: 0,
+        dead_letter_log: DeadLetterLog::default(),
         conclusion_log: ConclusionLog::default(),
         loss_log: LossLog::default(),
         has_logged_poll_failure: false,
-        has_logged_skipped_message: false,
+        skipped_messages: 0,
+        early_rows: 0,
         is_stopping: false,
         end: None,
     };
@@ -155,13 +157,14 @@ struct Driver<'a, S: Source> {
     failures_since: Option<std::time::Instant>,
     /// The number of failed deliveries of each pending record that has any, for its log lines.
     failed_attempts: BTreeMap<Ticket, u32>,
-    /// The number of rows dead-lettered in this session, for limiting log output.
-    dead_letter_count: u64,
+    dead_letter_log: DeadLetterLog,
     conclusion_log: ConclusionLog,
     loss_log: LossLog,
     /// Whether the failure to read replay requests has been logged.
     has_logged_poll_failure: bool,
-    has_logged_skipped_message: bool,
+    /// The session's counts of these two mistakes of a writer, when they were last reported.
+    skipped_messages: u64,
+    early_rows: u64,
     is_stopping: bool,
     end: Option<End>,
 }
@@ -237,14 +240,24 @@ impl<S: Source> Driver<'_, S> {
             self.loss_log.record(lossy, now);
         }
         self.conclusion_log.tick(now);
-        if self.session.non_transactional_messages() > 0
-            && !std::mem::replace(&mut self.has_logged_skipped_message, true)
-        {
-            tracing::warn!(
-                code = "message_not_transactional",
-                "skipping non-transactional messages that have an outbox's prefix; pass true as the first argument of \
-                 pg_logical_emit_message"
-            );
+        self.report_writers();
+    }
+
+    /// Reports the events that their writers expect to be handled differently.
+    fn report_writers(&mut self) {
+        let skipped_messages = self.session.non_transactional_messages();
+        if std::mem::replace(&mut self.skipped_messages, skipped_messages) < skipped_messages {
+            let message =
+                "[message_not_transactional] skipping non-transactional messages that have an outbox's prefix";
+            let remedy = "pass true as the first argument of pg_logical_emit_message";
+            self.recorder.status().report_event(Finding::warning("outbox", message, remedy));
+        }
+        let early_rows = self.session.early_rows();
+        if std::mem::replace(&mut self.early_rows, early_rows) < early_rows {
+            let message = "[schedule_ignored] publishing a row at once although it is scheduled for later, because WAL \
+                           mode ignores not_before and next_attempt_at";
+            let remedy = "use poll mode for scheduled events";
+            self.recorder.status().report_event(Finding::warning("outbox", message, remedy));
         }
     }
 

@@ -67,7 +67,7 @@ async fn is_backfilling(settings: &Settings, status: &SharedStatus) -> bool {
     if settings.backfills().is_empty() || !matches!(status.lock().phase, Phase::StandingBy(_)) {
         return false;
     }
-    let Ok(sql) = sql::Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await else { return false };
+    let Ok(sql) = settings.connect(STATEMENT_TIMEOUT).await else { return false };
     backfill::is_under_way(&sql, settings).await.unwrap_or(false)
 }
 

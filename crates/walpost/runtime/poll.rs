@@ -6,7 +6,7 @@
 mod backlog;
 mod changed;
 mod database;
-mod hazards;
+
 mod membership;
 mod report;
 mod topics;
@@ -25,12 +25,13 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 use walpost_postgres::poll::PolledTable;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::destination;
-use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::polled::Polled;
 use crate::operations::rows::origin;
-use crate::operations::setup::{SetupError, postgres_error};
+use crate::operations::setup::SetupError;
 use crate::operations::switch;
 use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
@@ -59,7 +60,7 @@ pub(crate) async fn run(
     if polled.settings.http().listen().is_some() || polled.settings.guard().max.is_some() {
         tokio::task::spawn_local(backlog::count(polled.settings.clone(), table.clone(), recorder.status().clone()));
     }
-    tokio::task::spawn_local(hazards::watch(polled.settings.clone(), table.clone(), recorder.status().clone()));
+
     let database = Database::start(polled.settings, table, membership);
     tracing::info!(code = "polling", instance = instance(), table = %polled.outbox.table, "polling");
     on_start();
@@ -88,13 +89,13 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
     let mut backoff = Backoff::new(retry.initial(), retry.max(), seed());
     loop {
         let attempt = async {
-            let sql = polled.connect(STATEMENT_TIMEOUT).await?;
+            let sql = polled.settings.connect(STATEMENT_TIMEOUT).await?;
             if polled.settings.source().may_create() {
                 polled.create(&sql).await?;
             }
             let table = polled.open(&sql, None).await?;
             if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
-                return Err(CommandError::with_message(Exit::SourceRefused, refusal.without_severity()).into());
+                return Err(CommandError::refusal(&refusal).into());
             }
             // Before this instance joins, because a running poller shows that the switch has been made.
             switch::apply_discards(&sql, polled, &table).await?;
@@ -104,7 +105,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             Ok((table, membership))
         };
         let reason = match attempt.await {
-            Err(SetupError::Postgres(error)) if error.class().is_retried() => postgres_error(&error).to_string(),
+            Err(SetupError::Postgres(error)) if error.class().is_retried() => CommandError::from(error).to_string(),
             result => return Ok(result?),
         };
         recorder.reconnecting("postgres", &reason);

@@ -21,7 +21,12 @@ impl Stop {
     /// # Errors
     /// Fails if a handler cannot be installed.
     pub fn listen() -> std::io::Result<Self> {
-        let (sender, receiver) = watch::channel(false);
+        Self::listen_with(watch::Sender::new(false))
+    }
+
+    /// Like [`listen`](Self::listen). Sending `true` also requests a stop.
+    pub(crate) fn listen_with(sender: watch::Sender<bool>) -> std::io::Result<Self> {
+        let receiver = sender.subscribe();
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = if ignores_hangups() { None } else { Some(signal(SignalKind::hangup())?) };

@@ -100,6 +100,8 @@ pub struct Supervisor {
     open_dead_letters: u64,
     /// Whether a difference from the active instance was logged.
     has_logged_difference: bool,
+    /// Whether a session that has reached its last position waits for a stop request.
+    pub(crate) awaits_stop: bool,
 }
 
 impl Supervisor {
@@ -160,6 +162,7 @@ impl Supervisor {
             fallback_position: None,
             open_dead_letters: 0,
             has_logged_difference: false,
+            awaits_stop: false,
         }
     }
 

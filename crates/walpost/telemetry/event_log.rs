@@ -50,6 +50,11 @@ pub(crate) fn retried(Failure { class, reason }: &Failure, attempt: &Attempt) {
     about!(warn, attempt, code = "record_retried", ?class, reason, "cannot deliver a record; retrying in order");
 }
 
+/// Logs a failure that is not simply retried, because the policy for bad rows applies to it.
+pub(crate) fn rejected(Failure { class, reason }: &Failure, attempt: &Attempt) {
+    about!(warn, attempt, code = "record_refused", ?class, reason, "the sink rejected a record");
+}
+
 /// Returns whether a limit on those lines starts again. A reset also does that, but a sink that isolates keys has none.
 pub(crate) fn begins_retry_period(began_at: &mut Option<Instant>) -> bool {
     const PERIOD: Duration = Duration::from_secs(10);
@@ -71,10 +76,15 @@ pub(crate) fn refused((topic, identity): (&str, Identity), Failure { class, reas
     }
 }
 
+/// Returns whether the `count`th dead letter of a connection gets a line.
+pub(crate) fn logs_dead_letter(count: u64) -> bool {
+    count <= DEAD_LETTER_LOG_LIMIT || count.is_multiple_of(DEAD_LETTER_LOG_LIMIT)
+}
+
 /// Logs a row that was moved to the DLQ. `count` is the number of such rows on this connection, and `failures` is the
 /// number of this row's failed deliveries.
 pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
-    if count > DEAD_LETTER_LOG_LIMIT && !count.is_multiple_of(DEAD_LETTER_LOG_LIMIT) {
+    if !logs_dead_letter(count) {
         return;
     }
     let (reason, attempts) = match &entry.cause {

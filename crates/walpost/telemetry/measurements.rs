@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::internal::Diagnostic;
+use walpost_core::position::Identity;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_events::internal::Matches;
 
+use super::findings::Findings;
 use super::guard::Assessment;
 use super::takeover::Takeover;
 
@@ -57,6 +59,9 @@ pub(crate) struct Measurements {
     /// The expired rows that the last round of `[retention]` kept.
     pub(crate) kept_rows: Option<KeptRows>,
     pub(crate) takeover: Takeover,
+    pub(super) findings: Findings,
+    /// While the relay streams, the first row that it has not settled.
+    pub(crate) first_pending: Option<Identity>,
     /// When the oldest open dead letter was written, if that is known.
     pub(crate) oldest_dead_letter: Option<Timestamp>,
     /// The last round of `[reconcile]`.

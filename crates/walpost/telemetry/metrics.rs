@@ -10,6 +10,7 @@ use std::sync::Arc;
 pub use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
@@ -146,6 +147,10 @@ impl<'a> Facts<'a> {
         let guard = self.measurements.guard.as_ref().and_then(Assessment::warning);
         let reconciliation = self.measurements.reconciliation.as_ref().and_then(|last| last.problem.as_ref());
         guard.into_iter().chain(reconciliation.map(ToString::to_string)).collect()
+    }
+
+    pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.measurements.findings.at(self.now)
     }
 
     fn slot(&self) -> Option<&SlotUsage> {

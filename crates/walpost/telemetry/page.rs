@@ -17,7 +17,7 @@ use walpost_postgres::admin::usage::Usage;
 
 use self::dead_letters::ListingCache;
 use self::history::History;
-use self::report::{DeadLetters, Details, Gauges, Report};
+use self::report::{DeadLetters, Details, Gauges, Level, Report};
 use super::metrics::{About, Facts};
 use super::status::Snapshot;
 
@@ -67,13 +67,17 @@ pub(super) fn gauges(facts: &Facts<'_>) -> Gauges {
 
 pub(super) fn report(inputs: &Inputs<'_>) -> Report {
     let Inputs { snapshot, facts, now, .. } = *inputs;
-    let problems = problems::collect(inputs);
+    let mut problems = problems::collect(inputs);
+    let (notes, findings): (Vec<_>, Vec<_>) =
+        problems::findings(inputs).into_iter().partition(|found| found.level == Level::Info);
+    problems.extend(findings);
     let dead_letters = DeadLetters {
         open: snapshot.letters.as_ref().map(|dlq| dlq.open),
         parked_keys: snapshot.letters.as_ref().map(|dlq| dlq.parked_keys),
         retrying: inputs.retrying_rows,
     };
     let (level, summary) = problems::summarize(&problems, &dead_letters, inputs.is_polling);
+    problems.extend(notes);
     Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: if inputs.is_polling { "poll" } else { "wal" }.to_owned(),

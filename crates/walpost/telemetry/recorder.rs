@@ -276,6 +276,7 @@ impl Recorder {
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
         self.status.set_durable(Some((session.durable_position(), dlq.open)));
+        self.status.measurements().first_pending = session.first_pending();
         let mut snapshot = self.status.lock();
         snapshot.letters = Some(dlq);
         snapshot.totals.clone_from(&self.totals);

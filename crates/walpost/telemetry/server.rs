@@ -25,8 +25,10 @@ use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::Finding;
 
 use self::access::{Access, Policy};
+use super::findings::severity_name;
 use super::metrics::{self, About, Facts};
 use super::page::dead_letters::ListingCache;
 use super::page::history::{self, History};
@@ -203,6 +205,10 @@ impl Handler {
     fn readiness(&self, facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
         let health = facts.health();
         let visible = |messages: &[String]| messages.iter().map(|message| visible(message, access)).collect::<Vec<_>>();
+        let finding = |finding: &Finding| {
+            let message = self::visible(&finding.without_severity(), access);
+            json!({ "severity": severity_name(finding.severity), "message": message })
+        };
         let mut body = json!({
             "live": health.is_live(),
             "ready": health.is_ready(),
@@ -210,6 +216,7 @@ impl Handler {
             "reasons": visible(&health.unready),
             "circuit_breaker": facts.circuit_breaker(),
             "warnings": visible(&facts.warnings()),
+            "findings": facts.findings().map(finding).collect::<Vec<_>>(),
         });
         if access == Access::Unauthorized {
             body["restricted"] = json!(true);

@@ -15,7 +15,7 @@ pub(super) const SOAK: &str = "five_million_rows";
 const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Memory, &["memory::", "registry::memory::", "exactly_once::large_topics::standby_reads_the_dlq"]),
     (Suite::Chaos, &["chaos::", "*::survives_chaos"]),
-    (Suite::Destinations, &["destinations::", "compat::messages::"]),
+    (Suite::Destinations, &["destinations::", "compat::messages::", "health::quiet::"]),
     (Suite::Versions, &["repair::standby::", "server_settings::timeouts::", "server_settings::upgrade::"]),
     (
         Suite::Outages,
@@ -37,7 +37,7 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
         ],
     ),
     (Suite::DeadLetters, &["dead_letters::", "exactly_once::", "parking::", "takeover::"]),
-    (Suite::Commands, &["adoption::", "cli::", "compat::", "polling::", "protection::", "repair::"]),
+    (Suite::Commands, &["adoption::", "cli::", "compat::", "health::", "polling::", "protection::", "repair::"]),
     (
         Suite::Records,
         &[
@@ -75,6 +75,7 @@ const VERSION_DEPENDENT: &[&str] = &[
     "delivery::",
     "describing::catalog_",
     "describing::renames::",
+    "health::wait::",
     "polling::hazards::",
     "polling::locks::",
     "polling::monitoring::",

@@ -37,6 +37,8 @@ section! {
     DLQ_TABLE_DENIED = "dlq_table_denied": "The role lacks privileges on `walpost.dead_letter`. Grant them.";
     DLQ_TOPIC_CHANGED = "dlq_topic_changed": "The DLQ topic changed unexpectedly, and is reread.";
     DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
+    DEAD_LETTERS_OPEN = "dead_letters_open":
+        "`walpost wait` or `run --drain` has found open dead letters. Replay or drop them.";
     STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters":
         "The relay has stopped with open dead letters. No other relay or connector publishes them.";
     SEQUENCE_BEHIND = "sequence_behind":

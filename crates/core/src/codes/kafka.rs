@@ -13,6 +13,8 @@ section! {
     PARTITION_STALLED = "partition_stalled":
         "The named partition does not acknowledge records, but others do. It has no leader, too few in-sync replicas \
          or a slow broker.";
+    KAFKA_IDEMPOTENCE_REFUSED = "kafka_idempotence_refused":
+        "The cluster denies or lacks idempotent writes, which the relay needs.";
     KAFKA_LOGIN_FAILED = "kafka_login_failed":
         "The brokers reject the relay's credentials or TLS settings. Correct `[sink.kafka]`.",
         Advice::cause(Severity::Error, "The Kafka login fails", "kafka-is-down",

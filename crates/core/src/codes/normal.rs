@@ -18,6 +18,8 @@ section! {
         Advice::reason(Severity::Note, "Stopping", "the-relay-does-not-start-or-exits",
             "Wait for the relay to exit. If nobody stopped it, read its last log lines.");
     STOPPED = "stopped": "The relay delivered and checkpointed everything, and exits.";
+    DRAINED = "drained":
+        "`run --drain` has settled all events from before its start.";
     DELIVERY_RESUMED = "delivery_resumed": "Delivery is progressing again.";
     EVENT_PUBLISHED = "event_published": "The sink acknowledged an event. This is logged at the level `trace`.";
     LOG_LEVEL_CHANGED = "log_level_changed": "SIGUSR1 has toggled debug logging.";

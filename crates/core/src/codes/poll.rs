@@ -70,6 +70,8 @@ section! {
          table.";
     POLL_TABLE_UNLOGGED = "poll_table_unlogged":
         "A crash or failover would lose the unsent rows. Run `ALTER TABLE … SET LOGGED`.";
+    POLL_ROWS_DELETED = "poll_rows_deleted":
+        "Rows are deleted before the relay has published them. Stop deleting them, or use WAL mode.";
     POLL_ROWS_CASCADE = "poll_rows_cascade":
         "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused":

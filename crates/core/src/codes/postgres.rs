@@ -106,6 +106,8 @@ section! {
         "The database does not validate text, and invalid UTF-8 stops the stream.";
     ENCODING_CONVERTED = "encoding_converted": "Text is converted to UTF-8, and unconvertible bytes stop the stream.";
     ROLE_LACKS_REPLICATION = "role_lacks_replication": "The role lacks the `REPLICATION` attribute.";
+    FUNCTION_DENIED = "function_denied":
+        "The role cannot call a system function that walpost uses. Run the printed `GRANT`.";
     ROLE_LACKS_CREATE = "role_lacks_create": "The role lacks `CREATE` on the database.";
     ROLE_NOT_TABLE_OWNER = "role_not_table_owner": "The role does not own a table that it must publish.";
     REPLICATION_REFUSED = "replication_refused": "The server refused a replication connection.";

@@ -46,6 +46,8 @@ section! {
     STOP_FORCED = "stop_forced": "A second signal ended the relay at once. Expect duplicates.";
     STOP_INCOMPLETE = "stop_incomplete":
         "The relay stopped with pending records, which the next start sends. Consider raising `stop.timeout_ms`.";
+    EVENTS_UNSETTLED = "events_unsettled":
+        "`walpost wait` timed out, or `run --drain` or `--until` has settled no event for a minute.";
     DELIVERY_STALLED = "delivery_stalled": "Pending work has not progressed for `http.stalled_after_ms`.";
     ROWS_HELD = "rows_held": "Delivery waits at a row; the cause follows.",
         Advice::reason(Severity::Error, "Delivery is held", "delivery-is-held",

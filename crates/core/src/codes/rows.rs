@@ -14,6 +14,14 @@ section! {
     ROW_DEAD_LETTERED = "row_dead_lettered": "A row was moved to the DLQ.";
     ROW_WIDTH_MISMATCH = "row_width_mismatch": "A row's width differs from its table's.";
     ROW_FILTERED = "row_filtered": "A filter now excludes a dead letter's row. Drop it, or change the filter.";
+    FILTER_VALUE_SIMILAR = "filter_value_similar":
+        "Rows have a value that differs from one in a filter only in case or padding. List that spelling too.";
+    ROWS_UNCLAIMED = "rows_unclaimed":
+        "Several relays have include lists, and rows have a value that is in none. Add it to one.";
+    SCHEDULE_IGNORED = "schedule_ignored":
+        "A row has a `not_before` in the future, but WAL mode publishes it at once. Use poll mode.";
+    OUTBOX_ROWS_DELETED = "outbox_rows_deleted":
+        "Rows are deleted from the outbox. The stream has them, but a fill would not.";
     ROWS_FILTERED = "rows_filtered": "The [filters](outboxes.md#filters) exclude rows, which this relay never publishes.";
     ROUTE_NULL = "route_null": "The route column is NULL.";
     ROUTE_REGEX_FAILED = "route_regex_failed": "`route.topic.regex` or its replacement failed on a value.";

@@ -15,6 +15,8 @@ section! {
         "The relay's previous walsender still holds the slot. Wait, or terminate it.";
     SLOT_BEING_CREATED = "slot_being_created": "Another session is creating the slot. End older transactions.";
     SLOT_UNFINISHED = "slot_unfinished": "The slot has no confirmed position. Choose another `source.slot`.";
+    SLOT_TWO_PHASE = "slot_two_phase":
+        "The slot has two-phase decoding, and a prepared transaction would stop the stream. Replace the slot.";
     SLOT_INACTIVE = "slot_inactive": "No relay reads the slot. Start the relay.";
     SLOT_NEAR_LIMIT = "slot_near_limit":
         "The slot's WAL is close to `max_slot_wal_keep_size`. See [WAL grows](runbook.md#wal-grows).";

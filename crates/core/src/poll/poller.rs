@@ -95,6 +95,7 @@ pub struct Poller {
     read_rows: usize,
     /// The buckets whose last read filled its batch.
     backlogged: BTreeSet<u8>,
+    skipping: slow_keys::Skipping,
     next_read_at: Moment,
     /// When the last read ended, and when the last row was seen.
     read_at: Moment,
@@ -126,6 +127,7 @@ impl Poller {
             reading: None,
             read_rows: FIRST_READ_ROWS,
             backlogged: BTreeSet::new(),
+            skipping: slow_keys::Skipping::default(),
             next_read_at: now,
             read_at: now,
             active_at: now,
@@ -231,6 +233,7 @@ impl Poller {
         self.backlogged.retain(|bucket| !buckets.contains(bucket));
         self.backlogged.extend(result.iter().filter(|rows| rows.has_more).map(|rows| rows.bucket));
         self.resize_reads(&result);
+        self.skipping.read_ended(requested_at, now);
         let mut empty = buckets;
         for mut found in result {
             let must_wait = self.leave_out_slow_keys(&mut found);
@@ -239,6 +242,9 @@ impl Poller {
             let Some(busy) = self.busy.get_mut(&bucket).filter(|_| is_used) else { continue };
             empty.retain(|other| *other != bucket);
             if must_wait {
+                if has_more {
+                    self.skipping.hidden_buckets.insert(bucket);
+                }
                 continue;
             }
             (busy.has_more, busy.token) = (has_more, claim.unwrap_or(busy.token));
@@ -449,7 +455,8 @@ impl Poller {
         self.reading = Some((now, buckets.clone()));
         self.next_read_at = now.after(Duration::from_hours(24));
         let limit = self.bucket_limit().within(Window { records: self.read_rows, bytes: usize::MAX });
-        Some(Request::Read(Read { buckets, limit }))
+        let skipped_keys = self.skipping.keys_for(&buckets, &self.publisher.batches, now);
+        Some(Request::Read(Read { buckets, limit, skipped_keys }))
     }
 
     fn bucket_limit(&self) -> Window {

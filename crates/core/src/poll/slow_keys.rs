@@ -16,6 +16,43 @@ const DETACH_INTERVAL: Duration = Duration::from_secs(1);
 /// The most detached batches of one bucket. Each keeps the memory for all its rows.
 const MAX_DETACHED: usize = 4;
 
+/// The pause after a read that skips keys is this many times its duration, because the server visits all their rows.
+const SKIP_PAUSE_FACTOR: u32 = 10;
+
+/// Decides when the server must skip the rows of slow keys, because they fill a whole read.
+#[derive(Debug, Default)]
+pub(super) struct Skipping {
+    /// The buckets in which those rows may hide others.
+    pub(super) hidden_buckets: BTreeSet<u8>,
+    is_running: bool,
+    not_before: Option<Moment>,
+}
+
+impl Skipping {
+    /// Returns the keys that a read of these buckets skips.
+    pub(super) fn keys_for(&mut self, buckets: &[u8], batches: &[Batch], now: Moment) -> Vec<i64> {
+        let mut skipped = Vec::new();
+        for bucket in buckets {
+            if self.not_before.is_some_and(|at| now < at) || !self.hidden_buckets.remove(bucket) {
+                continue;
+            }
+            for key in keys(batches, *bucket) {
+                if let OrderKey::Key(key) = key {
+                    skipped.push(key);
+                }
+            }
+        }
+        self.is_running = !skipped.is_empty();
+        skipped
+    }
+
+    pub(super) fn read_ended(&mut self, requested_at: Moment, now: Moment) {
+        if self.is_running {
+            self.not_before = Some(now.after(now.since(requested_at) * SKIP_PAUSE_FACTOR));
+        }
+    }
+}
+
 /// Returns when a batch is next detached.
 pub(super) fn detach_at(batch: &Batch) -> Option<Moment> {
     let since = batch.detached.as_ref().map(|detached| detached.at).or(batch.started_at)?;

@@ -9,6 +9,7 @@ use super::checks::ValueChecks;
 use super::column::Column;
 use super::connector::Connector;
 use super::converted::ConvertedColumn;
+use super::event::Event;
 use super::extraction::Extraction;
 use super::filter::{BoundFilter, Filter};
 use super::internal::TimeZone;
@@ -41,6 +42,8 @@ pub struct Binding {
     pub(super) timestamp: Option<Slot<Column>>,
     /// The column with a scheduled row's due time, if the relation has it.
     pub(super) due: Option<Column>,
+    /// The column in which a writer schedules a row, if the relation has it and the relay ignores it.
+    ignored_schedule: Option<Column>,
     pub(super) time_zone: Option<TimeZone>,
     /// The `__debezium.context.*` headers, which are the same for every row.
     pub(super) context: Vec<Header>,
@@ -83,6 +86,14 @@ pub(super) enum Placed {
 }
 
 impl Binding {
+    /// Returns whether a row is scheduled for more than a second after its commit, in a column that the relay ignores.
+    #[inline]
+    pub(crate) fn is_scheduled(&self, event: &Event<'_>) -> bool {
+        let Some(column) = &self.ignored_schedule else { return false };
+        let due_ms = column.timestamp_ms(self.time_zone.as_ref(), event).unwrap_or_default();
+        due_ms.is_some_and(|due_ms| due_ms.saturating_sub(event.commit_time.unix_millis()) > 1000)
+    }
+
     pub(super) fn new(router: &Router, relation: &Relation<'_>, description: &Description) -> Self {
         if !router.appends_columns() {
             return Self::of_columns(router, relation, description);
@@ -139,6 +150,10 @@ impl Binding {
             body: finder.body(options, fields),
             timestamp: options.table_field_event_timestamp.as_ref().map(|name| finder.typed(name, Role::TIMESTAMP)),
             due: extensions.due_column.as_ref().and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
+            ignored_schedule: extensions
+                .ignored_schedule
+                .as_ref()
+                .and_then(|name| finder.typed(name, Role::TIMESTAMP).ok()),
             time_zone: extensions.time_zone.clone(),
             version: version.map(|name| finder.typed(name, Role::VERSION)),
             key: finder.converted(&options.table_field_event_key, Role::KEY, &connector.key),

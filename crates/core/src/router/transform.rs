@@ -85,6 +85,13 @@ impl Router {
         Self { transform: Some(SharedTransform(transform)), ..self }
     }
 
+    /// Unstable. Removes the transform.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_transform(self) -> Self {
+        Self { transform: None, ..self }
+    }
+
     /// Returns whether the router has a transform.
     #[must_use]
     pub fn has_transform(&self) -> bool {

@@ -1,5 +1,7 @@
 //! Shows the records that a stream would produce, without delivering or checkpointing anything.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::catalog::{Catalog, Lookup};
@@ -12,6 +14,7 @@ use crate::record::Record;
 use crate::router::Routed;
 use crate::router::event::Event;
 use crate::router::outbox::Outboxes;
+use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::Timestamp;
 
@@ -28,6 +31,13 @@ impl Preview {
     pub fn new(outboxes: Outboxes) -> Self {
         let identity = Identity { timeline: NO_TIMELINE, commit_lsn: Lsn::INVALID, ordinal: 0 };
         Self { catalog: Catalog::new(outboxes), commit: (identity, Timestamp::default()) }
+    }
+
+    /// Unstable. Recognizes these outboxes by their OIDs, also under an earlier name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_relations(self, names: BTreeMap<u32, TableName>) -> Self {
+        Self { catalog: self.catalog.with_relations(names), ..self }
     }
 
     /// Returns the OID of the outbox that must be [described](Self::described) before the next message.

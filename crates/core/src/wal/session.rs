@@ -115,6 +115,8 @@ pub struct Session {
     is_reply_pending: bool,
     /// Set while replays wait for a schema.
     replay_wait: Option<Wait>,
+    /// Whether the session keeps running after it has settled everything before [`Settings::stop_at`].
+    awaits_stop: bool,
 }
 
 /// The lifecycle of a session.
@@ -148,7 +150,7 @@ impl Session {
             bisection.retain_rows(|row| row.timeline == start.timeline);
             dispatcher.enable_transactions(bisection);
         }
-        let mut session = Self {
+        Self {
             decoder: Decoder::new(outboxes, settings.poison.on_bad_row, &start),
             dispatcher,
             feedback: Feedback::new(settings.feedback.clone(), &start, now),
@@ -159,13 +161,9 @@ impl Session {
             polled_at: now,
             is_reply_pending: false,
             replay_wait: None,
+            awaits_stop: false,
             settings,
-        };
-        // The start position may already be at `stop_at`, and an idle server would send no frame to trigger the check.
-        if session.has_reached_stop_at() {
-            session.stop(now);
         }
-        session
     }
 
     /// Returns whether the driver may call [`receive`](Self::receive). If not, the driver must keep the next frame.
@@ -196,6 +194,13 @@ impl Session {
     #[doc(hidden)]
     pub fn set_isolates_keys(&mut self, isolates_keys: bool) {
         self.dispatcher.set_isolates_keys(isolates_keys);
+    }
+
+    /// Unstable. Makes the session wait for [`stop`](Self::stop) at [`Settings::stop_at`], and replay dead letters
+    /// meanwhile.
+    #[doc(hidden)]
+    pub fn set_awaits_stop(&mut self, awaits_stop: bool) {
+        self.awaits_stop = awaits_stop;
     }
 
     /// Unstable. Reports that the broker is unreachable, so that this time counts toward no retry limit.
@@ -233,10 +238,8 @@ impl Session {
         if !self.decoder.is_checking_divergence() {
             self.feedback.divergence_check_passed();
         }
-        match applied {
-            Err(error) => self.end(Cause::Broken(error), now),
-            Ok(()) if self.has_reached_stop_at() => self.stop(now),
-            Ok(()) => {}
+        if let Err(error) = applied {
+            self.end(Cause::Broken(error), now);
         }
         self.check_invariants();
     }
@@ -417,6 +420,9 @@ impl Session {
             return None;
         }
         self.watch_silence(now);
+        if self.has_settled_until_stop_at() && !self.awaits_stop {
+            self.stop(now);
+        }
         if self.decoder.schema_wait.is_some() {
             self.retry_schema_wait(now);
         }
@@ -493,10 +499,16 @@ impl Session {
         self.settings.stop_at.is_some_and(|position| self.received() >= position) && !self.decoder.is_in_transaction()
     }
 
+    /// The drain timeout begins only then, so that a slow sink has all the time that it needs.
+    fn has_settled_until_stop_at(&self) -> bool {
+        let is_settled = || self.pending().records == 0 && self.dispatcher.overflow().is_none();
+        matches!(self.phase, Phase::Running) && self.has_reached_stop_at() && is_settled()
+    }
+
     /// Returns whether the session still reads frames, even if it is paused at the moment.
     fn is_reading(&self) -> bool {
         match &self.phase {
-            Phase::Running => true,
+            Phase::Running => !self.has_reached_stop_at() || self.decoder.is_checking_divergence(),
             // A stop finishes the open source transaction, so that a restart publishes no duplicates. It also finishes
             // the divergence check, so that the position can be confirmed. It does not wait for a schema registry.
             Phase::Ending { cause: Cause::Stopped, .. } => {

@@ -35,6 +35,7 @@ pub(crate) struct Context {
     is_shut: AtomicBool,
     /// The last event was a success, so the delivery callback can skip the lock.
     is_healthy: AtomicBool,
+    has_producer_id: AtomicBool,
     connectivity: Mutex<Connectivity>,
 }
 
@@ -116,6 +117,11 @@ impl Context {
     /// Returns the failure for a record that exceeds the topic's size limit. `limit` is that limit, if known.
     pub(crate) fn too_large_for_topic(&self, record: &Undelivered<'_>, limit: Option<&str>) -> Failure {
         classify::with_servers(&classify::too_large_for_topic(record, limit), &self.servers)
+    }
+
+    /// Whether the client's statistics have shown a producer ID.
+    pub(crate) fn has_producer_id(&self) -> bool {
+        self.has_producer_id.load(Ordering::Relaxed)
     }
 
     /// Whether every known broker is unreachable.
@@ -322,6 +328,11 @@ fn without_thread(text: &str) -> &str {
 }
 
 impl ClientContext for Context {
+    fn stats_raw(&self, json: &[u8]) {
+        let statistics: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
+        self.has_producer_id.store(statistics["eos"]["idemp_state"] == "Assigned", Ordering::Relaxed);
+    }
+
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if matches!(facility, "ADDPARTS" | "TXNERR") {
             self.connectivity().abort_reason.get_or_insert_with(|| without_thread(text).to_owned());
@@ -334,13 +345,15 @@ impl ClientContext for Context {
         // Failed connections also reach the error callback, which logs them once. Configuration warnings concern
         // properties that walpost sets itself or has already validated.
         let is_logged_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
+        // A broker answers so while it fetches its first block of producer IDs, and librdkafka retries.
+        let is_routine = facility == "GETPID" && text.contains("Coordinator load in progress");
         match level {
             RDKafkaLogLevel::Emerg
             | RDKafkaLogLevel::Alert
             | RDKafkaLogLevel::Critical
             | RDKafkaLogLevel::Error
             | RDKafkaLogLevel::Warning
-                if is_logged_elsewhere =>
+                if is_logged_elsewhere || is_routine =>
             {
                 debug!(target: "librdkafka", facility, "{text}");
             }

@@ -4,7 +4,6 @@
 //! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
 //! operators add partitions to topics whose order matters. A lookup also creates a missing topic, if so configured.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use tracing::warn;
 
 use super::topic_creation;
 use crate::client::Client;
-use crate::settings::Settings;
+use crate::settings::{SeenPartitions, Settings};
 
 /// The time limit for one lookup. A failed lookup is retried with the next record, or at the next refresh if a count is
 /// already known.
@@ -60,7 +59,7 @@ pub(super) struct PartitionCounts {
     /// The settings, if missing topics are created.
     creator: Option<Arc<Settings>>,
     /// The last count of each topic, including those that earlier clients saw.
-    last_seen: HashMap<Arc<str>, usize>,
+    last_seen: SeenPartitions,
 }
 
 impl PartitionCounts {
@@ -78,13 +77,13 @@ impl PartitionCounts {
             refresh_interval,
             refresh_at,
             creator: settings.topic_creation().map(|_| Arc::new(settings.clone())),
-            last_seen: HashMap::new(),
+            last_seen: settings.seen_partitions().clone(),
         }
     }
 
     /// Forgets the topics and lookups of a client that was replaced.
     pub(super) fn reset(&mut self, settings: &Settings) {
-        *self = Self { last_seen: std::mem::take(&mut self.last_seen), ..Self::new(settings) };
+        *self = Self::new(settings);
     }
 
     /// Registers a topic and queues its lookup. Topics are numbered from 0.
@@ -170,7 +169,7 @@ impl PartitionCounts {
         topic.answered_at = Some(Instant::now());
         (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
         if let Some(partitions) = count
-            && let Some(before) = self.last_seen.insert(Arc::clone(&topic.name), partitions)
+            && let Some(before) = self.last_seen.counts().insert(topic.name.to_string(), partitions)
             && before != partitions
         {
             warn!(
@@ -211,7 +210,7 @@ fn await_count(client: &Client, topic: &str) -> Option<usize> {
     (0..polls).map(poll).find(|count| *count != Err(Code::UnknownTopicOrPartition))?.ok()
 }
 
-fn fetch_count(client: &Client, topic: &str) -> Result<usize, Code> {
+pub(crate) fn fetch_count(client: &Client, topic: &str) -> Result<usize, Code> {
     let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).map_err(|_| Code::Unknown)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic).ok_or(Code::Unknown)?;
     match found.error() {

@@ -85,8 +85,8 @@ fn risks(config: &Value) -> Vec<(&'static str, &'static str)> {
         risks.push(("it keeps its events only in memory", "use file storage"));
     }
     if config["num_replicas"].as_i64() < Some(2) {
-        let warning = "it has one replica, which by default acknowledges an event before it is on disk";
-        risks.push((warning, "use three replicas, or set the server's sync_interval to always"));
+        let warning = "it has one replica, so one disk failure or power loss can lose acknowledged events";
+        risks.push((warning, "use three replicas"));
     }
     if config["persist_mode"] == "async" {
         risks.push(("it acknowledges an event before writing it", "use the default persist_mode"));

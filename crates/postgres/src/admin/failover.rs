@@ -54,7 +54,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the current WAL flush position, which is the end of everything committed so far.
 pub(crate) async fn flushed(session: &Session) -> Result<PgLsn, Error> {
-    field(&session.query_one("SELECT pg_current_wal_flush_lsn()", &[]).await?, 0)
+    session.query_value("SELECT pg_current_wal_flush_lsn()", &[]).await
 }
 
 /// Waits until the standbys in `synchronized_standby_slots` have received the WAL up to `flushed`. Returns false if
@@ -62,7 +62,7 @@ pub(crate) async fn flushed(session: &Session) -> Result<PgLsn, Error> {
 pub(crate) async fn wait_for_standbys(session: &Session, flushed: PgLsn, limit: Duration) -> Result<bool, Error> {
     let since = Instant::now();
     while since.elapsed() < limit {
-        if field(&session.query_one(HAVE_CAUGHT_UP, &[&flushed]).await?, 0)? {
+        if session.query_value(HAVE_CAUGHT_UP, &[&flushed]).await? {
             return Ok(true);
         }
         // The server notifies only its walsenders when a slot advances, so we have to poll.

@@ -7,7 +7,7 @@ mod insert_path;
 mod locks;
 mod publication;
 mod server;
-mod table;
+pub(crate) mod table;
 
 pub use crate::wal::slot::slot_state;
 pub use insert_path::{InsertPath, insert_paths};

@@ -5,7 +5,7 @@ use walpost_core::diagnostics::finding::Finding;
 use crate::admin::setup::{Plan, StepKind};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 
 // Patroni keeps a session open as "Patroni" or "Patroni heartbeat". Every role can see application_name.
 const IS_PATRONI: &str = "
@@ -16,7 +16,7 @@ SELECT EXISTS (SELECT FROM pg_stat_activity WHERE application_name IN ('Patroni'
 /// # Errors
 /// The session has ended.
 pub async fn is_present(session: &Session) -> Result<bool, Error> {
-    field(&session.query_one(IS_PATRONI, &[]).await?, 0)
+    session.query_value(IS_PATRONI, &[]).await
 }
 
 /// Returns a warning if Patroni manages the server. Patroni's configuration is not visible through SQL, so the warning
@@ -49,7 +49,7 @@ SELECT EXISTS (SELECT FROM pg_replication_slots
 /// # Errors
 /// The session has ended.
 pub async fn has_created(session: &Session, slot: &SlotName) -> Result<bool, Error> {
-    Ok(is_present(session).await? && field(&session.query_one(IS_UNUSED, &[&slot.as_str()]).await?, 0)?)
+    Ok(is_present(session).await? && session.query_value(IS_UNUSED, &[&slot.as_str()]).await?)
 }
 
 /// Changes a plan that creates the slot into one that replaces Patroni's.

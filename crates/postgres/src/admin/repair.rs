@@ -164,7 +164,7 @@ pub async fn backdated_rows(
 pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Error> {
     let query =
         "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text AND has_schema_privilege(oid, 'USAGE'))";
-    field(&session.query_one(query, &[&schema]).await?, 0)
+    session.query_value(query, &[&schema]).await
 }
 
 /// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,

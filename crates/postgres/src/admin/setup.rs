@@ -238,8 +238,7 @@ async fn missing_schemas(session: &Session, tables: &[TableName]) -> Result<Vec<
     let schemas: Vec<&str> = schemas.into_iter().collect();
     let missing = "SELECT name FROM unnest($1::text[]) AS name \
                    WHERE name NOT IN (SELECT nspname::text FROM pg_namespace) ORDER BY name";
-    let rows = session.query(missing, &[&schemas]).await?;
-    rows.iter().map(|row| field(row, 0)).collect()
+    session.query_values(missing, &[&schemas]).await
 }
 
 const HAS_CHECKPOINT_TABLE: &str = "SELECT to_regclass('walpost.checkpoint') IS NOT NULL";

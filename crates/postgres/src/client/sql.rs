@@ -20,18 +20,19 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio_postgres::types::PgLsn;
-use walpost_core::protocol::lsn::Lsn;
 
 use futures_core::Stream as _;
 use tokio::sync::watch;
 use tokio_postgres::row::RowIndex;
-use tokio_postgres::types::{FromSql, ToSql};
+use tokio_postgres::types::{FromSql, FromSqlOwned, PgLsn, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
+use walpost_core::protocol::lsn::Lsn;
 
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
+
+type Parameter<'a> = &'a (dyn ToSql + Sync);
 
 /// How long the client waits for a response after the statement timeout.
 const RESPONSE_GRACE: Duration = Duration::from_secs(5);
@@ -185,7 +186,7 @@ impl Session {
     }
 
     /// Runs a statement and returns all of its rows.
-    pub(crate) async fn query(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
+    pub(crate) async fn query(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
         if self.local_settings.is_some() {
             return self.query_unnamed(statement, parameters).await;
         }
@@ -198,7 +199,7 @@ impl Session {
     pub(crate) async fn query_prepared(
         &self,
         statement: &'static str,
-        parameters: &[&(dyn ToSql + Sync)],
+        parameters: &[Parameter<'_>],
     ) -> Result<Vec<Row>, Error> {
         if self.local_settings.is_some() {
             return self.query_unnamed(statement, parameters).await;
@@ -219,7 +220,7 @@ impl Session {
     pub(crate) async fn query_one_prepared(
         &self,
         statement: &'static str,
-        parameters: &[&(dyn ToSql + Sync)],
+        parameters: &[Parameter<'_>],
     ) -> Result<Row, Error> {
         pooled::only(self.query_prepared(statement, parameters).await?)
     }
@@ -230,7 +231,7 @@ impl Session {
 
     /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A
     /// stateless session must have [begun](Self::begin) a transaction.
-    pub(crate) async fn stream(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Results, Error> {
+    pub(crate) async fn stream(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Results, Error> {
         let rows = match self.local_settings {
             Some(_) => self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?,
             None => self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?,
@@ -238,8 +239,26 @@ impl Session {
         Ok(Results::Streamed(Box::pin(rows)))
     }
 
+    /// Returns the first column of each row.
+    pub(crate) async fn query_values<T: FromSqlOwned>(
+        &self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<Vec<T>, Error> {
+        self.query(statement, parameters).await?.iter().map(|row| field(row, 0)).collect()
+    }
+
+    /// Returns the first column of the only row.
+    pub(crate) async fn query_value<T: FromSqlOwned>(
+        &self,
+        statement: &str,
+        parameters: &[Parameter<'_>],
+    ) -> Result<T, Error> {
+        field(&self.query_one(statement, parameters).await?, 0)
+    }
+
     /// Runs a statement that returns exactly one row.
-    pub(crate) async fn query_one(&self, statement: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Row, Error> {
+    pub(crate) async fn query_one(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Row, Error> {
         if self.local_settings.is_some() {
             return pooled::only(self.query_unnamed(statement, parameters).await?);
         }
@@ -251,7 +270,7 @@ impl Session {
         &self,
         limit: Duration,
         statement: &str,
-        parameters: &[&(dyn ToSql + Sync)],
+        parameters: &[Parameter<'_>],
     ) -> Result<Row, Error> {
         let set = |limit: Duration| format!("SET statement_timeout = {}", limit.as_millis());
         self.execute_batch(&set(limit)).await?;

@@ -42,7 +42,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
         findings.extend(super::id_order::finding(session, table).await?);
     }
 
-    if !uses_ready_index(session, table).await? {
+    if !uses_indexes(session, table).await? {
         let message = "[poll_index_unused] the indexes were built for other settings, so each read scans the table";
         let remedy = "stop all instances, drop the indexes whose names contain _walpost_, and run: walpost init";
         findings.push(Finding::warning(&subject, message, remedy));
@@ -137,12 +137,14 @@ async fn abandoned_tables(session: &Session, table: &PolledTable) -> Result<Vec<
     Ok(abandoned)
 }
 
-/// Asks the planner, for which that index is the only way to avoid a sort.
-async fn uses_ready_index(session: &Session, table: &PolledTable) -> Result<bool, Error> {
-    let Sql { table, bucket, is_ready, columns, .. } = &table.sql;
+/// Asks the planner, for which the indexes of the ready and the blocking rows are the only ways to avoid a sort.
+async fn uses_indexes(session: &Session, table: &PolledTable) -> Result<bool, Error> {
+    let Sql { table, bucket, key, is_ready, may_block, columns, .. } = &table.sql;
+    let id = &columns.id;
     let explain = format!(
-        "SET LOCAL enable_sort = off; EXPLAIN SELECT FROM {table} WHERE {is_ready} ORDER BY {bucket}, {} LIMIT 1",
-        columns.id
+        "SET LOCAL enable_sort = off;
+         EXPLAIN SELECT FROM {table} WHERE {is_ready} ORDER BY {bucket}, {id} LIMIT 1;
+         EXPLAIN SELECT FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1"
     );
     let plan = session.text_rows(&explain).await?;
     // The line for the order of several partitions starts with "Sort Key".

@@ -1,16 +1,81 @@
-//! Finds out from the table alone whether its due rows are moving.
+//! Finds out from the table alone whether its rows are moving. Each query reads only the start of the partial indexes.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::poll::BUCKETS;
 
-use super::PolledTable;
 use super::sql::{Sql, buckets};
+use super::{Columns, PolledTable};
 use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
 
 const INTERVAL: Duration = Duration::from_millis(100);
+
+/// The rows that were committed and due at one moment. It may include some that committed later.
+#[derive(Debug, Clone)]
+pub struct Committed {
+    last_id: i64,
+    /// That moment, as SQL.
+    clock: String,
+}
+
+impl Committed {
+    /// Describes the rows of this moment.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn now(session: &Session, table: &PolledTable) -> Result<Self, Error> {
+        let Sql { table, columns: Columns { id, .. }, .. } = &table.sql;
+        let row = session.text_row(&format!("SELECT coalesce(max({id}), 0), clock_timestamp() FROM {table}")).await?;
+        let clock = format!("timestamptz {}", quote_literal(row.text(1).unwrap_or_default()));
+        Ok(Self { last_id: row.number(0)?, clock })
+    }
+
+    /// Returns the IDs of the first rows that a relay has yet to settle, in ascending order. A row that waits behind a
+    /// dead one is settled.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn first_unsettled(&self, session: &Session, polled: &PolledTable) -> Result<Vec<i64>, Error> {
+        let sql @ Sql { table, bucket, key, is_timed, is_new, is_dead, may_block, columns, .. } = &polled.sql;
+        let Columns { id, next_attempt_at, .. } = columns;
+        let is_included = format!("{id} <= {}", self.last_id);
+        let last_claim = sql.next_attempt_at.after(polled.options.settings.lease);
+        let is_due_or_claimed = format!(
+            "{is_timed} AND {next_attempt_at} <= {last_claim} AND ({} OR NOT {is_new})",
+            sql.is_due(&self.clock)
+        );
+        let dead_keys = format!("SELECT {key} FROM {table} WHERE ({may_block}) AND {is_dead}");
+        let is_blocked = format!("{is_dead} OR ({} AND {key} IN ({dead_keys}))", sql.is_parked);
+        let query = format!(
+            "SELECT {id} FROM {}, LATERAL (
+                 (SELECT {id} {} LIMIT 1) UNION ALL
+                 (SELECT {id} FROM {table} WHERE {is_due_or_claimed} AND {bucket} = walpost_bucket AND {is_included}
+                  ORDER BY {next_attempt_at} LIMIT 1)) AS first
+             WHERE {is_included}
+             UNION
+             (SELECT {id} FROM {table} WHERE ({may_block}) AND ({is_blocked}) IS NOT TRUE AND {is_included}
+              ORDER BY {key}, {id} LIMIT 1)
+             ORDER BY 1",
+            buckets(0..BUCKETS),
+            sql.ready_rows()
+        );
+        session.text_rows(&query).await?.iter().map(|row| row.number(0)).collect()
+    }
+
+    /// Returns whether any of these rows is sent, dead or gone by now.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn has_settled_any(session: &Session, polled: &PolledTable, ids: &[i64]) -> Result<bool, Error> {
+        let Sql { table, is_open, columns: Columns { id, .. }, .. } = &polled.sql;
+        let list = Vec::from_iter(ids.iter().map(i64::to_string)).join(",");
+        let query = format!("SELECT count(*) FROM {table} WHERE {id} = ANY ('{{{list}}}'::int8[]) AND {is_open}");
+        Ok(session.text_row(&query).await?.number::<usize>(0)? < ids.len())
+    }
+}
 
 /// Watches the first ready and the first due row of each bucket. Returns the ID of one that is still there, unchanged,
 /// after `patience`.

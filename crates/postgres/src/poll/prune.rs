@@ -59,7 +59,7 @@ impl Pruning<'_> {
     /// The statement failed.
     pub async fn count(&self) -> Result<i64, Error> {
         let count = format!("SELECT count(*) FROM {} WHERE {}", self.sql.table, self.is_prunable);
-        field(&self.session.query_one(&count, &[]).await?, 0)
+        self.session.query_value(&count, &[]).await
     }
 
     /// Selects up to `limit` further rows, which [`commit`](Self::commit) then deletes. Other prunes of the table wait

@@ -163,7 +163,7 @@ pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<
 pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result<bool, Error> {
     let query =
         "SELECT EXISTS (SELECT FROM pg_publication_tables WHERE (schemaname::text, tablename::text) = ($1, $2))";
-    field(&session.query_one(query, &[&table.schema, &table.table]).await?, 0)
+    session.query_value(query, &[&table.schema, &table.table]).await
 }
 
 /// Returns whether a relay is polling this table.
@@ -175,5 +175,5 @@ pub async fn has_live_pollers(session: &Session, table: &TableName) -> Result<bo
         return Ok(false);
     }
     let query = "SELECT EXISTS (SELECT FROM walpost.poller WHERE outbox = $1 AND expires_at > now())";
-    field(&session.query_one(query, &[&table.to_string()]).await?, 0)
+    session.query_value(query, &[&table.to_string()]).await
 }

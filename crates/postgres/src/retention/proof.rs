@@ -10,7 +10,7 @@ use super::range::Range;
 use super::ranges::{Ranges, Subject};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 use crate::row_state::StateSql;
 use crate::snapshot::local_time::latest_until;
 use crate::snapshot::{Table, Time};
@@ -130,5 +130,5 @@ async fn may_have_new_xids(session: &Session, range: &Range) -> Result<bool, Err
         xid::NEXT,
         xid::EPOCH
     );
-    field(&session.query_one(&query, &[&range.leaf, &range.from_xid, &ServerTime(range.began_at)]).await?, 0)
+    session.query_value(&query, &[&range.leaf, &range.from_xid, &ServerTime(range.began_at)]).await
 }

@@ -165,7 +165,7 @@ impl<'a> Pruner<'a> {
     pub async fn drop_partition(&self, partition: &Partition, rows: i64) -> Result<bool, Error> {
         let statement = "SELECT walpost.drop_partition($1::oid::regclass, $2, $3::text::xid)";
         let horizon = self.criteria.horizon.to_string();
-        field(&self.session.query_one(statement, &[&partition.id, &rows, &horizon]).await?, 0)
+        self.session.query_value(statement, &[&partition.id, &rows, &horizon]).await
     }
 
     /// Finds the rows to delete. The server stores the result, so no snapshot stays open during the pauses.
@@ -261,7 +261,7 @@ const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0
 /// # Errors
 /// The session has ended.
 pub async fn try_lock(session: &Session, table: u32) -> Result<bool, Error> {
-    field(&session.query_one(&format!("SELECT pg_try_advisory_lock({LOCK_KEY})"), &[&table]).await?, 0)
+    session.query_value(&format!("SELECT pg_try_advisory_lock({LOCK_KEY})"), &[&table]).await
 }
 
 /// Releases that lock.

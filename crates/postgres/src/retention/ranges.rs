@@ -268,14 +268,14 @@ impl<'a> Ranges<'a> {
     /// outbox itself, so it cannot read the leaf directly.
     async fn bounds(&self, leaf: &Leaf) -> Result<String, Error> {
         let query = "SELECT coalesce(pg_get_partition_constraintdef($1), 'true')";
-        let bounds: String = field(&self.session.query_one(query, &[&leaf.id]).await?, 0)?;
+        let bounds: String = self.session.query_value(query, &[&leaf.id]).await?;
         Ok(format!("({bounds})"))
     }
 
     async fn count_listed(&self, leaf: &Leaf) -> Result<Option<i64>, Error> {
         let query = "SELECT cardinality(unproven_ids)::int8 FROM walpost.coverage_range
                      WHERE (relay, leaf) = ($1, $2) ORDER BY id DESC LIMIT 1";
-        let count: i64 = field(&self.session.query_one(query, &[&self.relay, &leaf.id]).await?, 0)?;
+        let count: i64 = self.session.query_value(query, &[&self.relay, &leaf.id]).await?;
         Ok(Some(count).filter(|count| *count < MAX_LISTED))
     }
 

@@ -200,7 +200,7 @@ impl GapTable {
             "SELECT count(DISTINCT key) FROM (SELECT {key}::text AS key {} GROUP BY 1{ambiguous}) AS keys",
             self.source()
         );
-        field(&session.query_one(&query, &[]).await?, 0)
+        session.query_value(&query, &[]).await
     }
 
     /// Returns the query for the rows, in order. Each starts with its time and its statement number.
@@ -299,7 +299,7 @@ impl GapTable {
     pub async fn count(&self, session: &Session, condition: &str) -> Result<i64, Error> {
         let query =
             format!("SELECT count(*) FROM (SELECT {condition} AS is_met {}) AS rows WHERE is_met", self.source());
-        field(&session.query_one(&query, &[]).await?, 0)
+        session.query_value(&query, &[]).await
     }
 
     /// Returns the ID of the first row in the given sort direction, or `None` if the column does not exist.

@@ -20,7 +20,7 @@ use super::{Rows, SkippedRows, Table};
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
-use crate::client::sql::{BULK_TIMEOUT, Session, TextRow, field};
+use crate::client::sql::{BULK_TIMEOUT, Session, TextRow};
 
 /// The memory that the batches of all tables share, and the least and most that one table gets.
 const TOTAL_BYTES: usize = 8 << 20;
@@ -75,7 +75,7 @@ impl HeldRows {
         for (index, gap) in gaps.iter().enumerate() {
             let Table { id, name, .. } = &gap.table;
             begin(&session, &gap.table, Some(snapshot)).await?;
-            if field(&session.query_one(HAS_CHANGED, &[id, &quote_table(name)]).await?, 0)? {
+            if session.query_value(HAS_CHANGED, &[id, &quote_table(name)]).await? {
                 return Ok(Err(name.clone()));
             }
             session

@@ -93,7 +93,7 @@ pub async fn has_duplicates(session: &Session, table: &Table, column: &str) -> R
 pub async fn is_nondeterministic(session: &Session, table: &Table, column: &str) -> Result<bool, Error> {
     let query = "SELECT EXISTS (SELECT FROM pg_attribute JOIN pg_collation c ON c.oid = attcollation \
                  WHERE attrelid = $1 AND attname::text = $2 AND NOT collisdeterministic)";
-    field(&session.query_one(query, &[&table.id, &column]).await?, 0)
+    session.query_value(query, &[&table.id, &column]).await
 }
 
 /// A position between two synthetic transactions.

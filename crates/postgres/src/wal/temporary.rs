@@ -1,6 +1,7 @@
 //! Reads the WAL through a temporary slot, which disturbs no relay and disappears with its session.
 
 pub(crate) mod follower;
+pub(crate) mod scan;
 
 use bytes::Bytes;
 
@@ -11,7 +12,7 @@ use crate::client::sql::{BULK_TIMEOUT, Results, Session, field};
 
 const NAME: &str = "'walpost_temporary_' || pg_backend_pid()";
 
-const OPTIONS: &str = "NULL, NULL, 'proto_version', '1', 'messages', 'true', 'publication_names', $1::text";
+const PLUGIN_OPTIONS: &str = " 'proto_version', '1', 'messages', 'true', 'publication_names', $1::text";
 
 // An asynchronous commit is visible before it is flushed, and decoding stops at the flushed position. The WAL writer
 // flushes it within three of its cycles ("Asynchronous Commit" in the PostgreSQL manual).
@@ -59,7 +60,7 @@ impl TemporarySlot {
     /// The server cannot decode the WAL.
     pub async fn read(&mut self) -> Result<Changes, Error> {
         self.session.query(AWAIT_FLUSH, &[]).await?;
-        let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, {OPTIONS})");
+        let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS})");
         self.session.stream(&read, &[&self.publications]).await.map(Changes)
     }
 
@@ -82,7 +83,7 @@ impl TemporarySlot {
         self.session.query(AWAIT_FLUSH, &[]).await?;
         // A Begin message ('B') has the ID of the top-level transaction, which is older than its subtransactions.
         let oldest = format!(
-            "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, {OPTIONS}) \
+            "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS}) \
                  WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{limit}'::xid) AS pending \
              ORDER BY age(xid) DESC LIMIT 1"
         );

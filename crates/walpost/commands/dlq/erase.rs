@@ -19,6 +19,7 @@ use walpost_postgres::internal::erased;
 use walpost_postgres::internal::support::{self, SupportTable, Wanted};
 
 use super::{audit, poll, printable};
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
 use crate::commands::hint::{command, quoted};
@@ -33,8 +34,6 @@ use crate::progress;
 
 /// How often to check whether the relay has dropped the dead letters.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An ID that no dead letter has, because a filter without IDs matches all.
 const NO_ID: i64 = i64::MIN;
@@ -161,7 +160,7 @@ fn reject_unknown_outbox(settings: &Settings, options: &Erase) -> Result<(), Com
         "[outbox_not_configured] {table} is not a configured outbox, so nothing was erased; choose from: {}",
         settings.outbox_names()
     );
-    Err(CommandError::with_message(Exit::Usage, printable(&message)))
+    Err(CommandError::usage(printable(&message)))
 }
 
 fn reject_incomplete(admin: &AnyDlqAdmin) -> Result<(), CommandError> {
@@ -195,7 +194,7 @@ async fn drop_open(admin: &mut AnyDlqAdmin, filter: &Filter, wait: Duration) -> 
 
 /// Deletes the dead, retrying and parked rows of a polled table.
 async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupError> {
-    let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+    let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let table = polled.open(&sql, None).await?;
     let mut rows = table.blocking(&sql, &options.filter()).await?;
     options.warn_about_route(rows.iter().map(|row| row.route.as_deref()));

@@ -19,7 +19,7 @@ use crate::backends::dlq::drop_owner;
 use crate::commands::counted;
 use crate::commands::hint::command;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::history::Audit;
 use crate::operations::polled::{Polled, require_wal};
 use crate::operations::setup::SetupError;
@@ -80,7 +80,7 @@ struct Admin<'a> {
 }
 
 pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> Result<(), SetupError> {
-    let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+    let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let mut admin = Admin { settings: polled.settings, table: polled.open(&sql, None).await?, sql };
     if let Dlq::List { filter, .. } | Dlq::Mark(Marking { filter, .. }) = &action {
         if filter.topic.is_some() {
@@ -88,7 +88,7 @@ pub(super) async fn dlq(polled: Polled<'_>, action: Dlq, audit: &Audit<'_>) -> R
         }
         if (filter.since.is_some() || filter.until.is_some()) && !admin.table.has_time() {
             let message = "[time_column_needed] --since and --until need a time column; set outbox.time_column";
-            return Err(CommandError::with_message(Exit::Usage, message).into());
+            return Err(CommandError::usage(message).into());
         }
     }
     match action {
@@ -215,7 +215,7 @@ impl Admin<'_> {
         let list = command("dlq list");
         let message =
             format!("[dlq_entry_not_found] no dead, retrying or parked row has the ID {id}; to list them, run: {list}");
-        Err(CommandError::with_message(Exit::Usage, message).into())
+        Err(CommandError::usage(message).into())
     }
 
     fn print(&self, rows: &[Blocking]) {

@@ -23,23 +23,21 @@ mod stored;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::Duration;
 
 use resume::Resumed;
 use stored::{Offset, Resume};
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_postgres::admin::inspect;
 use walpost_postgres::checkpoint;
-use walpost_postgres::client::sql;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::factory;
+use crate::commands::checkpoint::server_and_slot;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::rows::origin;
-use crate::operations::setup::{checkpoint_error, create_for_another_checkpoint, postgres_error};
-
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::operations::setup::SetupError;
+use crate::operations::setup::create_for_another_checkpoint;
 
 /// A generous limit: a real offsets file is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -102,10 +100,9 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
     let (server, slot) = server_and_idle_slot(settings).await?;
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
-    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
+    origin::end_periods(settings).await?;
     let mut store = factory::store(settings);
-    let adopted =
-        store.adopt_slot(&server, &slot, &factory::wanted(settings)).await.map_err(|error| checkpoint_error(&error))?;
+    let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
     let place = store.place();
     complain!(
         "the checkpoint of relay {:?} is now at the slot's position, {}, in {place}",
@@ -129,8 +126,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
     let (server, slot) = server_and_idle_slot(settings).await?;
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
-    let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings))
-        .map_err(|error| checkpoint_error(&error.into()))?;
+    let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings)).map_err(SetupError::from)?;
     if base.position > resume.commit() {
         return Err(CommandError::with_message(
             Exit::SlotAhead,
@@ -167,9 +163,9 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
-    origin::end_periods(settings).await.map_err(|error| postgres_error(&error))?;
+    origin::end_periods(settings).await?;
     let mut store = factory::store(settings);
-    store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
+    store.replace(&checkpoint).await?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
     complain!("the checkpoint of relay {relay:?} is now at {position}, in {place}: {}", resumed.message);
     Ok(())
@@ -177,10 +173,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
 
 /// Reads the state of the server and the slot. Fails if the slot is missing or in use.
 async fn server_and_idle_slot(settings: &Settings) -> Result<(ServerState, SlotState), CommandError> {
-    let connection = settings.source().connection();
-    let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
-    let slot = inspect::slot_state(&sql, settings.source().slot()).await.map_err(|error| postgres_error(&error))?;
-    let server = inspect::server_state(&sql, connection).await.map_err(|error| postgres_error(&error))?;
+    let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
         let message = format!(
             "[slot_missing] cannot import the connector's position: the slot {} does not exist",

@@ -3,19 +3,21 @@
 mod steps;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::POLL_SETTINGS_DIFFER;
 use walpost_core::internal::codes::POLL_STATUS_UNLISTED;
 use walpost_core::router::outbox::Outbox;
-use walpost_postgres::admin::inspect::{self, OutboxSubject};
 use walpost_postgres::admin::setup;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::support;
+use walpost_postgres::internal::table_shape;
 use walpost_postgres::poll::internal::other_enqueue_target;
 use walpost_postgres::poll::setup::{REFERENCE_COLUMNS, Step, Target, enqueue_step};
 
 use super::Init;
+use crate::checks::{self, Context, Server, User};
 use crate::commands::dlq::printable;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::destination;
 use crate::operations::polled::{Polled, refuse_errors, require_wal};
 use crate::operations::rows::origin;
@@ -27,7 +29,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         require_wal(polled.settings, "--partitioned")?;
     }
     // Building an index can take hours.
-    let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+    let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
     let mut plan = polled.plan(&sql, options.with_outbox).await?;
     let planned = plan.steps.len();
     if let Some(role) = &extras.grant_to {
@@ -72,14 +74,16 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
-    let mut remaining = polled.findings(&sql).await?;
+    let mut remaining = checks::run(&Context::new(polled.settings, User::Init), Server::Postgres).await.into_findings();
     remaining.extend(crate::operations::support::findings(&sql, polled.settings).await?);
     // Only a start is refused, because the steps of a switch begin with this command.
     let changes = destination::changes(&sql, polled.settings).await?.into_iter();
     remaining.extend(changes.map(|finding| Finding { severity: Severity::Warning, ..finding }));
     remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
-    // The statuses that stop a setup were refused before it.
-    for finding in remaining.iter_mut().filter(|finding| POLL_STATUS_UNLISTED.is_code_of(&finding.sentence)) {
+    // The statuses that stop a setup were refused before it, and instances with other settings stop only a start.
+    let is_harmless =
+        |message: &str| POLL_STATUS_UNLISTED.is_code_of(message) || POLL_SETTINGS_DIFFER.is_code_of(message);
+    for finding in remaining.iter_mut().filter(|finding| is_harmless(&finding.sentence)) {
         finding.severity = Severity::Warning;
     }
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
@@ -92,11 +96,10 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
 
 /// Creates the functions of the first outbox and of those that name one in WAL mode, or prints their SQL.
 pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result<(), SetupError> {
-    let sql =
-        sql::Session::connect(settings.source().connection(), crate::operations::polled::STATEMENT_TIMEOUT).await?;
+    let sql = settings.connect(crate::backends::database::STATEMENT_TIMEOUT).await?;
     let Some((first, others)) = settings.outboxes().split_first() else {
         let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
-        return Err(CommandError::with_message(Exit::Usage, message).into());
+        return Err(CommandError::usage(message).into());
     };
     let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
     for outbox in [first].into_iter().chain(named) {
@@ -113,8 +116,7 @@ pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result
 /// Plans the function for an outbox table, as it will be after the setup.
 async fn enqueue(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<Step, SetupError> {
     refuse_errors(other_enqueue_target(sql, outbox).await?.as_slice())?;
-    let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-    let found = inspect::inspect_table(sql, &subject).await?.found;
+    let found = table_shape(sql, &outbox.table).await?;
     let schedule = settings.poll().columns.next_attempt_at.as_str();
     let (table, mut new_columns) = match found {
         Some(table) if settings.is_polling() => (Some(table), outbox.router.required_columns()),
@@ -126,7 +128,7 @@ async fn enqueue(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Re
     };
     new_columns.extend((table.is_none() || settings.is_polling()).then_some(schedule));
     let step = enqueue_step(sql, outbox, (table.as_ref(), &new_columns), schedule).await?;
-    Ok(step.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?)
+    Ok(step.map_err(|finding| CommandError::refusal(&finding))?)
 }
 
 fn print_sql(step: &Step) {

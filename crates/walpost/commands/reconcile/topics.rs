@@ -72,7 +72,7 @@ impl Topics {
             };
             if !exists {
                 let message = format!("[topic_missing] the topic \"{topic}\" does not exist; correct --topic");
-                return Err(CommandError::with_message(Exit::Usage, message));
+                return Err(CommandError::usage(message));
             }
         }
         Ok(())

@@ -34,10 +34,7 @@ use walpost_postgres::internal::reads::HeldRows;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
 
 use super::gap::{GapAnalysis, rows};
-use super::{
-    Diagnosis, Fill, Outcome, Repair, backfills, checkpoint_error, dead_letters, impossible, options, postgres_error,
-    show,
-};
+use super::{Diagnosis, Fill, Outcome, Repair, backfills, dead_letters, impossible, options, show};
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::SelectedSink;
 use crate::backends::{dlq, factory};
@@ -71,8 +68,7 @@ const RERUN_HINT: &str =
 /// Previews the fill, or runs it if `--yes` was given.
 pub(super) async fn fill(settings: Settings, diagnosis: Diagnosis, request: &Repair, audit: &Audit<'_>) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
-    let analysis =
-        GapAnalysis::run(&settings, &diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?;
+    let analysis = GapAnalysis::run(&settings, &diagnosis, &request.fill).await?;
     let outcome = options::filling(&diagnosis, &analysis, &request.fill).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
     let is_quiet = request.is_agreed && settings.prints_records();
@@ -166,16 +162,15 @@ impl Filling {
         orphaned_dlq::ensure_none(&self.diagnosis.sql, &self.settings).await?;
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(&self.diagnosis.sql, &self.settings).await?));
-        let refused = |error| postgres_error(&error);
-        let begun = repair::now(&self.diagnosis.sql).await.map_err(refused)?;
+        let begun = repair::now(&self.diagnosis.sql).await?;
         self.mark(begun).await?;
-        backfills::restart(&self.diagnosis.sql, &self.settings, &self.analysis.deferred).await.map_err(refused)?;
-        let before_slot = sample(&self.diagnosis.sql).await.map_err(refused)?;
+        backfills::restart(&self.diagnosis.sql, &self.settings, &self.analysis.deferred).await?;
+        let before_slot = sample(&self.diagnosis.sql).await?;
         let mut stop = self.stop.clone();
         let (position, held) = tokio::select! {
             read = self.recreate_slot_and_read() => read?,
             () = stop.asked() => {
-                end_slot_creation(&self.diagnosis.sql, self.settings.source().slot()).await.map_err(refused)?;
+                end_slot_creation(&self.diagnosis.sql, self.settings.source().slot()).await?;
                 return Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0)));
             }
         };
@@ -185,21 +180,19 @@ impl Filling {
         let last = self.publish(&held).await?;
         self.advance_checkpoint(position, last, begun).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
-        origin::store_horizon(sql, configured, server, before_slot.xid, false).await.map_err(refused)?;
+        origin::store_horizon(sql, configured, server, before_slot.xid, false).await?;
         Ok((position, last))
     }
 
     /// Returns the new slot's position, and the rows of the gap before it.
     async fn recreate_slot_and_read(&mut self) -> Result<(Lsn, HeldRows), CommandError> {
-        let refused = |error| postgres_error(&error);
         let source = self.settings.source().clone();
         if self.diagnosis.slot.is_some() {
-            repair::drop_slot(&self.diagnosis.sql, source.slot()).await.map_err(refused)?;
+            repair::drop_slot(&self.diagnosis.sql, source.slot()).await?;
         }
         let for_standbys = self.diagnosis.is_for_standbys(&self.settings);
         let endpoint = self.diagnosis.sql.endpoint().clone();
-        let slot =
-            NewSlot::create(source.connection(), &endpoint, source.slot(), for_standbys).await.map_err(refused)?;
+        let slot = NewSlot::create(source.connection(), &endpoint, source.slot(), for_standbys).await?;
         self.analyze_again().await?;
         tracing::info!(
             code = "fill_started",
@@ -208,7 +201,7 @@ impl Filling {
             "recreated the slot; publishing the rows of the gap"
         );
         let gaps = self.analysis.gaps();
-        let held = HeldRows::read(source.connection(), &endpoint, &slot.snapshot, &gaps).await.map_err(refused)?;
+        let held = HeldRows::read(source.connection(), &endpoint, &slot.snapshot, &gaps).await?;
         let held = held.map_err(|table| {
             let message = format!(
                 "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after the slot \
@@ -222,9 +215,8 @@ impl Filling {
     /// Repeats the analysis if it may be outdated. Creating the slot has waited for open transactions, which may have
     /// added a tenant, a column, or rows that a backfill excludes.
     async fn analyze_again(&mut self) -> Result<(), CommandError> {
-        let refused = |error| postgres_error(&error);
-        let settings = patterns::expand(self.diagnosis.configured.clone()).await.map_err(refused)?;
-        let facts = setup::facts(&self.diagnosis.sql, &factory::setup(&settings, false)).await.map_err(refused)?;
+        let settings = patterns::expand(self.diagnosis.configured.clone()).await?;
+        let facts = setup::facts(&self.diagnosis.sql, &factory::setup(&settings, false)).await?;
         let before = &self.diagnosis.facts;
         if facts.tables == before.tables
             && facts.publications == before.publications
@@ -233,7 +225,7 @@ impl Filling {
             return Ok(());
         }
         self.diagnosis.facts = facts;
-        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request).await.map_err(refused)?;
+        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request).await?;
         options::filling(&self.diagnosis, &analysis, &self.request).map_err(|reasons| impossible(&reasons))?;
         for note in analysis.notes.iter().filter(|note| !self.analysis.notes.contains(note)) {
             complain!("note: {note}");
@@ -266,7 +258,6 @@ impl Filling {
     /// Claims the checkpoint, which fences its previous owner, and sets it so that no relay can start from it once the
     /// new slot exists.
     async fn mark(&mut self, begun: Timestamp) -> Result<(), CommandError> {
-        let refused = |error| checkpoint_error(&error);
         let mark = match self.diagnosis.checkpoint_in_this_history() {
             Some(stored) if self.request.since.is_none() && self.request.margin <= Fill::default().margin => {
                 stored.clone()
@@ -281,8 +272,8 @@ impl Filling {
             ),
         };
         let store = &mut self.diagnosis.store;
-        store.replace(&mark).await.map_err(refused)?;
-        store.claim(&mark).await.map_err(refused)?;
+        store.replace(&mark).await?;
+        store.claim(&mark).await?;
         Ok(())
     }
 
@@ -294,9 +285,8 @@ impl Filling {
         last: Option<Timestamp>,
         begun: Timestamp,
     ) -> Result<(), CommandError> {
-        let refused = |error| postgres_error(&error);
         let source = self.settings.source();
-        let slot = inspect::slot_state(&self.diagnosis.sql, source.slot()).await.map_err(refused)?;
+        let slot = inspect::slot_state(&self.diagnosis.sql, source.slot()).await?;
         if slot.is_none_or(|slot| slot.confirmed != Some(consistent) || slot.lost.is_some()) {
             let message = format!(
                 "[fill_slot_moved] the slot \"{}\", created at {consistent}, was advanced, invalidated or dropped \
@@ -305,12 +295,12 @@ impl Filling {
             );
             return Err(CommandError::with_message(Exit::SlotAhead, message));
         }
-        let server = inspect::server_state(&self.diagnosis.sql, source.connection()).await.map_err(refused)?;
+        let server = inspect::server_state(&self.diagnosis.sql, source.connection()).await?;
         let commit_time =
             last.or(self.diagnosis.stored.as_ref().and_then(|stored| stored.commit_time)).unwrap_or(self.since);
         let checkpoint =
             factory::checkpoint_at(&self.settings, consistent, Some(commit_time.min(begun)), None, &server);
-        self.diagnosis.store.replace(&checkpoint).await.map_err(|error| checkpoint_error(&error))?;
+        self.diagnosis.store.replace(&checkpoint).await?;
         Ok(())
     }
 
@@ -327,9 +317,9 @@ impl Filling {
         let (table_rows, _) = self.rows(held, FIRST_POSITION);
         let mut stop = self.stop.clone();
         tokio::select! {
-            result = table_rows.match_dead_letters() => result.map_err(|error| postgres_error(&error)),
+            result = table_rows.match_dead_letters() => result.map_err(CommandError::from),
             () = stop.asked() => Err(CommandError::with_message(Exit::ForcedStop, interrupted_message(0))),
-            error = table_session::server_gone(&self.diagnosis.sql, &self.settings) => Err(postgres_error(&error)),
+            error = table_session::server_gone(&self.diagnosis.sql, &self.settings) => Err(CommandError::from(&*error)),
         }
     }
 

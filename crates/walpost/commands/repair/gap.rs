@@ -14,13 +14,13 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::OutboxSubject;
 use walpost_postgres::admin::repair::{Tally, TracksCommits};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::internal::erased::ErasedIds;
 use walpost_postgres::internal::long_reads;
 use walpost_postgres::internal::reads::{GapTable, Surplus};
+use walpost_postgres::internal::table_shape;
 use walpost_postgres::snapshot::{Table, Time};
 
 use super::order::{BY_COMMIT, Candidate, Choice};
@@ -172,8 +172,7 @@ impl GapAnalysis {
         fill: &Fill,
         tracked: TracksCommits,
     ) -> Result<Option<OutboxAnalysis>, PostgresError> {
-        let subject = OutboxSubject { table: outbox.table.clone(), columns: Vec::new() };
-        let shape = inspect::inspect_table(&diagnosis.sql, &subject).await?.found;
+        let shape = table_shape(&diagnosis.sql, &outbox.table).await?;
         let access = self.readable(diagnosis, outbox).await?;
         // Without SELECT the remaining checks still run, so that the operator sees every requirement at once.
         let Some(shape) = shape else { return Ok(None) };

@@ -3,7 +3,7 @@
 use walpost_postgres::admin::{inspect, repair};
 
 use super::gap::GapAnalysis;
-use super::{Diagnosis, Fill, Outcome, checkpoint_error, impossible, options, postgres_error};
+use super::{Diagnosis, Fill, Outcome, impossible, options};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::Exit;
@@ -20,7 +20,7 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
     diagnosis.lock(settings, true).await?;
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
-    let adopted = adopted.map_err(|error| checkpoint_error(&error))?;
+    let adopted = adopted?;
     say!(
         "the checkpoint of relay {:?} is now at the slot's position, {}; to resume streaming, run: walpost run",
         adopted.relay,
@@ -33,26 +33,25 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
 pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
-    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await.map_err(|error| postgres_error(&error))?;
+    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await?;
     say!("recreating the slot {}", options::recreating(diagnosis, &analysis));
     if !is_agreed {
         say!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
         return Ok(Exit::Success);
     }
-    let refused = |error| postgres_error(&error);
     diagnosis.lock(settings, true).await?;
     let name = settings.source().slot();
     if diagnosis.slot.is_some() {
-        repair::drop_slot(&diagnosis.sql, name).await.map_err(refused)?;
+        repair::drop_slot(&diagnosis.sql, name).await?;
     }
     let for_standbys = diagnosis.is_for_standbys(settings);
-    repair::create_slot(&mut diagnosis.sql, name, for_standbys).await.map_err(refused)?;
-    let server = inspect::server_state(&diagnosis.sql, settings.source().connection()).await.map_err(refused)?;
-    let slot = inspect::slot_state(&diagnosis.sql, name).await.map_err(refused)?;
+    repair::create_slot(&mut diagnosis.sql, name, for_standbys).await?;
+    let server = inspect::server_state(&diagnosis.sql, settings.source().connection()).await?;
+    let slot = inspect::slot_state(&diagnosis.sql, name).await?;
     if let Some(slot) = slot.filter(|_| diagnosis.store.keeps_a_checkpoint()) {
         let wanted = factory::wanted(settings);
         let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
-        let adopted = adopted.await.map_err(|error| checkpoint_error(&error))?;
+        let adopted = adopted.await?;
         say!(
             "recreated the slot {name}, and the checkpoint of relay {:?} is now at {}",
             adopted.relay,

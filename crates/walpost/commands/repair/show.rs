@@ -4,7 +4,7 @@ use walpost_core::protocol::lsn::Lsn;
 
 use super::gap::{GapAnalysis, OutboxAnalysis, rows};
 use super::options::{EvaluatedOption, evaluate};
-use super::{Diagnosis, Outcome, Repair, json, postgres_error};
+use super::{Diagnosis, Outcome, Repair, json};
 use crate::config::Settings;
 use crate::exit::Exit;
 
@@ -13,7 +13,7 @@ use crate::exit::Exit;
 pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: &Repair) -> Outcome {
     let needs_analysis = diagnosis.state.start().is_none() && !diagnosis.server.in_recovery;
     let analysis = match needs_analysis {
-        true => GapAnalysis::run(settings, diagnosis, &request.fill).await.map_err(|error| postgres_error(&error))?,
+        true => GapAnalysis::run(settings, diagnosis, &request.fill).await?,
         false => GapAnalysis::default(),
     };
     let options = evaluate(diagnosis, &analysis, &request.fill);

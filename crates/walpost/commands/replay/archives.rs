@@ -48,7 +48,7 @@ struct ArchiveFile {
 impl Archives {
     pub(super) fn list(directory: &str, settings: &Settings, key_files: &[PathBuf]) -> Result<Self, CommandError> {
         let keys = key_files.iter().map(|path| key_file::read(path, &Process)).collect::<Result<Vec<_>, _>>();
-        let mut keys = keys.map_err(|message| CommandError::with_message(Exit::Usage, message))?;
+        let mut keys = keys.map_err(CommandError::usage)?;
         keys.extend(settings.archive_key().cloned());
         let files = files_in(directory).map_err(|error| {
             let failure = Diagnostic::new(codes::ARCHIVE_UNREADABLE, format!("cannot read the directory {directory}"));
@@ -85,7 +85,7 @@ impl Archives {
         let is_old = |file: &ArchiveFile| file.pruned_at.len() == earliest.len() && file.pruned_at < earliest;
         let mut lines_read = 0;
         for ArchiveFile { path, .. } in self.files.iter().filter(|file| file.table == table && !is_old(file)) {
-            let unreadable = |error: OpenError| CommandError::with_message(Exit::Usage, describe(path, &error));
+            let unreadable = |error: OpenError| CommandError::usage(describe(path, &error));
             let mut lines = Rows::open(path, &self.keys).map_err(unreadable)?;
             loop {
                 let batch = next_batch(&mut lines).map_err(|error| unreadable(error.into()))?;

@@ -1,6 +1,7 @@
 //! Routes the selected rows, and counts those that must not be sent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::BuildHasher as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -27,6 +28,9 @@ use crate::{output, progress};
 /// The most topics that are listed.
 const MAX_LISTED: usize = 20;
 
+/// The most events that are compared to rule out ties.
+const MAX_COMPARED: usize = 100_000;
+
 /// Why a row is not sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Skipped {
@@ -44,6 +48,9 @@ pub(super) struct Tally {
     archived_tombstones: u64,
     /// The time of the oldest event to send.
     oldest: Option<Timestamp>,
+    /// Whether only their physical place may order two events of a key, and the hashes that show it.
+    pub(super) may_have_ties: bool,
+    places: HashSet<u64>,
 }
 
 pub(super) struct Collector<'a> {
@@ -112,6 +119,7 @@ impl Collector<'_> {
                 if let Some(spool) = &mut self.spool {
                     spool.push(sort_key, &row.event_id, &record)?;
                 }
+                self.tally.look_for_tie(&record, sort_key);
                 self.tally.archived_tombstones += u64::from(self.request.archive.is_some() && record.value.is_none());
                 self.tally.oldest = self.tally.oldest.into_iter().chain(row.time).min();
                 *self.tally.topics.entry(record.topic).or_default() += 1;
@@ -140,6 +148,13 @@ fn ordered_by_header(mut key: SortKey, record: &Record, name: &str) -> Option<So
 }
 
 impl Tally {
+    fn look_for_tie(&mut self, record: &Record, [first, second, statement, ..]: SortKey) {
+        if !self.may_have_ties {
+            let place = self.places.hasher().hash_one((&record.topic, &record.key, first, second, statement));
+            self.may_have_ties = !self.places.insert(place) || self.places.len() > MAX_COMPARED;
+        }
+    }
+
     pub(super) fn events(&self) -> u64 {
         self.topics.values().sum()
     }

@@ -181,7 +181,9 @@ pub(super) fn warn_about_missing_rows(settings: &Settings, request: &Request, pl
 }
 
 /// Warns if the order of the events that are sent cannot be proven.
-pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[Plan]) {
+pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[Plan], may_have_ties: bool) {
+    const ORDER_HINT: &str =
+        "name the column that orders each key's events with --order-by, or header:sequence if they are numbered";
     // A polling relay publishes in ID order.
     if settings.is_polling() {
         return;
@@ -189,16 +191,14 @@ pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[
     if let Some(column) = plans.iter().find_map(Plan::order_column).filter(|_| request.order_by.is_none()) {
         let what =
             format!("the commit order is unknown, and \"{column}\" can differ from it where transactions overlapped");
-        let hint =
-            "name the column that orders each key's events with --order-by, or header:sequence if they are numbered";
-        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(hint));
+        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(ORDER_HINT));
     }
     let is_number = |order: &Order| matches!(order, Order::Integer(_) | Order::Header(_));
-    let has_ties = |plan: &&Plan| !plan.query.order.iter().any(is_number);
+    let has_ties = |plan: &&Plan| may_have_ties && !plan.query.order.iter().any(is_number);
     if let Some(plan) = plans.iter().find(has_ties) {
         let unit = if request.archive.is_some() { "transaction" } else { "statement" };
         let what = format!("a key's events from one {unit} may be out of order");
         let cause = format!("{} has no serial column", plan.outbox.table);
-        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause));
+        output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).cause(cause).hint(ORDER_HINT));
     }
 }

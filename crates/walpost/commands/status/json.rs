@@ -5,13 +5,15 @@ use serde_json::Value;
 use walpost_core::position;
 use walpost_postgres::admin::usage::Usage;
 
-use super::Status;
-use super::dlq::DlqStatus;
-use super::relay::Readiness;
+use super::delivery::Delivery;
+use crate::operations::endpoint::Readiness;
+
+use super::{Source, Status, poll};
+use crate::checks::dlq::DlqStatus;
 use crate::config::Settings;
 
 /// Prints the report as one line with sorted keys.
-pub(super) fn print(settings: &Settings, status: &Status) {
+pub(super) fn print(settings: &Settings, status: &Status<'_>) {
     // Converting to a `Value` sorts the keys.
     let report = serde_json::to_value(Report::new(settings, status)).expect("all keys are strings");
     say!("{report}");
@@ -26,9 +28,29 @@ struct Report<'a> {
     /// One message per problem.
     findings: &'a [String],
     /// Settings that are harmless if they are intentional.
-    notes: &'a [String],
+    notes: Vec<&'a String>,
+    /// Problems that leave the relay healthy.
+    warnings: &'a [String],
+    /// What the database shows about delivery. Null if the relay responded, or the database cannot be queried.
+    delivery: Option<&'a Delivery>,
     /// The body of the relay's `/readyz` response. Null if this relay did not respond.
     endpoint: Option<&'a Value>,
+    #[serde(flatten)]
+    mode: Mode<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Mode<'a> {
+    Wal(Box<Wal<'a>>),
+    /// Null if the database cannot be queried.
+    Poll {
+        poll: Option<poll::Table<'a>>,
+    },
+}
+
+#[derive(Serialize, Default)]
+struct Wal<'a> {
     /// The replication slot. Null if the database cannot be queried.
     slot: Option<Slot<'a>>,
     /// The stored checkpoint. Null if there is none or it cannot be read.
@@ -40,21 +62,32 @@ struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    fn new(settings: &'a Settings, status: &'a Status) -> Self {
-        let database = status.database.as_ref().ok();
+    fn new(settings: &'a Settings, status: &'a Status<'_>) -> Self {
+        let mode = match status.source {
+            Some(Source::Slot(position, dlq)) => Mode::Wal(Box::new(Wal {
+                slot: Some(Slot::new(settings.source().slot().as_str(), &position.usage)),
+                checkpoint: position.stored.as_ref().ok().and_then(Option::as_ref).map(Checkpoint::new),
+                dead_letters: DeadLetters::new(dlq),
+                flushed: Some(position.usage.flushed.to_string()),
+            })),
+            Some(Source::Table(summary)) => Mode::Poll { poll: Some(poll::Table::new(summary)) },
+            None if settings.is_polling() => Mode::Poll { poll: None },
+            None => Mode::Wal(Box::default()),
+        };
+        // In poll mode, the released format has the warnings among the notes.
+        let noted_warnings = status.warnings.iter().filter(|_| settings.is_polling());
         Self {
             relay: settings.name(),
             healthy: status.findings.is_empty(),
             findings: &status.findings,
-            notes: &status.notes,
+            notes: status.notes.iter().chain(noted_warnings).collect(),
+            warnings: &status.warnings,
+            delivery: status.delivery.as_ref(),
             endpoint: match &status.relay {
                 Readiness::Responded { response, .. } => Some(response),
                 _ => None,
             },
-            slot: database.map(|database| Slot::new(settings.source().slot().as_str(), &database.usage)),
-            checkpoint: database.and_then(|database| database.stored.as_ref().ok()?.as_ref()).map(Checkpoint::new),
-            dead_letters: database.and_then(|database| DeadLetters::new(&database.dlq)),
-            flushed: database.map(|database| database.usage.flushed.to_string()),
+            mode,
         }
     }
 }

@@ -1,35 +1,73 @@
 //! Prints the status report as text.
 
+use indicatif::HumanBytes;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
 
-use super::relay::Readiness;
-use super::{Database, Status};
+use super::delivery::State;
+use crate::operations::endpoint::Readiness;
+
+use super::{Source, Status, dlq, poll};
+use crate::backends::factory;
+use crate::checks::Position;
+use crate::checks::dlq::DlqStatus;
+use crate::commands::counted;
 use crate::commands::dlq::printable;
 use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::telemetry::server::wall_clock;
 
-pub(super) fn table(settings: &Settings, status: &Status) {
-    say!("relay:      {}", settings.name());
+pub(super) fn table(settings: &Settings, status: &Status<'_>) {
+    match settings.is_polling() {
+        true => say!("relay:      {}, polling {}", settings.name(), printable(&settings.outbox_names())),
+        false => say!("relay:      {}", settings.name()),
+    }
     say!("endpoint:   {}", endpoint(&status.relay));
-    if let Ok(database) = &status.database {
-        print_database(settings, database);
+    match status.source {
+        Some(Source::Slot(position, dlq)) => print_slot(settings, position, dlq),
+        Some(Source::Table(summary)) => poll::print(settings, summary),
+        None => {}
     }
-    status.notes.iter().for_each(|note| say!("note:       {}", printable(note)));
-    status.findings.iter().for_each(|finding| say!("problem:    {}", printable(finding)));
-    let open = status.database.as_ref().map_or(0, |database| database.dlq.open());
-    let dead_letters = if open == 1 { "dead letter is" } else { "dead letters are" };
-    match (status.findings.is_empty(), open) {
-        (true, 0) => say!("status:     healthy, no problems found"),
-        (false, 0) => say!("status:     unhealthy"),
-        (true, _) => say!("status:     healthy, but {open} {dead_letters} open; run: {}", command("dlq list")),
-        (false, _) => say!("status:     unhealthy, and {open} {dead_letters} open; run: {}", command("dlq list")),
+    if let Some(delivery) = &status.delivery {
+        say!("delivery:   {} ({})", format!("{:?}", delivery.state).to_lowercase(), printable(&delivery.reason));
     }
+    for (label, messages) in [("note:", &status.notes), ("warning:", &status.warnings), ("problem:", &status.findings)]
+    {
+        for message in messages {
+            say!("{label:<12}{}", printable(message));
+        }
+    }
+    say!("status:     {}", conclusion(status));
 }
 
-pub(super) fn endpoint(relay: &Readiness) -> String {
+fn conclusion(status: &Status<'_>) -> String {
+    let mut remarks = Vec::new();
+    if !status.warnings.is_empty() && status.findings.is_empty() {
+        remarks.push(format!("has {}", counted(status.warnings.len() as u64, "warning")));
+    }
+    let list = command("dlq list");
+    match status.source {
+        Some(Source::Slot(_, dlq)) if dlq.open() == 1 => remarks.push(format!("1 dead letter is open; run: {list}")),
+        Some(Source::Slot(_, dlq)) if dlq.open() > 1 => {
+            remarks.push(format!("{} dead letters are open; run: {list}", dlq.open()));
+        }
+        Some(Source::Table(summary)) if summary.dead + summary.retrying > 0 => {
+            remarks.push(format!("some rows have failed; run: {list}"));
+        }
+        _ => {}
+    }
+    let is_unknown = status.delivery.as_ref().is_some_and(|delivery| delivery.state == State::Unknown);
+    let (state, conjunction) = match status.findings.is_empty() {
+        false => ("unhealthy", "and"),
+        true if is_unknown => ("delivery: unknown", "and"),
+        true if remarks.is_empty() => return "healthy, no problems found".to_owned(),
+        true => ("healthy", "but"),
+    };
+    if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join("; ")) }
+}
+
+fn endpoint(relay: &Readiness) -> String {
     match relay {
         Readiness::NotQueried => "not queried, because http.listen is off or uses port 0".to_owned(),
         Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason})"),
@@ -50,9 +88,9 @@ pub(super) fn endpoint(relay: &Readiness) -> String {
     }
 }
 
-fn print_database(settings: &Settings, database: &Database) {
+fn print_slot(settings: &Settings, position: &Position, dlq: &DlqStatus) {
     let name = settings.source().slot();
-    let usage = &database.usage;
+    let usage = &position.usage;
     match &usage.slot {
         None => say!("slot:       {name} does not exist"),
         Some(slot) => {
@@ -66,21 +104,22 @@ fn print_database(settings: &Settings, database: &Database) {
                 lsn_or_none(slot.restart)
             );
             let limit = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
-            let limit =
-                limit.map_or_else(|| "no limit".to_owned(), |safe| format!("{} left before the limit", bytes(safe)));
-            let size = |size: Option<u64>| size.map_or_else(|| "unknown".to_owned(), bytes);
+            let limit = limit
+                .map_or_else(|| "no limit".to_owned(), |safe| format!("{} left before the limit", HumanBytes(safe)));
+            let size =
+                |size: Option<u64>| size.map_or_else(|| "unknown".to_owned(), |size| HumanBytes(size).to_string());
             say!("WAL:        {} retained, {} unconfirmed, {limit}", size(usage.retained()), size(usage.unconfirmed()));
         }
     }
-    say!("store:      {}", database.store);
-    if let Ok(stored) = &database.stored {
+    say!("store:      {}", factory::store(settings).place());
+    if let Ok(stored) = &position.stored {
         match stored {
             None => say!("checkpoint: none"),
             Some(stored) => say!("checkpoint: {}{}", stored.position, age(stored)),
         }
     }
-    say!("dlq:        {}", database.dlq.text());
-    let server = &database.server;
+    say!("dlq:        {}", dlq::text(dlq));
+    let server = &position.server;
     say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, usage.flushed);
 }
 
@@ -106,39 +145,9 @@ fn lsn_or_none(position: Option<Lsn>) -> String {
     position.map_or_else(|| "none".to_owned(), |position| position.to_string())
 }
 
-/// Formats a size in the largest unit that keeps it at least 1, with one decimal place.
-pub(super) fn bytes(size: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let mut tenths = size.saturating_mul(10) / 1024;
-    if size < 1024 {
-        return format!("{size} B");
-    }
-    for unit in UNITS {
-        if tenths < 10_240 || unit == "TiB" {
-            return format!("{}.{} {unit}", tenths / 10, tenths % 10);
-        }
-        tenths /= 1024;
-    }
-    format!("{size} B")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn sizes_use_the_largest_fitting_unit() {
-        for (size, expected) in [
-            (0, "0 B"),
-            (1023, "1023 B"),
-            (1024, "1.0 KiB"),
-            (1536, "1.5 KiB"),
-            (16 << 20, "16.0 MiB"),
-            (5 << 40, "5.0 TiB"),
-        ] {
-            assert_eq!(bytes(size), expected);
-        }
-    }
 
     #[test]
     fn commit_age_tolerates_clock_skew() {

@@ -9,12 +9,12 @@ use std::time::Duration;
 use hyper::StatusCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::relay::{self, FetchError};
 use crate::commands::Outcome;
 use crate::commands::dlq::printable;
 use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::endpoint::{self, FetchError};
 use crate::output;
 use crate::telemetry::page::DATA_PATH;
 use crate::telemetry::page::report::Report;
@@ -26,7 +26,7 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Prints the relay's status repeatedly, until SIGINT arrives or the output is closed.
 pub(crate) async fn watch(settings: Settings) -> Outcome {
-    let Some(address) = settings.http().listen().and_then(relay::reachable) else {
+    let Some(address) = settings.http().listen().and_then(endpoint::reachable) else {
         let message = "[http_address_unknown] cannot watch the relay: http.listen is off or uses port 0; set it to a \
                        fixed address, such as \"127.0.0.1:9464\"";
         return Err(CommandError::with_message(Exit::Configuration, message));
@@ -59,13 +59,13 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<String>, 
             frame::labelled("next step", &format!("retrying; to check the database, run: {}", command("status"))),
         ]
     };
-    let response = match relay::fetch(address, DATA_PATH, settings.http_token()).await {
+    let response = match endpoint::fetch(address, DATA_PATH, settings.http_token()).await {
         Ok(response) => response,
         Err(FetchError::Unreachable(reason)) => return Ok(unavailable(&reason)),
         Err(FetchError::Unresponsive) => return Ok(unavailable("the request timed out")),
     };
     if response.status == StatusCode::UNAUTHORIZED {
-        return Err(CommandError::with_message(Exit::Configuration, relay::token_rejected(address)));
+        return Err(CommandError::with_message(Exit::Configuration, endpoint::token_rejected(address)));
     }
     Ok(match serde_json::from_slice::<Report>(&response.body.unwrap_or_default()) {
         Ok(report) if report.details.as_ref().is_none_or(|details| details.relay == settings.name()) => {

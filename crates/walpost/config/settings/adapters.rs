@@ -164,7 +164,9 @@ pub(super) fn kafka<'a>(
         let errors = errors.into_iter().map(|error| Issue::for_option(error.name, error.reason));
         explain_undecided(errors.collect(), &pairs)
     })?;
-    let warnings = settings.warnings().iter().map(Issue::for_section).collect();
+    // An imported configuration has that property, so only `check` and the relay's log mention it.
+    let is_usual = |warning: &&String| walpost_core::internal::codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(warning);
+    let warnings = settings.warnings().iter().filter(|warning| !is_usual(warning)).map(Issue::for_section).collect();
     Ok((settings, warnings))
 }
 

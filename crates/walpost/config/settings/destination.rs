@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Kind, Reload, ValueType, Values};
@@ -31,6 +32,16 @@ pub(crate) enum SinkSettings<'a> {
 }
 
 impl Settings {
+    /// Returns how long the sink waits for an answer.
+    pub(crate) fn sink_timeout(&self) -> Duration {
+        match self.sink_settings() {
+            SinkSettings::Destination(destination) => Duration::from_millis(destination.values.number("timeout_ms")),
+            #[cfg(feature = "kafka")]
+            SinkSettings::Kafka(kafka) => walpost_kafka::internal::request_timeout(kafka),
+            _ => Duration::ZERO,
+        }
+    }
+
     pub(crate) fn sink_settings(&self) -> SinkSettings<'_> {
         match (&self.destination, &self.sink) {
             (Some(destination), _) => SinkSettings::Destination(destination),

@@ -149,6 +149,17 @@ impl Settings {
         pattern.filter(|_| self.outboxes().iter().all(|outbox| outbox.table != *table))
     }
 
+    /// Returns these settings without contracts, redaction and encoding.
+    pub(crate) fn without_transforms(&self) -> Self {
+        let OutboxSettings { all, backfills, time_columns, walpost_layouts, .. } = self.outboxes.clone();
+        let plain = |Outbox { table, router }: Outbox| Outbox { table, router: router.without_transform() };
+        let all = all.iter().cloned().map(plain).collect();
+        Self {
+            outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, Vec::new()),
+            ..self.clone()
+        }
+    }
+
     /// Returns these settings with an outbox for each of these tables that matches a pattern.
     pub(crate) fn with_matching(&self, tables: &[TableName]) -> Self {
         let OutboxSettings { all, backfills, mut time_columns, walpost_layouts, pipelines, .. } = self.outboxes.clone();

@@ -26,7 +26,7 @@ use walpost_core::time::Timestamp;
 use walpost_events::Key;
 use walpost_postgres::retention::Removed;
 
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::setup::SetupError;
 
 const FORMAT_VERSION: u32 = 1;
@@ -181,7 +181,7 @@ impl Archive {
              and has free space. No row was removed without being archived",
             self.directory.display()
         );
-        CommandError::with_message(Exit::Usage, message)
+        CommandError::usage(message)
     }
 }
 

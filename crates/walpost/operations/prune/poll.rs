@@ -31,7 +31,7 @@ pub(crate) struct PolledTarget {
 
 impl PolledTarget {
     pub(crate) async fn open(polled: Polled<'_>, request: Request<'_>) -> Result<Self, SetupError> {
-        let sql = polled.connect(sql::BULK_TIMEOUT).await?;
+        let sql = polled.settings.connect(sql::BULK_TIMEOUT).await?;
         let (table, now) = (polled.open(&sql, request.by).await?, repair::now(&sql).await?);
         super::require_delete(&sql, polled.outbox).await?;
         super::other_readers::in_poll_mode(&sql, &polled.outbox.table).await?;

@@ -74,7 +74,7 @@ async fn followed(
     let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
     let bypasses = preflight::bypasses(&paths, publications);
     if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
-        return Err(CommandError::with_message(Exit::SourceRefused, bypass.finding.without_severity()).into());
+        return Err(CommandError::refusal(&bypass.finding).into());
     }
     let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
         None if !settings.checkpoint().is_beside_the_slot() => {

@@ -5,15 +5,16 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::description::ColumnDescription;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::{OutboxSubject, Publication};
+use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_table};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::json_fields::{column_path, filter_condition};
+use walpost_postgres::internal::table_shape;
 use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit};
+use crate::exit::CommandError;
 use crate::operations::schema_check;
 use crate::operations::setup::SetupError;
 
@@ -64,8 +65,7 @@ impl Readable {
     ) -> Result<Result<Self, Finding>, PostgresError> {
         let name = &outbox.table;
         let error = |message: &str, remedy: String| Ok(Err(Finding::error(format!("outbox {name}"), message, remedy)));
-        let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
-        let shape = inspect::inspect_table(sql, &subject).await?.found;
+        let shape = table_shape(sql, name).await?;
         let Some((access, shape)) = repair::outbox(sql, name).await?.zip(shape) else {
             return error("[outbox_table_missing] the table does not exist", "correct outbox.table".to_owned());
         };
@@ -104,7 +104,7 @@ impl Readable {
              as created_at; name one with --by COLUMN or outbox.time_column",
             self.table.name
         );
-        Err(CommandError::with_message(Exit::Usage, message))
+        Err(CommandError::usage(message))
     }
 }
 
@@ -234,10 +234,9 @@ pub(crate) async fn open(
     by: Option<&str>,
 ) -> Result<Readable, SetupError> {
     let readable = Readable::open(sql, outbox, publications).await?;
-    let mut readable =
-        readable.map_err(|finding| CommandError::with_message(Exit::SourceRefused, finding.without_severity()))?;
+    let mut readable = readable.map_err(|finding| CommandError::refusal(&finding))?;
     let column = time_column(settings, outbox, &readable.shape, by);
-    let column = column.map_err(|message| CommandError::with_message(Exit::Usage, message))?;
+    let column = column.map_err(CommandError::usage)?;
     readable.table.time = column.map_or(Time::Commit, |name| Time::Column(name.to_owned()));
     readable.zone = zone_of(settings, &readable.table, &readable.shape);
     Ok(readable)

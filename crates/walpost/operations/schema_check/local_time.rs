@@ -9,10 +9,10 @@ use walpost_postgres::client::sql;
 use walpost_postgres::poll::internal::{default_time_zones, knows_time_zone};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::factory;
 use crate::config::{Settings, time_zone};
 use crate::operations::patterns;
-use crate::operations::polled::STATEMENT_TIMEOUT;
 use crate::operations::rows::tables;
 
 /// Checks each outbox table that exists, including those that match a pattern.

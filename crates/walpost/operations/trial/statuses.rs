@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use walpost_core::connect::postgres_text::oid;
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::is_quotable;
+
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Table;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::discovery;
-use walpost_postgres::internal::sample::{is_zero_time, newest_rows};
+use walpost_postgres::internal::sample::{ValueSearch, is_zero_time, newest_rows};
 use walpost_postgres::poll::{Options, Statuses};
 
-use super::{MAX_LISTED, newest_first_by};
+use super::{newest_first_by, shown_values};
 use crate::operations::polled::Polled;
 use crate::operations::status_words::{Meaning, meaning_of};
 
@@ -25,17 +25,27 @@ const FIRST_ROWS: usize = 1000;
 const UNLISTED_REMEDY: &str = "if they must not be published, set poll.ignored_statuses; otherwise list the table's \
                                values under [poll.statuses], and run: walpost init";
 
-/// Reports statuses that the relay ignores, and a run of dead rows.
+/// Reports statuses that the relay ignores. It searches at most `pages` pages for older rows.
 pub(crate) async fn findings(
     sql: &sql::Session,
     polled: Polled<'_>,
     shape: &Table,
+    pages: u32,
 ) -> Result<Vec<Finding>, PostgresError> {
     let sample = StatusSample::read(sql, polled, shape).await?;
     let unlisted = sample.unlisted();
     let has_failed = unlisted.as_ref().is_some_and(|finding| finding.severity == Severity::Error);
-    let older = if has_failed { None } else { sample.older_unlisted(sql, polled).await? };
-    Ok([unlisted, older, sample.zero_times(), sample.dead_rows()].into_iter().flatten().collect())
+    let older = if has_failed { None } else { sample.older_unlisted(sql, polled, pages).await? };
+    Ok([unlisted, older, sample.zero_times()].into_iter().flatten().collect())
+}
+
+/// Reports a run of dead rows.
+pub(crate) async fn dead_rows(
+    sql: &sql::Session,
+    polled: Polled<'_>,
+    shape: &Table,
+) -> Result<Option<Finding>, PostgresError> {
+    Ok(StatusSample::read(sql, polled, shape).await?.dead_rows())
 }
 
 /// Returns the finding that stops `init`, because it would build the indexes for the wrong statuses.
@@ -57,6 +67,7 @@ struct StatusSample {
     values: Vec<Option<String>>,
     /// The number of rows whose time of publication is set to a zero time.
     zero_times: usize,
+    is_padded: bool,
 }
 
 impl StatusSample {
@@ -64,7 +75,14 @@ impl StatusSample {
         let options = polled.options.for_table(shape);
         let subject = format!("outbox {}", polled.outbox.table);
         if shape.kind_of(&options.columns.status).is_none() {
-            return Ok(Self { options, subject, description: String::new(), values: Vec::new(), zero_times: 0 });
+            return Ok(Self {
+                options,
+                subject,
+                description: String::new(),
+                values: Vec::new(),
+                zero_times: 0,
+                is_padded: false,
+            });
         }
         let mut columns = vec![options.columns.status.as_str()];
         columns.extend(options.sent_flag.as_deref());
@@ -83,7 +101,7 @@ impl StatusSample {
         let values = sampled.rows.iter().map(status).collect();
         let flags = sampled.rows.iter().filter_map(|row| row.get(1)?.as_deref());
         let zero_times = flags.filter(|flag| is_zero_time(flag)).count();
-        Ok(Self { options, subject, description: sampled.description(), values, zero_times })
+        Ok(Self { options, subject, description: sampled.description(), values, zero_times, is_padded })
     }
 
     fn is_listed(&self, value: &String) -> bool {
@@ -100,18 +118,27 @@ impl StatusSample {
         Some(Finding::error(&self.subject, message, "make the application write NULL, and update those rows"))
     }
 
-    /// Looks at the start of the table too, where rows that are never published or pruned collect.
-    async fn older_unlisted(&self, sql: &sql::Session, polled: Polled<'_>) -> Result<Option<Finding>, PostgresError> {
+    /// Looks at the start of the table, where rows that are never published or pruned collect, and at the rest.
+    async fn older_unlisted(
+        &self,
+        sql: &sql::Session,
+        polled: Polled<'_>,
+        pages: u32,
+    ) -> Result<Option<Finding>, PostgresError> {
         if self.values.is_empty() || self.options.sent_flag.is_some() {
             return Ok(None);
         }
+        let table = &polled.outbox.table;
         let column = &self.options.columns.status;
-        let mut values = discovery::first_values(sql, &polled.outbox.table, column, FIRST_ROWS).await?;
+        let mut values = BTreeSet::from_iter(discovery::first_values(sql, table, column, FIRST_ROWS).await?);
+        let found = ValueSearch { table, path: column, pages }.unlisted(sql, &self.options.ignored_statuses).await?;
+        values.extend(
+            found.iter().map(|value| if self.is_padded { value.trim_end_matches(' ') } else { value }.to_owned()),
+        );
         values.retain(|value| !self.is_listed(value) && !is_finished(value));
-        let names: Vec<String> = values.iter().take(MAX_LISTED).map(|value| shown(Some(value))).collect();
         let message =
-            format!("[poll_status_unlisted] the relay ignores older rows, whose status is {}", names.join(" or "));
-        Ok((!names.is_empty()).then(|| Finding::error(&self.subject, message, UNLISTED_REMEDY)))
+            format!("[poll_status_unlisted] the relay ignores older rows, whose status is {}", shown_values(&values));
+        Ok((!values.is_empty()).then(|| Finding::error(&self.subject, message, UNLISTED_REMEDY)))
     }
 
     /// Returns the status of each row for which the configuration does not list it.
@@ -135,13 +162,12 @@ impl StatusSample {
         }
         let are_all_finished = unlisted.iter().all(|value| value.is_some_and(is_finished));
         let severity = if are_all_finished && !self.is_misconfigured() { Severity::Warning } else { Severity::Error };
-        let names: BTreeSet<String> = unlisted.iter().copied().map(shown).collect();
-        let names: Vec<String> = names.into_iter().take(MAX_LISTED).collect();
+        let names: BTreeSet<&str> = unlisted.iter().map(|value| value.unwrap_or_default()).collect();
         let message = format!(
             "[poll_status_unlisted] the relay ignores {} of {}, whose status is {}",
             unlisted.len(),
             self.description,
-            names.join(" or ")
+            shown_values(names)
         );
         Some(Finding::new(severity, &self.subject, message, UNLISTED_REMEDY))
     }
@@ -160,18 +186,10 @@ impl StatusSample {
             "[poll_newest_rows_dead] {count} of {} are dead, and the table has no sent row after them",
             self.description
         );
-        Some(Finding::warning(&self.subject, message, "to see why, run: walpost dlq list"))
+        Some(Finding::error(&self.subject, message, "to see why, run: walpost dlq list"))
     }
 }
 
 fn is_finished(status: &str) -> bool {
     matches!(meaning_of(status, false), Meaning::Sent | Meaning::Skipped)
-}
-
-fn shown(value: Option<&str>) -> String {
-    match value {
-        Some(value) if is_quotable(value) => format!("{value:?}"),
-        Some(_) => "text that may be event data".to_owned(),
-        None => "NULL".to_owned(),
-    }
 }

@@ -102,17 +102,16 @@ impl<S: Source> Driver<'_, S> {
                 Ok(is_new) => is_new,
                 Err(refusal) => return self.on_dlq_write_refused(refusal, now),
             };
-            self.log_dead_letter(ticket, &entry);
+            self.expect_dead_letter(ticket, &entry);
             self.session.dead_lettered(ticket, is_new);
         } else {
-            self.log_dead_letter(ticket, &entry);
+            self.expect_dead_letter(ticket, &entry);
             self.request(Request::SetAside(ticket, entry));
         }
     }
 
-    fn log_dead_letter(&mut self, ticket: Ticket, entry: &DeadLetter) {
-        self.dead_letter_count += 1;
-        event_log::dead_lettered(entry, self.dead_letter_count, self.failed_attempts.remove(&ticket).unwrap_or(0));
+    fn expect_dead_letter(&mut self, ticket: Ticket, entry: &DeadLetter) {
+        self.dead_letter_log.expect(ticket, entry, self.failed_attempts.remove(&ticket).unwrap_or(0));
     }
 
     /// Records the outcome of a marked entry, in the open Kafka transaction or through the DLQ writer.

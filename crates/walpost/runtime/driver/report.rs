@@ -97,7 +97,8 @@ impl<S: Source> Driver<'_, S> {
             }
             self.failures += 1;
             if self.failures <= FAILURE_LOG_LIMIT {
-                event_log::retried(failure, &(self.session.label(ticket), attempts));
+                let log = if self.session.is_rejection(failure) { event_log::rejected } else { event_log::retried };
+                log(failure, &(self.session.label(ticket), attempts));
             }
         }
     }
@@ -156,7 +157,10 @@ impl<S: Source> Driver<'_, S> {
     fn on_dlq_response(&mut self, response: Result<dlq_writer::Response, Failed>) {
         match response {
             Ok(dlq_writer::Response::SetAside(rows)) => {
-                rows.into_iter().for_each(|(ticket, is_new)| self.session.dead_lettered(ticket, is_new));
+                for (ticket, is_new) in rows {
+                    self.dead_letter_log.stored(ticket);
+                    self.session.dead_lettered(ticket, is_new);
+                }
             }
             Ok(dlq_writer::Response::Concluded(ids)) => {
                 ids.into_iter().for_each(|id| self.session.concluded(id));

@@ -65,8 +65,9 @@ impl<S: Source> Driver<'_, S> {
 
     fn on_commit(&mut self, outcome: Result<(), Failure>) {
         self.recorder.checkpoint_answered(outcome.is_ok());
-        if let Err(failure) = &outcome {
-            events::undelivered(failure);
+        match &outcome {
+            Ok(()) => self.dead_letter_log.all_stored(),
+            Err(failure) => events::undelivered(failure),
         }
         self.session.committed(outcome, self.clock.now());
     }

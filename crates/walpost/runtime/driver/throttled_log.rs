@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::dlq::{Conclusion, DeadLetterId, Marked};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked};
+use walpost_core::port::Ticket;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;
@@ -46,6 +47,40 @@ impl LossLog {
                      DEFAULT or a different value; choose another mode under [outbox.connect], or store it as text"
                 );
             }
+        }
+    }
+}
+
+/// Logs a dead letter once the DLQ has stored it.
+#[derive(Debug, Default)]
+pub(super) struct DeadLetterLog {
+    count: u64,
+    /// The dead letters that get a line, each with its number and its failed deliveries.
+    unstored: BTreeMap<Ticket, (DeadLetter, u64, u32)>,
+}
+
+impl DeadLetterLog {
+    /// Notes a write to the DLQ, which may be a retry.
+    pub(super) fn expect(&mut self, ticket: Ticket, entry: &DeadLetter, failures: u32) {
+        if self.unstored.contains_key(&ticket) {
+            return;
+        }
+        self.count += 1;
+        if event_log::logs_dead_letter(self.count) {
+            self.unstored.insert(ticket, (entry.clone(), self.count, failures));
+        }
+    }
+
+    pub(super) fn stored(&mut self, ticket: Ticket) {
+        if let Some((entry, count, failures)) = self.unstored.remove(&ticket) {
+            event_log::dead_lettered(&entry, count, failures);
+        }
+    }
+
+    /// Logs the dead letters of a Kafka transaction that has committed.
+    pub(super) fn all_stored(&mut self) {
+        while let Some(&ticket) = self.unstored.keys().next() {
+            self.stored(ticket);
         }
     }
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::client::sql::Session;
 use walpost_postgres::poll::PolledTable;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
-use crate::operations::polled::STATEMENT_TIMEOUT;
 use crate::telemetry::status::SharedStatus;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -25,7 +24,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
         let counted = async {
             let open = match session.take() {
                 Some(open) => open,
-                None => Session::connect(settings.source().connection(), STATEMENT_TIMEOUT).await?,
+                None => settings.connect(STATEMENT_TIMEOUT).await?,
             };
             let rows = table.count_pending(&open).await?;
             session = Some(open);

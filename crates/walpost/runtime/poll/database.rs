@@ -15,9 +15,10 @@ use walpost_postgres::poll::{PolledTable, Reader, Sweep};
 
 use super::membership::Membership;
 use super::topics::Topics;
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
+use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
 use crate::telemetry::server::wall_clock;
 
@@ -180,7 +181,7 @@ impl Worker {
         let result = async {
             let session = match self.session.take().filter(|session| !session.is_closed()) {
                 Some(session) => session,
-                None => Session::connect(self.shared.settings.source().connection(), STATEMENT_TIMEOUT).await?,
+                None => self.shared.settings.connect(STATEMENT_TIMEOUT).await?,
             };
             let result = work(&session).await?;
             self.session = Some(session);

@@ -101,7 +101,7 @@ impl Supervisor {
     async fn open_backfill(&self, connection: &mut Connection, pending: &Pending) -> Result<Opened, AttemptEnd> {
         let Connection { sql, stream, store, beginning, .. } = connection;
         let (table, selection) = (&pending.readable.table, &pending.backfill.selection);
-        let now = repair::now(sql).await.map_err(AttemptEnd::Postgres)?;
+        let now = repair::now(sql).await?;
         let started_at = pending.stored.as_ref().map_or(now, |stored| stored.started_at);
         let cursor = self.resume_cursor(store, pending, now).await?;
         let position = cursor.position;

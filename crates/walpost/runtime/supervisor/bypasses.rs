@@ -8,6 +8,8 @@ use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::admin::preflight;
 use walpost_postgres::admin::preflight::Bypass;
 
+use crate::telemetry::status::SharedStatus;
+
 /// Remembers the previous check, so that each change is logged once.
 #[derive(Debug, Default)]
 pub(super) struct BypassWatch {
@@ -17,7 +19,12 @@ pub(super) struct BypassWatch {
 
 impl BypassWatch {
     /// Logs what has changed since the previous check. Returns the first problem that must stop the relay.
-    pub(super) fn check(&mut self, paths: Vec<InsertPath>, publications: &[Publication]) -> Option<Finding> {
+    pub(super) fn check(
+        &mut self,
+        paths: Vec<InsertPath>,
+        publications: &[Publication],
+        status: &SharedStatus,
+    ) -> Option<Finding> {
         let bypasses = preflight::bypasses(&paths, publications);
         // The first check skips inheritance children, because the checks that run after the first connection already
         // report them.
@@ -29,6 +36,7 @@ impl BypassWatch {
         for (before, now) in self.paths.iter().flatten().zip(&paths) {
             log_partition_changes(before, now);
         }
+        status.show_findings("bypasses", bypasses.iter().map(|bypass| bypass.finding.clone()).collect());
         let error = bypasses.iter().find(|bypass| bypass.is_error()).map(|bypass| bypass.finding.clone());
         *self = Self { paths: Some(paths), bypasses };
         error

@@ -8,7 +8,6 @@
 //! 5. Read the DLQ, which no other instance can add to from now on.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
@@ -29,6 +28,7 @@ use super::decide::AttemptEnd;
 use super::progress::LastSession;
 use super::{Supervisor, attachments, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::{checkpoint, dlq, factory};
 use crate::operations::backfill::Pending;
@@ -37,11 +37,8 @@ use crate::operations::orphaned_dlq::LookupError;
 use crate::operations::rows::discarded;
 use crate::operations::rows::origin;
 use crate::operations::switch;
-use crate::operations::{backfill, coverage, destination, orphaned_dlq, patterns, schema_check};
+use crate::operations::{backfill, coverage, destination, observed, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
-
-/// The statement timeout of the SQL session that inspects the server.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A started stream and a claimed checkpoint.
 pub(super) struct Connection {
@@ -115,33 +112,32 @@ impl Supervisor {
         self.prepare().await?;
         let mut observed = self.observe().await?;
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
-        let sample = horizon::sample(&observed.sql).await.map_err(AttemptEnd::Postgres)?;
+        let sample = horizon::sample(&observed.sql).await?;
         self.check_outboxes(&observed).await?;
         let Observed { sql, server, stored, position, .. } = &observed;
-        let horizon =
-            origin::horizon(sql, &self.settings, server, stored.as_ref()).await.map_err(AttemptEnd::Postgres)?;
+        let horizon = origin::horizon(sql, &self.settings, server, stored.as_ref()).await?;
         let attachments = attachments::at_start(sql, &self.settings, horizon, *position, &self.attached);
-        let attachments = attachments.await.map_err(AttemptEnd::Postgres)?;
+        let attachments = attachments.await?;
         let (stream, reassembler) = self.take_slot(&observed).await?;
         self.renew_unused_sink();
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
-        if let Some(conflict) = synchronous::check(&sql, walsender).await.map_err(AttemptEnd::Postgres)? {
+        if let Some(conflict) = synchronous::check(&sql, walsender).await? {
             return Err(self.pause_for(conflict));
         }
         let (connection, is_transactional) =
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
-                destination::adopt(&sql, &self.settings, walsender).await.map_err(AttemptEnd::Postgres)?;
+                destination::adopt(&sql, &self.settings, walsender).await?;
+                let recorded = observed::store_publications(&sql, &self.settings, self.coverage.as_ref());
+                recorded.await?;
                 let claimed = origin::claim(&sql, &self.settings, &observed.server, observed.stored.as_ref());
-                claimed.await.map_err(AttemptEnd::Postgres)?;
+                claimed.await?;
                 discarded::record_drops_in_table(&sql, &self.settings).await;
                 // Before the claim, which would hide that there was no checkpoint.
                 let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
-                coverage::update_for_stream(&sql, &self.settings, start, &attachments)
-                    .await
-                    .map_err(AttemptEnd::Postgres)?;
+                coverage::update_for_stream(&sql, &self.settings, start, &attachments).await?;
                 let checkpoint = self.take_checkpoint(&mut observed).await?;
                 self.standby_dlq = None;
                 // After the claim, the DLQ includes the entries of other instances and of unanswered transactions.
@@ -163,7 +159,7 @@ impl Supervisor {
         let mut beginning = self.session_start(&observed, &checkpoint, inventory);
         self.skip_erased(&observed, &mut beginning).await?;
         let Observed { sql, store, server, .. } = observed;
-        let pending = backfill::pending(&sql, &self.settings, false).await.map_err(AttemptEnd::Postgres)?;
+        let pending = backfill::pending(&sql, &self.settings, false).await?;
         let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
         let backfill = pending.into_iter().next().map(Box::new);
         if backfill.is_some() && reassembler.is_some() {
@@ -197,20 +193,20 @@ impl Supervisor {
     /// Reads and compares the slot, the checkpoint and the server.
     async fn observe(&mut self) -> Result<Observed, AttemptEnd> {
         let source = &self.settings.source().clone();
-        let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await.map_err(AttemptEnd::Postgres)?;
+        let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
         self.check_synchronous_before_connecting(&sql).await?;
         // A standby must not wait for its turn only to refuse it.
-        if let Some(refusal) = destination::refusal(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)? {
+        if let Some(refusal) = destination::refusal(&sql, &self.settings).await? {
             return Err(AttemptEnd::Unpublished(refusal));
         }
-        match switch::active_instance(&sql, &self.settings).await.map_err(AttemptEnd::Postgres)? {
+        match switch::active_instance(&sql, &self.settings).await? {
             Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
             Some(finding) if !std::mem::replace(&mut self.has_logged_difference, true) => events::finding(&finding),
             _ => {}
         }
         let mut store = factory::store(&self.settings);
         // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
-        let slot = inspect::slot_state(&sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
+        let slot = inspect::slot_state(&sql, source.slot()).await?;
         let mut compared = self.compare(&sql, &mut store, slot.as_ref()).await?;
         if store.can_be_hidden() && may_depend_on_checkpoint(&compared.state) {
             // Another relay's open transaction may hide this relay's last checkpoint. Wait only if the start depends on
@@ -239,7 +235,7 @@ impl Supervisor {
     ) -> Result<Compared, AttemptEnd> {
         let stored = store.load().await.map_err(|error| self.classify_store_error(error))?;
         let connection = self.settings.source().connection();
-        let server = inspect::server_state(sql, connection).await.map_err(AttemptEnd::Postgres)?;
+        let server = inspect::server_state(sql, connection).await?;
         let last_session =
             self.last_session.filter(|last_session| last_session.applies_to(stored.as_ref(), &server, store));
         let known = stored
@@ -269,11 +265,9 @@ impl Supervisor {
     /// for orphaned dead letters.
     async fn check_outboxes(&mut self, observed: &Observed) -> Result<(), AttemptEnd> {
         let Observed { sql, known, .. } = observed;
-        let source = self.settings.source();
         let subject = factory::subject(&self.settings);
-        let (published, missing, paths) =
-            publications::read_catalog(sql, &subject).await.map_err(AttemptEnd::Postgres)?;
-        if let Some(finding) = self.bypasses.check(paths, &published) {
+        let (published, missing, paths) = publications::read_catalog(sql, &subject).await?;
+        if let Some(finding) = self.bypasses.check(paths, &published, self.recorder.status()) {
             return Err(AttemptEnd::Unpublished(publications::bypassed(sql, &self.settings, finding).await));
         }
         let uncovered = patterns::uncovered(&self.settings, &published);
@@ -285,20 +279,19 @@ impl Supervisor {
             return Ok(());
         }
         events::row_filters(&preflight::filters(&published, &subject));
-        let encoding = inspect::encoding(sql).await.map_err(AttemptEnd::Postgres)?;
+        let encoding = inspect::encoding(sql).await?;
         preflight::encoding(&encoding).iter().for_each(events::finding);
         // A relay that has never published cannot have missed rows since.
         if known.as_ref().is_some_and(|known| known.commit_time.is_some()) {
-            let late = inspect::late_members(sql, source.slot(), source.publications());
-            events::late_members(&late.await.map_err(AttemptEnd::Postgres)?, self.settings.outboxes());
+            let reported =
+                publications::report_earlier_changes(sql, &self.settings, &published, self.recorder.status());
+            reported.await?;
         }
-        let mismatches =
-            schema_check::of_outboxes(sql, &self.settings, &published).await.map_err(AttemptEnd::Postgres)?;
+        let mismatches = schema_check::of_outboxes(sql, &self.settings, &published).await?;
         if !mismatches.is_empty() {
             return Err(AttemptEnd::SchemaMismatch(mismatches));
         }
-        let unreferable =
-            schema_check::of_references(sql, &self.settings, &published).await.map_err(AttemptEnd::Postgres)?;
+        let unreferable = schema_check::of_references(sql, &self.settings, &published).await?;
         if let Some(finding) = unreferable {
             return Err(AttemptEnd::Unpublished(finding));
         }
@@ -314,16 +307,15 @@ impl Supervisor {
     async fn take_slot(&mut self, observed: &Observed) -> Result<(Stream, Option<Reassembler>), AttemptEnd> {
         let Observed { sql, position, acknowledged, .. } = observed;
         let source = self.settings.source();
-        let version = inspect::version(sql).await.map_err(AttemptEnd::Postgres)?;
+        let version = inspect::version(sql).await?;
         let settings =
             source.stream(observed.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
         // A backfill reads the stream without a reassembler, and the relay reconnects after it.
-        let needs_protocol_1 = backfill::may_be_pending(sql, &self.settings).await.map_err(AttemptEnd::Postgres)?;
+        let needs_protocol_1 = backfill::may_be_pending(sql, &self.settings).await?;
         let reassembler = self.reassembler(version).filter(|_| !needs_protocol_1);
         let settings = if reassembler.is_some() { streaming::enable(settings) } else { settings };
-        let stream =
-            Stream::connect(source.connection(), sql.endpoint(), &settings).await.map_err(AttemptEnd::Postgres)?;
-        let reading = inspect::slot_state(sql, source.slot()).await.map_err(AttemptEnd::Postgres)?;
+        let stream = Stream::connect(source.connection(), sql.endpoint(), &settings).await?;
+        let reading = inspect::slot_state(sql, source.slot()).await?;
         self.walsender_pid = reading.and_then(|slot| slot.active_pid);
         Ok((stream, reassembler))
     }
@@ -411,12 +403,12 @@ impl Supervisor {
     /// Makes the session treat the erased events after its position as settled, because their dead letters are gone.
     async fn skip_erased(&self, observed: &Observed, start: &mut session::Start) -> Result<(), AttemptEnd> {
         let erased = erased::in_stream(&observed.sql, self.settings.name(), &observed.server, start.position);
-        let mut settled = erased.await.map_err(AttemptEnd::Postgres)?;
+        let mut settled = erased.await?;
         // A failing key can keep the checkpoint before another key's dead letter until long after that is dropped.
         if self.settings.destination().is_some() && self.session_settings.poison.needs_store() {
             let dropped =
                 erased::dropped_in_stream(&observed.sql, self.settings.name(), &observed.server, start.position);
-            settled.extend(dropped.await.map_err(AttemptEnd::Postgres)?);
+            settled.extend(dropped.await?);
         }
         settled.extend(start.settled_ahead.iter());
         settled.sort_unstable();

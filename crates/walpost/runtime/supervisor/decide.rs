@@ -138,6 +138,12 @@ impl AttemptEnd {
     }
 }
 
+impl From<PostgresError> for AttemptEnd {
+    fn from(error: PostgresError) -> Self {
+        Self::Postgres(error)
+    }
+}
+
 impl From<SetupError> for AttemptEnd {
     fn from(error: SetupError) -> Self {
         match error {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::position::Identity;
 use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
@@ -19,7 +20,7 @@ use walpost_postgres::internal::retention::Attachments;
 use crate::config::Settings;
 use crate::operations::coverage::{self, Occasion};
 use crate::operations::rows::origin;
-use crate::operations::switch;
+use crate::operations::{observed, switch};
 use crate::telemetry::status::SharedStatus;
 
 /// The time between two samples while events arrive, and while none do.
@@ -43,6 +44,8 @@ pub(super) struct HorizonKeeper<'a> {
     pending: Vec<Sample>,
     /// The number of open dead letters that was recorded last.
     open_dead_letters: Option<u64>,
+    /// The first unsettled row at the last check.
+    first_pending: Option<Identity>,
 }
 
 impl<'a> HorizonKeeper<'a> {
@@ -53,7 +56,7 @@ impl<'a> HorizonKeeper<'a> {
         attachments: &'a Attachments,
         first: Sample,
     ) -> Self {
-        Self { sql, settings, server, attachments, pending: vec![first], open_dead_letters: None }
+        Self { sql, settings, server, attachments, pending: vec![first], open_dead_letters: None, first_pending: None }
     }
 
     pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
@@ -63,6 +66,8 @@ impl<'a> HorizonKeeper<'a> {
             sleep(CHECK_INTERVAL).await;
             let Some((durable, open_dead_letters)) = status.durable() else { continue };
             self.record_dead_letters(open_dead_letters).await;
+            let first_pending = status.measurements().first_pending;
+            self.record_progress(first_pending).await;
             if let Some(&oldest) = self.pending.first() {
                 if durable >= oldest.position {
                     self.store(oldest, open_dead_letters).await;
@@ -97,6 +102,17 @@ impl<'a> HorizonKeeper<'a> {
         if let Some(&passed) = self.pending.iter().rfind(|sample| sample.position <= session.durable_position()) {
             // An earlier horizon is valid too.
             let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters())).await;
+        }
+    }
+
+    /// Records progress within one transaction, so that `walpost status` can distinguish a large one from a stall.
+    async fn record_progress(&mut self, first_pending: Option<Identity>) {
+        if let Some((before, now)) = std::mem::replace(&mut self.first_pending, first_pending).zip(first_pending)
+            && before.commit_lsn == now.commit_lsn
+            && before != now
+            && let Err(error) = observed::store_first_pending(self.sql, self.settings, now).await
+        {
+            tracing::debug!(reason = chain(&error), "cannot record the progress");
         }
     }
 

@@ -1,6 +1,5 @@
-//! Occasional work while the relay streams: creating partitions, and checking for skipped and renamed tables.
+//! Occasional work while the relay streams: creating partitions, and checking for renamed tables.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -16,8 +15,7 @@ use walpost_postgres::retention::partitions;
 
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::setup::postgres_error;
-use crate::operations::{orphaned_dlq, patterns, prune};
+use crate::operations::orphaned_dlq;
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
@@ -25,14 +23,11 @@ use crate::telemetry::status::SharedStatus;
 const FIRST_DELAY: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_mins(1);
 
-/// Remembers the last round's findings, so that each is logged once.
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
-    skipped_tables: Vec<Finding>,
-    /// The outboxes whose default partition is too large for new partitions.
-    blocked: BTreeSet<TableName>,
-    /// The tables of the database when the dead letters were last compared with them.
+    /// The tables of the database when the dead letters were last compared with them, and the result.
     tables: Vec<TableName>,
+    renamed: Vec<Finding>,
 }
 
 impl Maintenance {
@@ -43,58 +38,53 @@ impl Maintenance {
             if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.source().connection()).await {
                 sql.give_up(fenced);
             }
-            if let Err(error) = self.round(sql, settings).await {
+            if let Err(error) = add_partitions(sql, settings).await {
                 tracing::debug!(reason = chain(&error), "cannot read the catalog");
             }
             let has_dead_letters = status.durable().is_some_and(|(_, open)| open > 0);
-            if has_dead_letters && let Err(error) = self.check_dead_letters(sql, settings).await {
+            if !has_dead_letters {
+                self.renamed.clear();
+            } else if let Err(error) = self.check_dead_letters(sql, settings).await {
                 tracing::debug!(%error, "cannot compare the dead letters with the tables");
             }
+            status.show_findings("renamed tables", self.renamed.clone());
             sleep(INTERVAL).await;
         }
     }
 
-    async fn round(&mut self, sql: &sql::Session, settings: &Settings) -> Result<(), Error> {
-        for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-            if partitions::is_maintained(sql, table).await?
-                && let Err(error) = self.add_partitions(sql, table).await
-            {
-                tracing::warn!(
-                    code = "partitions_not_created",
-                    %table,
-                    reason = chain(&error),
-                    "cannot create the upcoming partitions; retrying. Rows without one go to the default partition"
-                );
-            }
-        }
-        let skipped = patterns::unpublished(sql, settings).await?;
-        skipped.iter().filter(|finding| !self.skipped_tables.contains(finding)).for_each(events::finding);
-        self.skipped_tables = skipped;
-        Ok(())
-    }
-
-    /// Looks for the dead letters of renamed tables. It reads the DLQ only after the list of tables has changed.
+    /// Looks for the dead letters of renamed tables. It reads the DLQ only while it has some, or after the list of
+    /// tables has changed.
     async fn check_dead_letters(&mut self, sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
-        let tables = inspect::all_tables(sql).await.map_err(|error| postgres_error(&error))?;
-        if tables != self.tables {
-            orphaned_dlq::of_renamed_tables(settings, &tables).await?.iter().for_each(events::finding);
+        let tables = inspect::all_tables(sql).await?;
+        if tables != self.tables || !self.renamed.is_empty() {
+            let renamed = orphaned_dlq::of_renamed_tables(settings, &tables).await?;
+            renamed.iter().filter(|finding| !self.renamed.contains(finding)).for_each(events::finding);
+            self.renamed = renamed;
             self.tables = tables;
         }
         Ok(())
     }
+}
 
-    async fn add_partitions(&mut self, sql: &sql::Session, table: &TableName) -> Result<(), Error> {
-        match upcoming(sql, table).await? {
-            Upcoming::Complete => {}
-            Upcoming::Missing => partitions::add_upcoming(sql, table).await?,
-            Upcoming::Blocked => {
-                if self.blocked.insert(table.clone()) {
-                    events::finding(&prune::partitions_blocked(table));
-                }
-                return Ok(());
+/// Creates the upcoming partitions. The checks report a default partition that is too large for that.
+async fn add_partitions(sql: &sql::Session, settings: &Settings) -> Result<(), Error> {
+    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+        let add = async {
+            match upcoming(sql, table).await? {
+                Upcoming::Missing => partitions::add_upcoming(sql, table).await,
+                Upcoming::Complete | Upcoming::Blocked => Ok(()),
             }
+        };
+        if partitions::is_maintained(sql, table).await?
+            && let Err(error) = add.await
+        {
+            tracing::warn!(
+                code = "partitions_not_created",
+                %table,
+                reason = chain(&error),
+                "cannot create the upcoming partitions; retrying. Rows without one go to the default partition"
+            );
         }
-        self.blocked.remove(table);
-        Ok(())
     }
+    Ok(())
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 pub(super) use reassembled::Reassembled;
 use tokio::time::{sleep, timeout};
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::port::Window;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::internal::Reassembler;
@@ -28,6 +29,8 @@ const RESUME_INTERVAL: Duration = Duration::from_secs(2);
 /// How long and how often the relay checks that its closed connection has released the slot.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
+
+const LARGE_TRANSACTION_REMEDY: &str = "if this happens often, see \"Large transactions\" in docs/scaling.md";
 
 /// The state that a connection shares with the supervisor, such as why it was closed to change the protocol.
 #[derive(Debug, Default)]
@@ -86,7 +89,7 @@ impl Supervisor {
                     code = "streaming_suspended",
                     %position,
                     reason,
-                    remedy = "if this happens often, see \"Large transactions\" in docs/scaling.md",
+                    remedy = LARGE_TRANSACTION_REMEDY,
                     "reconnecting with protocol 1 for a large transaction; events may wait while the server decodes it"
                 );
                 self.fallback_position = Some(*position);
@@ -96,6 +99,10 @@ impl Supervisor {
                 self.fallback_position = None;
             }
         }
+        let message = "[streaming_suspended] the relay uses protocol 1 for a large transaction, so events may wait while \
+                       the server decodes it";
+        let finding = Finding::warning("source.streaming", message, LARGE_TRANSACTION_REMEDY);
+        self.recorder.status().show_findings("protocol", Vec::from_iter(self.fallback_position.map(|_| finding)));
         let released = async {
             while let Ok(Some(slot)) = inspect::slot_state(sql, self.settings.source().slot()).await
                 && slot.active_pid == self.walsender_pid

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes::{self, Code};
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{InsertPath, Publication, Subject};
 use walpost_postgres::admin::preflight::{Change, Coverage};
@@ -26,7 +27,7 @@ use super::bypasses::BypassWatch;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::operations::coverage::Occasion;
-use crate::operations::{coverage, patterns};
+use crate::operations::{coverage, observed, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
@@ -53,7 +54,7 @@ pub(super) async fn watch_for_gap(
         };
         match read.await {
             Ok((published, missing, paths)) => {
-                if let Some(finding) = bypasses.check(paths, &published) {
+                if let Some(finding) = bypasses.check(paths, &published, status) {
                     return bypassed(sql, settings, finding).await;
                 }
                 let uncovered = patterns::uncovered(settings, &published);
@@ -63,8 +64,12 @@ pub(super) async fn watch_for_gap(
                 let before = coverage.clone();
                 report_changes(coverage, &published, settings, status);
                 // Until this succeeds, pruning refuses to run.
+                let update = async {
+                    coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await?;
+                    observed::store_publications(sql, settings, coverage.as_ref()).await
+                };
                 if before != *coverage
-                    && let Err(error) = coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await
+                    && let Err(error) = update.await
                 {
                     tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
                 }
@@ -107,7 +112,41 @@ pub(super) fn report_changes(
     if let Some(before) = &*coverage {
         let changes = now.changes_since(before);
         status.publication_broke(changes.iter().filter(|(_, change)| *change == Change::Broken).count());
-        changes.iter().for_each(|(table, change)| events::publication_changed(table, *change));
+        for (table, change) in changes {
+            events::publication_changed(table, change);
+            let code =
+                if change == Change::Broken { codes::PUBLICATION_INTERRUPTED } else { codes::PUBLICATION_ALTERED };
+            status.show_event(may_have_skipped_rows(code, table));
+        }
     }
     *coverage = Some(now);
+}
+
+/// Warns about each outbox whose publication has changed within the slot's WAL, unless the relay has recorded that it
+/// was published in the same way when it last ran.
+pub(super) async fn report_earlier_changes(
+    sql: &sql::Session,
+    settings: &Settings,
+    published: &[Publication],
+    status: &SharedStatus,
+) -> Result<(), Error> {
+    let source = settings.source();
+    let mut late = inspect::late_members(sql, source.slot(), source.publications()).await?;
+    late.retain(|member| settings.outboxes().iter().any(|outbox| outbox.table == member.table));
+    let now = Coverage::of(published, &factory::subject(settings));
+    if let Some(before) = observed::publications(sql, settings, &now).await? {
+        let changes = now.changes_since(&before);
+        late.retain(|member| changes.iter().any(|(table, _)| **table == member.table));
+    }
+    events::late_members(&late, settings.outboxes());
+    for member in late {
+        let code = if member.is_added { codes::OUTBOX_ADDED_AFTER_SLOT } else { codes::PUBLICATION_ALTERED_AFTER_SLOT };
+        status.show_event(may_have_skipped_rows(code, &member.table));
+    }
+    Ok(())
+}
+
+fn may_have_skipped_rows(code: Code, table: &TableName) -> Finding {
+    let message = format!("{code} its publication has changed, so rows may have been skipped");
+    Finding::warning(format!("outbox {table}"), message, "see \"Events are missing\" in docs/runbook.md")
 }

@@ -9,7 +9,7 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::port::Sink;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::wal::session::{Cause, End, Session};
+use walpost_core::wal::session::{Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 use walpost_postgres::client::sql;
@@ -49,14 +49,7 @@ impl Supervisor {
         } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
-        let mut session = Session::new(
-            self.session_settings.clone(),
-            self.settings.all_outboxes().clone(),
-            beginning,
-            self.clock.now(),
-        );
-        session.set_rate_limit(self.settings.limits().rate());
-        self.settings.configure_retries(&mut session);
+        let mut session = self.new_session(beginning);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, &server, &attachments, sample);
@@ -103,6 +96,15 @@ impl Supervisor {
                 (ending, _) => ending,
             },
         }
+    }
+
+    fn new_session(&self, start: Start) -> Session {
+        let outboxes = self.settings.all_outboxes().clone();
+        let mut session = Session::new(self.session_settings.clone(), outboxes, start, self.clock.now());
+        session.set_rate_limit(self.settings.limits().rate());
+        session.set_awaits_stop(self.awaits_stop);
+        self.settings.configure_retries(&mut session);
+        session
     }
 
     fn announce(&mut self, connection: &Connection, on_first_stream: &impl Fn()) {

@@ -26,7 +26,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 impl Supervisor {
     /// Fails if a new connection is expected to become a synchronous standby.
     pub(super) async fn check_synchronous_before_connecting(&self, sql: &sql::Session) -> Result<(), AttemptEnd> {
-        let Some(standbys) = read(sql).await.map_err(AttemptEnd::Postgres)? else { return Ok(()) };
+        let Some(standbys) = read(sql).await? else { return Ok(()) };
         let relay = Walsender::Disconnected(self.walsender_pid);
         let conflict = standbys.conflict(relay);
         let is_unchanged = self

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use walpost_core::delivery::breaker::Breaker;
+use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::{Counters, View};
 
 use super::{Facts, Kind, Metric, Values, number};
+use crate::telemetry::findings::severity_name;
 use crate::telemetry::recorder::class_label;
 use crate::telemetry::status::{StreamSnapshot, Totals};
 use crate::telemetry::takeover::Server;
@@ -375,6 +377,17 @@ metrics! {
     /// The configured time between two rounds.
     Gauge "walpost_reconcile_interval_seconds" [] = |facts, to| {
         to.put_known(facts.measurements.reconciliation.as_ref().map(|last| last.interval.as_secs_f64()));
+    };
+    /// Findings of the relay's own checks. The severity is `error`, `warning`, or `note` for a weak server setting.
+    Gauge "walpost_findings" ["code", "severity"] = |facts, to| {
+        let mut counts = BTreeMap::new();
+        for finding in facts.findings() {
+            let code = code::split(&finding.sentence).0.unwrap_or_default();
+            *counts.entry([code, severity_name(finding.severity)]).or_default() += 1;
+        }
+        for (labels, count) in counts {
+            to.of(&labels, number(count));
+        }
     };
     /// Values that each redaction rule has matched. A rule that stays at 0 may be misspelt.
     Counter "walpost_redaction_matches_total" ["outbox", "rule"] = |facts, to| {

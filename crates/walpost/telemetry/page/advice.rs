@@ -25,6 +25,12 @@ const UNKNOWN: Advice = Advice::reason(
     "Run `walpost status`, and look up the code in `docs/codes.md`.",
 );
 
+pub(super) fn for_finding(severity: Severity) -> Advice {
+    let title = if severity == Severity::Note { "A server has a weak setting" } else { "A check needs attention" };
+    let next_step = "Run `walpost status`, and look up the code in `docs/codes.md`.";
+    Advice::reason(severity, title, "a-check-needs-attention", next_step)
+}
+
 pub(super) fn for_reason(code: Option<&str>) -> Advice {
     let advice = code.and_then(codes::find).and_then(|entry| entry.advice);
     advice.filter(|advice| !advice.is_cause).unwrap_or(UNKNOWN)

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::codes::Advice;
 
 use super::Inputs;
@@ -34,6 +34,22 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
         problems.push(from_advice(advice::LATE));
     }
     problems.sort_by_key(|problem| Reverse((problem.level, has_known_cause(problem))));
+    problems
+}
+
+/// Returns the relay's findings, the most severe first.
+pub(super) fn findings(inputs: &Inputs<'_>) -> Vec<Problem> {
+    let problem = |finding: &Finding| {
+        let message = finding.without_severity();
+        let (code, text) = code::split(&message);
+        Problem {
+            codes: Vec::from_iter(code.map(str::to_owned)),
+            message: inputs.has_details.then(|| shortened(text)),
+            ..from_advice(advice::for_finding(finding.severity))
+        }
+    };
+    let mut problems: Vec<Problem> = inputs.facts.findings().map(problem).collect();
+    problems.sort_by_key(|problem| Reverse(problem.level));
     problems
 }
 

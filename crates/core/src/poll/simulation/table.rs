@@ -168,12 +168,13 @@ impl Table {
         self.rows.iter().enumerate().rev().filter(blocks).map(|(index, row)| (row.key, index)).collect()
     }
 
-    pub(super) fn read(&mut self, Read { buckets, limit }: &Read, now: Moment) -> Vec<Rows> {
+    pub(super) fn read(&mut self, Read { buckets, limit, skipped_keys }: &Read, now: Moment) -> Vec<Rows> {
         let (blockers, is_ordered) = (self.blockers(), self.settings.is_ordered);
         let mut result: BTreeMap<u8, Rows> = buckets.iter().map(|bucket| (*bucket, Rows::new(*bucket))).collect();
         self.last_claim += 1;
         for (index, row) in self.rows.iter_mut().enumerate() {
             let is_due = row.state == State::Ready || matches!(row.state, State::Timed(at) if at <= now);
+            let is_due = is_due && !skipped_keys.contains(&row.key);
             let bucket = row.bucket();
             let Some(rows) = result.get_mut(&bucket).filter(|rows| is_due && row.commits_at <= now && !rows.has_more)
             else {

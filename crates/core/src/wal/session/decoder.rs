@@ -66,6 +66,8 @@ pub(super) struct Decoder {
     lossy_values: LossyValues,
     /// The messages with an outbox's prefix that were skipped because they are not transactional.
     non_transactional: u64,
+    /// The rows that their writer scheduled for later, which only poll mode honours.
+    pub(super) early_rows: u64,
 }
 
 /// How many values the records did not preserve, by outbox and column name.
@@ -110,6 +112,7 @@ impl Decoder {
             checked_labels: BTreeSet::new(),
             lossy_values: LossyValues::new(),
             non_transactional: 0,
+            early_rows: 0,
         }
     }
 
@@ -378,6 +381,7 @@ impl Decoder {
         let made = match outbox.router.try_route(binding, &event) {
             Ok(Routed::Record(record)) => {
                 self.traffic.count(&outbox.table, &record);
+                self.early_rows += u64::from(binding.is_scheduled(&event));
                 for column in binding.checks.lossy_columns(event.cells, event.frame) {
                     *self.lossy_values.entry((outbox.table.clone(), Arc::clone(column))).or_default() += 1;
                 }

@@ -181,8 +181,10 @@ impl Session {
         })
     }
 
-    /// Returns the first unsettled row in WAL order, if known.
-    fn first_pending(&self) -> Option<Identity> {
+    /// Unstable. Returns the first unsettled row in WAL order, if known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_pending(&self) -> Option<Identity> {
         let overflow = self.dispatcher.overflow().map(|item| item.identity);
         self.dispatcher.ledger.first_pending().or(overflow).or_else(|| self.decoder.next_identity())
     }

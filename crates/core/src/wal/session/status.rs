@@ -6,7 +6,7 @@ use super::{Cause, Counters, Phase, Session};
 use crate::delivery::breaker::Breaker;
 use crate::delivery::dlq_tracker::Counts;
 use crate::delivery::ledger::{Item, Load, Origin};
-use crate::diagnostics::failure::Failure;
+use crate::diagnostics::failure::{Class, Failure};
 use crate::diagnostics::label::EventLabel;
 use crate::dlq;
 use crate::port::Ticket;
@@ -97,6 +97,21 @@ impl Session {
     #[must_use]
     pub fn non_transactional_messages(&self) -> u64 {
         self.decoder.non_transactional_messages()
+    }
+
+    /// Unstable. Returns how many rows were published although their writer scheduled them for later.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn early_rows(&self) -> u64 {
+        self.decoder.early_rows
+    }
+
+    /// Unstable. Returns whether the policy for bad rows applies to a record that fails this way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_rejection(&self, failure: &Failure) -> bool {
+        let rejects_routes = self.settings.poison.on_closed_route == dlq::OnClosedRoute::DeadLetter;
+        failure.class == Class::Row || (failure.class == Class::Route && rejects_routes)
     }
 
     /// Returns the position last confirmed to the server.

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use serde::{Deserialize, Serialize};
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
@@ -70,7 +71,8 @@ pub struct PublishedTable {
 ///
 /// Removing and adding the table again, or recreating the table or the publication, changes the OIDs. Altering the
 /// publication changes `writer`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+// The field names are part of the format of `walpost.publisher`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Entry {
     /// The OID of the publication.
     pub publication: u32,

@@ -45,7 +45,7 @@ pub struct Server {
     pub synchronous_commit: String,
     /// `synchronous_standby_names`.
     pub synchronous_standbys: String,
-    /// `fsync`.
+    /// `fsync`, or whether other storage makes commits durable.
     pub fsync: bool,
     /// Whether the session's startup options reached the server, and the same backend still answers. A connection
     /// pooler breaks one of the two.
@@ -84,7 +84,8 @@ SELECT current_setting('server_version_num')::int AS version,
        (extract(epoch FROM current_setting('wal_sender_timeout')::interval) * 1000)::int8 AS wal_sender_timeout_ms,
        current_setting('synchronous_commit') AS synchronous_commit,
        current_setting('synchronous_standby_names') AS synchronous_standbys,
-       current_setting('fsync')::bool AS fsync,
+       -- Neon turns fsync off, because its safekeepers store the WAL.
+       current_setting('fsync')::bool OR current_setting('neon.timeline_id', true) IS NOT NULL AS fsync,
        current_setting('search_path') = 'pg_catalog' AS has_our_options,
        pg_backend_pid() AS pid";
 
@@ -204,7 +205,7 @@ pub async fn encoding(session: &Session) -> Result<String, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn version(session: &Session) -> Result<i32, Error> {
-    field(&session.query_one("SELECT current_setting('server_version_num')::int", &[]).await?, 0)
+    session.query_value("SELECT current_setting('server_version_num')::int", &[]).await
 }
 
 /// Whether a walsender of this role is running, reading files or waiting for a lock. It is not busy while it waits for
@@ -215,7 +216,7 @@ pub async fn version(session: &Session) -> Result<i32, Error> {
 pub async fn is_walsender_busy(session: &Session, pid: u32) -> Result<bool, Error> {
     let query = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE pid = $1 AND backend_type = 'walsender' \
                  AND coalesce(wait_event_type, '') NOT IN ('Client', 'Activity'))";
-    field(&session.query_one(query, &[&pid.cast_signed()]).await?, 0)
+    session.query_value(query, &[&pid.cast_signed()]).await
 }
 
 /// Like [`role`], but tries a replication connection before it reports that the role may not replicate.

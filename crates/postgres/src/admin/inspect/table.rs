@@ -131,16 +131,23 @@ const DEAD_LETTER_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE"
 /// The session has ended.
 pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result<InspectedTable, Error> {
     let TableName { schema, table } = &subject.table;
-    let rows = session.query_prepared(TABLE, &[schema, table]).await?;
-    let found = match rows.first() {
-        Some(row) => Some(table_from(session, row).await?),
-        None => None,
-    };
+    let found = table_shape(session, &subject.table).await?;
     let nearest = match found {
         Some(_) => None,
         None => nearest_table(session, &format!("{schema}.{table}")).await?,
     };
     Ok(InspectedTable { subject: subject.clone(), found, nearest })
+}
+
+/// Reads a table, if it exists.
+///
+/// # Errors
+/// The session has ended.
+pub async fn table_shape(session: &Session, name: &TableName) -> Result<Option<Table>, Error> {
+    match session.query_prepared(TABLE, &[&name.schema, &name.table]).await?.first() {
+        Some(row) => table_from(session, row).await.map(Some),
+        None => Ok(None),
+    }
 }
 
 /// Returns the outboxes whose tables do not exist.
@@ -171,7 +178,7 @@ pub async fn count_rows(session: &Session, table: &TableName) -> Result<i64, Err
 pub async fn has_rows(session: &Session, table: &TableName) -> Result<bool, Error> {
     let table = quote_table(table);
     let statement = format!("SELECT row_security_active($1::text) OR EXISTS (SELECT FROM {table})");
-    field(&session.query_one(&statement, &[&table]).await?, 0)
+    session.query_value(&statement, &[&table]).await
 }
 
 /// Returns the users' tables, without partitions and temporary tables.

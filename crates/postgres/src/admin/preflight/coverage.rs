@@ -2,12 +2,13 @@
 //!
 //! The catalog shows only the current state, but rewritten rows reveal past changes. A table that was removed and added
 //! again has a new membership row, and an altered publication has a new `xmin`. A visible difference, such as a new
-//! owner or row filter, explains such a rewrite. If everything looks the same, the change was either reverted or had no
+//! row filter, explains such a rewrite. If everything looks the same, the change was either reverted or had no
 //! effect, and rows committed in between may have been skipped. The catalog does not show whether the change and its
 //! reversal were in one transaction, in which case no row was skipped.
 
 use std::collections::BTreeMap;
 
+use serde_json::{Map, Value};
 use walpost_core::table::TableName;
 
 use crate::admin::inspect::{Entry, Publication, Subject};
@@ -70,6 +71,21 @@ impl Coverage {
         changes
     }
 
+    /// Unstable. Returns the entries by the text of their table's name, for [`restored`](Self::restored).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stored(&self) -> BTreeMap<String, Vec<Entry>> {
+        self.0.iter().map(|(table, entries)| (table.to_string(), entries.clone())).collect()
+    }
+
+    /// Unstable. Returns the earlier coverage of the same outboxes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn restored(&self, mut stored: BTreeMap<String, Vec<Entry>>) -> Self {
+        let earlier = |table: &TableName| (table.clone(), stored.remove(&table.to_string()).unwrap_or_default());
+        Self(self.0.keys().map(earlier).collect())
+    }
+
     fn entries(&self, table: &TableName) -> &[Entry] {
         self.0.get(table).map_or(&[], Vec::as_slice)
     }
@@ -116,8 +132,17 @@ fn entry_change(then: &Entry, now: &Entry) -> Option<Change> {
     let shares_member = then.members.iter().any(|member| now.members.contains(member));
     let is_still_member = shares_member || then.members == now.members;
     let publication = classify(then.writer != now.writer, then.settings != now.settings);
+    let publication = publication.filter(|_| !has_only_another_owner(then, now));
     let membership = classify(!is_still_member, then.restriction != now.restriction);
     publication.max(membership)
+}
+
+fn has_only_another_owner(then: &Entry, now: &Entry) -> bool {
+    let without_owner = |entry: &Entry| {
+        let mut columns: Map<String, Value> = serde_json::from_str(&entry.settings).ok()?;
+        columns.remove("pubowner").map(|_| columns)
+    };
+    then.settings != now.settings && without_owner(then).is_some_and(|columns| Some(columns) == without_owner(now))
 }
 
 fn classify(was_rewritten: bool, is_visible: bool) -> Option<Change> {

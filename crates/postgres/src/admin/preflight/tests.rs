@@ -379,7 +379,7 @@ const EDITS: [Edit; 14] = [
             found.tables[0].entry.writer = 701;
             found.tables[0].entry.settings = "{\"pubowner\": 11}".to_owned();
         },
-        Some(Change::Altered),
+        None,
     ),
     (
         "a row filter",

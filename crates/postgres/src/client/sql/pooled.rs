@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use futures_core::Stream as _;
-use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::types::Type;
 use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
 
+use super::Parameter;
 use super::Session;
 use crate::client::connection::TEXT_FORMS;
 use crate::client::error::Error;
-
-type Parameter<'a> = &'a (dyn ToSql + Sync);
 
 /// The stores rely on this level, whatever the database's default is.
 const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";

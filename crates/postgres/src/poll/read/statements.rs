@@ -43,8 +43,12 @@ impl Reader {
         let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
         let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
         let wanted = buckets(read.buckets.iter().copied());
-        let ready = sql.ready_rows_where(&self.exclusions);
-        let due = sql.due_rows_where(&self.exclusions);
+        let mut exclusions = self.exclusions.clone();
+        if !read.skipped_keys.is_empty() {
+            exclusions += &format!(" AND ({key} = ANY ({})) IS NOT TRUE", array(read.skipped_keys.iter().copied()));
+        }
+        let ready = sql.ready_rows_where(&exclusions);
+        let due = sql.due_rows_where(&exclusions);
         let count = read.limit.records;
         let cells = self.cells(sql.due_time().as_deref());
         let fields = format!(

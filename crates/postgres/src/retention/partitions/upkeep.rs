@@ -73,7 +73,7 @@ pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, 
 /// # Errors
 /// The session has ended.
 pub async fn can_drop(session: &Session) -> Result<bool, Error> {
-    field(&session.query_one(CAN_DROP, &[]).await?, 0)
+    session.query_value(CAN_DROP, &[]).await
 }
 
 /// Starts to count the writes to a partition, and returns the counter. Returns `None` if walpost may not drop it.
@@ -81,7 +81,7 @@ pub async fn can_drop(session: &Session) -> Result<bool, Error> {
 /// # Errors
 /// An open transaction has written to the partition.
 pub async fn watch(session: &Session, partition: &Partition) -> Result<Option<i64>, Error> {
-    field(&session.query_one("SELECT walpost.watch_partition($1::oid::regclass)", &[&partition.id]).await?, 0)
+    session.query_value("SELECT walpost.watch_partition($1::oid::regclass)", &[&partition.id]).await
 }
 
 /// Drops a partition, unless a row was written since [`watch`] returned this counter. Returns whether it did.
@@ -90,5 +90,5 @@ pub async fn watch(session: &Session, partition: &Partition) -> Result<Option<i6
 /// An open transaction is using the outbox.
 pub async fn drop_watched(session: &Session, partition: &Partition, counter: i64) -> Result<bool, Error> {
     let statement = "SELECT walpost.drop_watched_partition($1::oid::regclass, $2)";
-    field(&session.query_one(statement, &[&partition.id, &counter]).await?, 0)
+    session.query_value(statement, &[&partition.id, &counter]).await
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use walpost_core::protocol::lsn::Lsn;
 
-use super::{NAME, OPTIONS, TemporarySlot};
+use super::{NAME, PLUGIN_OPTIONS, TemporarySlot};
 use crate::client::error::Error;
 use crate::client::sql::{field, lsn};
 use crate::xid;
@@ -30,7 +30,7 @@ impl Follower {
     /// The session has ended.
     pub async fn start(slot: TemporarySlot) -> Result<(Self, i64), Error> {
         slot.session.execute_batch(TIMEOUTS).await?;
-        let next_xid = field(&slot.session.query_one(&format!("SELECT {}", xid::NEXT), &[]).await?, 0)?;
+        let next_xid = slot.session.query_value(&format!("SELECT {}", xid::NEXT), &[]).await?;
         Ok((Self { slot, flushed: None, has_cursor: false }, next_xid))
     }
 
@@ -45,7 +45,8 @@ impl Follower {
             if std::mem::replace(&mut self.flushed, flushed) == flushed {
                 return Ok(Vec::new());
             }
-            let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, {OPTIONS})");
+            let read =
+                format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS})");
             session.execute_batch("BEGIN").await?;
             session.query(&format!("DECLARE changes NO SCROLL CURSOR FOR {read}"), &[publications]).await?;
         }

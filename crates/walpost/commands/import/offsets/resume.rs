@@ -18,7 +18,6 @@ use super::STATEMENT_TIMEOUT;
 use super::stored::Resume;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::setup::postgres_error;
 
 /// How long to wait for the next frame. The server decodes a large transaction completely before sending any of it.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -53,16 +52,14 @@ pub(super) async fn find_position(
 ) -> Result<Resumed, CommandError> {
     let source = settings.source();
     let connection = source.connection();
-    let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await.map_err(|error| postgres_error(&error))?;
-    let mut stream = Stream::connect(connection, session.endpoint(), &source.stream(confirmed, confirmed))
-        .await
-        .map_err(|error| postgres_error(&error))?;
+    let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
+    let mut stream = Stream::connect(connection, session.endpoint(), &source.stream(confirmed, confirmed)).await?;
     let outboxes = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     let mut scanner = Scanner::new(resume, confirmed, server.flushed, outboxes);
     let mut frames = Vec::new();
     loop {
         match tokio::time::timeout(SILENCE_TIMEOUT, stream.next_frames(&mut frames)).await {
-            Ok(received) => received.map_err(|error| postgres_error(&error))?,
+            Ok(received) => received?,
             Err(_) => {
                 let message = format!("the server sent nothing for {} s; try again", SILENCE_TIMEOUT.as_secs());
                 return Err(CommandError::with_message(Exit::SourceRefused, message));

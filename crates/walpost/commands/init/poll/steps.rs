@@ -11,9 +11,10 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::setup::{Step, Target};
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::exit::{CommandError, Exit};
-use crate::operations::polled::{Polled, STATEMENT_TIMEOUT};
-use crate::operations::setup::{SetupError, postgres_error};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
@@ -31,7 +32,7 @@ const QUERY_CANCELED: &str = "57014";
 /// Applies a step that locks no existing table.
 pub(super) async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
     say!("  - {}", step.reason);
-    step.apply(sql).await.map_err(|error| explain(step, &error))
+    step.apply(sql).await.map_err(|error| explain(step, error))
 }
 
 /// Applies the steps of a plan. After a canceled step it plans again, because that step may have left an invalid
@@ -73,7 +74,7 @@ async fn apply_patiently(
             Some(QUERY_CANCELED) if step.may_scan() => {
                 // Otherwise an operator has canceled it.
                 if !has_given_way.get() {
-                    return Err(explain(step, &error));
+                    return Err(explain(step, error));
                 }
                 complain!("[init_gave_way] a migration is waiting for the table, so this step starts again after it");
                 sleep(PAUSE).await;
@@ -85,7 +86,7 @@ async fn apply_patiently(
                     return Ok(false);
                 }
             }
-            _ => return Err(explain(step, &error)),
+            _ => return Err(explain(step, error)),
         }
     }
 }
@@ -95,7 +96,7 @@ async fn give_way(polled: Polled<'_>, has_given_way: &Cell<bool>) -> Infallible 
     loop {
         sleep(WATCH_INTERVAL).await;
         // If the server is unreachable, the step reports that itself.
-        let Ok(sql) = polled.connect(STATEMENT_TIMEOUT).await else { continue };
+        let Ok(sql) = polled.settings.connect(STATEMENT_TIMEOUT).await else { continue };
         while let Ok(blocks) = Step::blocks_migration(&sql).await {
             if blocks {
                 has_given_way.set(true);
@@ -131,7 +132,7 @@ async fn wait_for_blockers(sql: &sql::Session, step: &Step, deadline: Instant) -
     Err(CommandError::with_message(Exit::SourceRefused, message).into())
 }
 
-fn explain(step: &Step, error: &PostgresError) -> SetupError {
+fn explain(step: &Step, error: PostgresError) -> SetupError {
     let remedy = match error.sqlstate() {
         Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
         Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
@@ -140,7 +141,7 @@ fn explain(step: &Step, error: &PostgresError) -> SetupError {
         }
         Some("42P07") => "another table has an index with that name, so rename that index",
         Some("42P17") => "set table.field.event.key to a column of a text, integer or uuid type",
-        _ => return postgres_error(error).into(),
+        _ => return CommandError::from(error).into(),
     };
-    CommandError::with_message(Exit::SourceRefused, format!("{}; {remedy}", chain(error))).into()
+    CommandError::with_message(Exit::SourceRefused, format!("{}; {remedy}", chain(&error))).into()
 }

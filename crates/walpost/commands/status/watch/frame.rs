@@ -1,10 +1,10 @@
 //! Formats one report as lines of text. The caller escapes them.
 
+use indicatif::HumanBytes;
 use std::time::Duration;
 
 use crate::commands::dlq::age;
 use crate::commands::hint::command;
-use crate::commands::status::report::bytes;
 use crate::telemetry::page::report::{Details, Gauges, Level, Point, Report, Topic};
 
 /// The number of points in a chart, which covers 80 seconds.
@@ -74,7 +74,7 @@ fn measurements(report: &Report) -> Vec<String> {
         let rows = pending_events.map(|rows| format!("{rows:.0}"));
         chart("pending rows", rows, |point| point.gauges.pending_events);
     } else {
-        let size = retained_wal_bytes.map(bytes);
+        let size = retained_wal_bytes.map(|size| HumanBytes(size).to_string());
         chart("retained WAL", size, |point| Some(point.gauges.retained_wal_bytes? as f64));
     }
     let mut delivered = format!("{} events", report.delivered_events);

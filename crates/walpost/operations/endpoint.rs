@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hyper::header::AUTHORIZATION;
 use serde_json::Value;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::finding::Severity;
 use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
@@ -19,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// The result of querying `/readyz`.
-pub(super) enum Readiness {
+pub(crate) enum Readiness {
     /// The configuration has no fixed address to query.
     NotQueried,
     /// The request failed. The relay may be running on another host.
@@ -36,7 +37,7 @@ pub(super) enum Readiness {
 
 impl Readiness {
     /// Returns the problems that the relay reports, or a message saying that it does not respond.
-    pub(super) fn reasons(&self) -> Vec<String> {
+    pub(crate) fn reasons(&self) -> Vec<String> {
         match self {
             Self::Responded { reasons, .. } => reasons.clone(),
             Self::Unresponsive { address } => vec![format!(
@@ -48,16 +49,35 @@ impl Readiness {
             Self::NotQueried | Self::Unreachable { .. } | Self::Other { .. } => Vec::new(),
         }
     }
+
+    /// Returns the problems that leave the relay ready: those of the guard and of `[reconcile]`.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        self.list("warnings").filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
+    /// Returns what the relay's own checks have found.
+    pub(crate) fn findings(&self) -> Vec<(Severity, String)> {
+        let finding = |finding: &Value| {
+            let severity = if finding["severity"] == "note" { Severity::Note } else { Severity::Warning };
+            Some((severity, finding["message"].as_str()?.to_owned()))
+        };
+        self.list("findings").filter_map(finding).collect()
+    }
+
+    fn list(&self, name: &str) -> impl Iterator<Item = &Value> {
+        let list = if let Self::Responded { response, .. } = self { response[name].as_array() } else { None };
+        list.into_iter().flatten()
+    }
 }
 
-pub(super) fn token_rejected(address: SocketAddr) -> String {
+pub(crate) fn token_rejected(address: SocketAddr) -> String {
     format!(
         "[http_token_rejected] the relay on {address} requires a token: http.token is missing or different; use the \
          token that the relay was started with"
     )
 }
 
-pub(super) async fn query(settings: &Settings) -> Readiness {
+pub(crate) async fn query(settings: &Settings) -> Readiness {
     let Some(address) = settings.http().listen().and_then(reachable) else { return Readiness::NotQueried };
     let response = match fetch(address, "/readyz", settings.http_token()).await {
         Ok(response) => serde_json::from_slice::<Value>(&response.body.unwrap_or_default()).unwrap_or_default(),
@@ -77,7 +97,7 @@ pub(super) async fn query(settings: &Settings) -> Readiness {
 }
 
 /// Returns the address at which a local client can reach `listen`, or `None` if the operating system picks the port.
-pub(super) fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
+pub(crate) fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
     let ip = match listen.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -87,14 +107,14 @@ pub(super) fn reachable(listen: SocketAddr) -> Option<SocketAddr> {
 }
 
 /// Why a request got no response.
-pub(super) enum FetchError {
+pub(crate) enum FetchError {
     Unreachable(String),
     /// The connection was accepted, but the process did not respond in time.
     Unresponsive,
 }
 
 /// Sends a GET request with the token, if there is one.
-pub(super) async fn fetch(address: SocketAddr, path: &str, token: Option<&HttpToken>) -> Result<Response, FetchError> {
+pub(crate) async fn fetch(address: SocketAddr, path: &str, token: Option<&HttpToken>) -> Result<Response, FetchError> {
     get(address, path, token).await.map_err(|error| match error {
         Error::ResponseTimeout(_) => FetchError::Unresponsive,
         Error::ConnectTimeout(_) => FetchError::Unreachable("connection timed out".to_owned()),

@@ -1,0 +1,181 @@
+//! The facts that several checks need. Each is read at most once, when the first check asks for it.
+
+use std::time::Duration;
+
+use tokio::sync::OnceCell;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::position::Checkpoint;
+use walpost_core::wal::startup::{self, ServerState, SlotState, StartState};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{self, Inspection, Publication};
+use walpost_postgres::admin::usage::{Usage, usage};
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::setup::Plan;
+use walpost_postgres::poll::{PolledTable, Summary};
+
+use super::User;
+use super::dlq::DlqStatus;
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::backends::{checkpoint, factory};
+use crate::config::Settings;
+use crate::operations::polled::Polled;
+use crate::operations::trial::Trial;
+use crate::operations::{coverage, patterns};
+
+/// `status` must answer soon, even while a table is locked.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most pages of a table that a search for values reads, and the most in the relay and in `wait`.
+const COMMAND_PAGES: u32 = 20_000;
+const SAMPLED_PAGES: u32 = 1000;
+
+/// One run of checks.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) configured: Settings,
+    pub(crate) user: User,
+    sql: OnceCell<sql::Session>,
+    expanded: OnceCell<Settings>,
+    publications: OnceCell<Vec<Publication>>,
+    inspection: OnceCell<Inspection>,
+    position: OnceCell<Position>,
+    dlq: OnceCell<DlqStatus>,
+    plan: OnceCell<Plan>,
+    summary: OnceCell<Summary>,
+    pub(super) trial: OnceCell<Trial>,
+}
+
+/// The slot, the checkpoint and the server.
+#[derive(Debug)]
+pub(crate) struct Position {
+    pub(crate) usage: Usage,
+    pub(crate) server: ServerState,
+    pub(crate) stored: Result<Option<Checkpoint>, checkpoint::Error>,
+    /// Why a newer checkpoint than `stored` may exist.
+    pub(crate) stale_warning: Option<String>,
+    /// What a relay would find once the slot is free, or `None` if the checkpoint cannot be read.
+    pub(crate) start: Option<StartState>,
+}
+
+impl Context {
+    pub(crate) fn new(settings: &Settings, user: User) -> Self {
+        // These commands load no keys and no contracts, and ask no registry.
+        let routes_only = matches!(user, User::Status | User::Wait | User::Drain);
+        Self {
+            configured: if routes_only { settings.without_transforms() } else { settings.clone() },
+            user,
+            sql: OnceCell::new(),
+            expanded: OnceCell::new(),
+            publications: OnceCell::new(),
+            inspection: OnceCell::new(),
+            position: OnceCell::new(),
+            dlq: OnceCell::new(),
+            plan: OnceCell::new(),
+            summary: OnceCell::new(),
+            trial: OnceCell::new(),
+        }
+    }
+
+    pub(crate) async fn sql(&self) -> Result<&sql::Session, PostgresError> {
+        let timeout = if self.user == User::Status { STATUS_TIMEOUT } else { STATEMENT_TIMEOUT };
+        self.sql.get_or_try_init(|| self.configured.connect(timeout)).await
+    }
+
+    /// Returns the session, if an earlier check has connected.
+    pub(super) fn connected(&self) -> Option<&sql::Session> {
+        self.sql.get().filter(|sql| !sql.is_closed())
+    }
+
+    /// Returns the settings with an outbox for each table of a pattern. One tenant's table must not prevent a takeover.
+    pub(super) async fn expanded(&self) -> Result<&Settings, PostgresError> {
+        if self.user == User::Takeover {
+            return Ok(&self.configured);
+        }
+        self.expanded.get_or_try_init(|| patterns::expand(self.configured.clone())).await
+    }
+
+    /// Returns the publications, as far as they concern the outboxes that name a table.
+    pub(super) async fn publications(&self) -> Result<&Vec<Publication>, PostgresError> {
+        let read = async || coverage::publications(self.sql().await?, &self.configured).await;
+        self.publications.get_or_try_init(read).await
+    }
+
+    pub(super) async fn inspection(&self) -> Result<&Inspection, PostgresError> {
+        let read = async {
+            let subject = factory::subject(self.expanded().await?);
+            inspect::inspect(self.sql().await?, self.configured.source().connection(), &subject).await
+        };
+        self.inspection.get_or_try_init(|| read).await
+    }
+
+    pub(crate) async fn position(&self) -> Result<&Position, PostgresError> {
+        self.position.get_or_try_init(|| self.read_position()).await
+    }
+
+    pub(crate) async fn dlq(&self) -> Result<&DlqStatus, PostgresError> {
+        let sql = self.sql().await?;
+        Ok(self.dlq.get_or_init(|| DlqStatus::read(sql, &self.configured)).await)
+    }
+
+    /// Returns the settings of poll mode. Only the checks of that mode may call it.
+    pub(super) fn polled(&self) -> Result<Polled<'_>, PostgresError> {
+        Polled::of(&self.configured).ok_or(PostgresError::Unexpected { what: "the mode", value: "wal".to_owned() })
+    }
+
+    pub(super) async fn plan(&self) -> Result<&Plan, PostgresError> {
+        let read = async { self.polled()?.plan(self.sql().await?, false).await };
+        self.plan.get_or_try_init(|| read).await
+    }
+
+    /// Returns the polled table, if it is set up.
+    pub(crate) async fn table(&self) -> Result<Option<PolledTable>, PostgresError> {
+        Ok(self.polled()?.table_of(self.plan().await?))
+    }
+
+    /// Counts the unsent rows of the polled table, if it is set up.
+    pub(crate) async fn summary(&self) -> Result<Option<&Summary>, PostgresError> {
+        let Some(table) = self.table().await? else { return Ok(None) };
+        let sql = self.sql().await?;
+        self.summary.get_or_try_init(|| table.summary(sql)).await.map(Some)
+    }
+
+    /// Routes the newest rows of each table.
+    pub(crate) async fn trial(&self) -> &Trial {
+        let attempt = async { Trial::run(self.sql().await?, self.expanded().await?).await };
+        let or_warning = async {
+            attempt.await.unwrap_or_else(|error| {
+                let message = format!("[rows_not_tried] no rows were tried: {}", chain(&error));
+                Trial { findings: vec![Finding::warning("source.url", message, "try again")], ..Trial::default() }
+            })
+        };
+        self.trial.get_or_init(|| or_warning).await
+    }
+
+    pub(super) fn page_limit(&self) -> u32 {
+        if matches!(self.user, User::Start | User::Relay | User::Wait | User::Drain) {
+            SAMPLED_PAGES
+        } else {
+            COMMAND_PAGES
+        }
+    }
+
+    async fn read_position(&self) -> Result<Position, PostgresError> {
+        let sql = self.sql().await?;
+        let source = self.configured.source();
+        // Read the slot first, then the checkpoint, then the server's WAL position, as the relay does. All three advance
+        // while a relay runs, so in another order the slot could appear to be ahead of the checkpoint.
+        let slot = inspect::slot_state(sql, source.slot()).await?;
+        let (stored, stale_warning) = match factory::store(&self.configured).peek().await {
+            Ok((stored, stale_warning)) => (Ok(stored), stale_warning),
+            Err(error) => (Err(error), None),
+        };
+        let server = inspect::server_state(sql, source.connection()).await?;
+        // A slot that is still being created counts as busy.
+        let idle = slot.map(|slot| SlotState { active_pid: slot.active_pid.filter(|_| slot.is_in_creation()), ..slot });
+        let wanted = factory::wanted(&self.configured);
+        let start =
+            stored.as_ref().ok().map(|stored| startup::compare(&server, idle.as_ref(), stored.as_ref(), &wanted));
+        Ok(Position { usage: usage(sql, source.slot()).await?, server, stored, stale_warning, start })
+    }
+}

@@ -1,0 +1,171 @@
+//! Checks the table and the instances of poll mode.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use walpost_core::delivery::throttle::RateLimit;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::dlq::OnBadRow;
+use walpost_core::internal::codes;
+use walpost_core::poll::BUCKETS;
+use walpost_core::wal::startup::SlotState;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::identifier::quote_literal;
+use walpost_postgres::poll::internal::{self, records_settings, stuck_row};
+
+use super::{Checked, Context};
+use crate::operations::observed::Counters;
+use crate::operations::polled::{self, Polled};
+use crate::operations::schema_check::local_time;
+use crate::operations::trial::statuses;
+use crate::telemetry::guard::Assessment;
+
+/// How long a batch may take from its read to its mark.
+const BATCH_TIME: Duration = Duration::from_secs(5);
+
+/// How long a session may keep its counts from the statistics (`PGSTAT_IDLE_INTERVAL`), and how often to read them.
+const STATISTICS_DELAY: Duration = Duration::from_secs(11);
+const STATISTICS_INTERVAL: Duration = Duration::from_millis(500);
+
+const LIST_ROWS: &str = "to see why, run: walpost dlq list";
+
+pub(super) async fn setup(context: &Context) -> Checked {
+    let polled = context.polled()?;
+    let plan = context.plan().await?;
+    let mut findings = polled.plan_findings(plan, polled.settings.source().may_create());
+    if let Some(shape) = &plan.table {
+        findings.extend(local_time::of_table(context.sql().await?, polled.settings, polled.outbox, shape).await?);
+    }
+    if let Some(table) = context.table().await? {
+        findings.extend(polled.time_column_error(table.shape()));
+    }
+    Ok(findings)
+}
+
+pub(super) async fn statuses(context: &Context) -> Checked {
+    let Some(shape) = &context.plan().await?.table else { return Ok(Vec::new()) };
+    statuses::findings(context.sql().await?, context.polled()?, shape, context.page_limit()).await
+}
+
+pub(super) async fn dead_rows(context: &Context) -> Checked {
+    let Some(shape) = &context.plan().await?.table else { return Ok(Vec::new()) };
+    Ok(Vec::from_iter(statuses::dead_rows(context.sql().await?, context.polled()?, shape).await?))
+}
+
+pub(super) async fn hazards(context: &Context) -> Checked {
+    let Some(table) = context.table().await? else { return Ok(Vec::new()) };
+    internal::hazards(context.sql().await?, &table).await
+}
+
+/// Compares the configuration with that of the running instances.
+pub(super) async fn instances(context: &Context) -> Checked {
+    let Some(table) = context.table().await? else { return Ok(Vec::new()) };
+    let sql = context.sql().await?;
+    let polled = context.polled()?;
+    let mut findings = Vec::new();
+    if records_settings(sql).await?
+        && let Some(conflict) = polled.shared_settings(&table).conflict(sql, &table).await?
+    {
+        findings.push(Finding::error(subject(polled), polled::describe(&conflict), polled::STOP_ALL));
+    }
+    let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
+    findings.extend(differences.max_by_key(|finding| finding.severity));
+    Ok(findings)
+}
+
+pub(super) async fn unused_slot(context: &Context) -> Checked {
+    let source = context.configured.source();
+    let slot = source.slot();
+    let database = source.connection().database();
+    let is_left = |state: SlotState| state.active_pid.is_none() && state.database.as_deref() == Some(database);
+    if !inspect::slot_state(context.sql().await?, slot).await?.is_some_and(is_left) {
+        return Ok(Vec::new());
+    }
+    let message = format!("[poll_slot_unused] poll mode does not read the slot {slot}, which retains WAL");
+    let remedy = format!(
+        "if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: \
+         SELECT pg_drop_replication_slot({})",
+        quote_literal(slot.as_str())
+    );
+    Ok(vec![Finding::warning("source.slot", message, remedy)])
+}
+
+/// Reports that most of the new rows are deleted without having been marked.
+pub(super) async fn deleted_rows(context: &Context) -> Checked {
+    let polled = context.polled()?;
+    let Some(table) = context.table().await?.filter(|_| !polled.options.deletes) else { return Ok(Vec::new()) };
+    let sql = context.sql().await?;
+    let deadline = Instant::now() + STATISTICS_DELAY;
+    let (lost, is_polled) = loop {
+        let Some(counters) = Counters::read(sql, polled).await? else { return Ok(Vec::new()) };
+        // Counting the unsent rows is costly, and can only lower the result.
+        if counters.unmarked_deletes(0).is_none() {
+            return Ok(Vec::new());
+        }
+        let summary = table.summary(sql).await?;
+        let Some(lost) = counters.unmarked_deletes(summary.pending + summary.scheduled) else { return Ok(Vec::new()) };
+        // The relay's own marks may not be in the statistics yet.
+        if !counters.is_since_first_poll || Instant::now() >= deadline {
+            break (lost, counters.is_since_first_poll);
+        }
+        sleep(STATISTICS_INTERVAL).await;
+    };
+    let message = format!(
+        "{} the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller \
+         never sees such rows",
+        codes::POLL_ROWS_DELETED
+    );
+    let remedy = "stop the application, library or job that deletes unsent rows, or use WAL mode";
+    if is_polled {
+        return Ok(vec![Finding::error(subject(polled), message, remedy)]);
+    }
+    Ok(vec![Finding::warning(subject(polled), message, format!("unless an earlier relay deleted them, {remedy}"))])
+}
+
+/// Reports failed rows, a backlog beyond the guard's level, and due rows that are not moving.
+pub(super) async fn progress(context: &Context) -> Checked {
+    let (Some(table), Some(summary)) = (context.table().await?, context.summary().await?) else {
+        return Ok(Vec::new());
+    };
+    let polled = context.polled()?;
+    let settings = &polled.options.settings;
+    let mut findings = Vec::new();
+    if summary.retrying > 0 {
+        let message = format!("[poll_rows_retrying] the relay cannot publish some rows yet ({})", summary.retrying);
+        findings.push(Finding::error(subject(polled), message, LIST_ROWS));
+    }
+    let failed = summary.dead + summary.retrying;
+    if summary.parked > 0 || (failed > 0 && settings.is_ordered && settings.on_bad_row != OnBadRow::DeadLetter) {
+        let message = format!(
+            "[poll_keys_blocked] dead or retrying rows block the later events of their keys (failed: {failed}, parked: {})",
+            summary.parked
+        );
+        let severity = if summary.parked > 0 { Severity::Error } else { Severity::Warning };
+        findings.push(Finding::new(severity, subject(polled), message, LIST_ROWS));
+    }
+    let guard = Assessment::of_rows(polled.settings.guard(), summary.pending + summary.parked + failed);
+    findings.extend(guard.and_then(|guard| guard.warning()).map(|warning| Finding::error("guard", warning, "")));
+    let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
+    if !summary.instances.is_empty()
+        && let Some(id) = stuck_row(context.sql().await?, &table, patience).await?
+    {
+        let message = format!("[poll_rows_stuck] row {id} is due, but has not moved for {} s", patience.as_secs());
+        let remedy = match settings.rate_limit.bytes {
+            Some(_) => {
+                "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low"
+            }
+            None => "check the relays' logs, and whether a transaction locks it",
+        };
+        findings.push(Finding::error(subject(polled), message, remedy));
+    }
+    Ok(findings)
+}
+
+/// Returns how long the rate limit needs for one row of each bucket.
+fn round_time(limit: RateLimit) -> Duration {
+    limit.events.map_or(Duration::ZERO, |rate| Duration::from_secs(u64::from(BUCKETS) / rate))
+}
+
+fn subject(polled: Polled<'_>) -> String {
+    format!("outbox {}", polled.outbox.table)
+}

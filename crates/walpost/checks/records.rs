@@ -1,0 +1,39 @@
+//! Checks what the relay stores beside its position, and compares the configuration with it.
+
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::poll::internal::ambiguous_enqueue;
+
+use super::{Checked, Context};
+use crate::operations::rows::origin;
+use crate::operations::{backfill, destination, support, switch};
+
+pub(super) async fn tables(context: &Context) -> Checked {
+    if !is_set_up(context).await? {
+        return Ok(Vec::new());
+    }
+    let sql = context.sql().await?;
+    let settings = context.expanded().await?;
+    let mut findings = support::findings(sql, settings).await?;
+    findings.extend(ambiguous_enqueue(sql, settings.outboxes()).await?);
+    findings.extend(origin::sequence_findings(sql).await?);
+    findings.extend(backfill::changed_conditions(sql, settings).await?);
+    Ok(findings)
+}
+
+/// Reports a changed sink or mode. A starting relay does that before it publishes.
+pub(super) async fn changes(context: &Context) -> Checked {
+    if !is_set_up(context).await? {
+        return Ok(Vec::new());
+    }
+    destination::changes(context.sql().await?, &context.configured).await
+}
+
+/// Reports that the instance which reads the slot has another configuration.
+pub(super) async fn active_instance(context: &Context) -> Checked {
+    Ok(Vec::from_iter(switch::active_instance(context.sql().await?, &context.configured).await?))
+}
+
+/// Without a slot, other checks already ask for `walpost init`.
+async fn is_set_up(context: &Context) -> Result<bool, PostgresError> {
+    Ok(context.configured.is_polling() || context.inspection().await?.slot.is_some())
+}

@@ -1,0 +1,99 @@
+//! Checks the rows of the outboxes: whether they can be published, and whether a filter treats them as intended.
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::dlq::OnBadRow;
+use walpost_core::internal::codes;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::repair;
+use walpost_postgres::internal::json_fields::column_path;
+use walpost_postgres::internal::sample::ValueSearch;
+
+use super::{Checked, Context, User, is_error};
+use crate::operations::profile::Profile;
+use crate::operations::switch;
+use crate::operations::trial::shown_values;
+
+/// Routes the newest rows. For `status`, rows that would fail count once several have become dead letters.
+pub(super) async fn trial(context: &Context) -> Checked {
+    let mut findings = context.trial().await.findings.clone();
+    let would_fail = |finding: &Finding| codes::ROWS_WOULD_FAIL.is_code_of(&finding.sentence);
+    let has_stopped = findings.iter().any(would_fail) && may_have_stopped_at_a_row(context).await?;
+    if has_stopped {
+        for finding in findings.iter_mut().filter(|finding| would_fail(finding)) {
+            finding.severity = Severity::Error;
+            "the relay exits at such a row unless it has passed it; skip its transaction, or change dead_letter.on_bad_row".clone_into(&mut finding.remedy);
+        }
+    } else if context.user == User::Status {
+        let have_failed = !context.configured.is_polling() && context.dlq().await?.open() > 1;
+        findings.retain(|finding| is_error(finding) && (have_failed || !would_fail(finding)));
+    }
+    Ok(findings)
+}
+
+/// Returns whether the relay exits at a bad row, has published before, and is not running.
+async fn may_have_stopped_at_a_row(context: &Context) -> Result<bool, PostgresError> {
+    let settings = &context.configured;
+    if settings.is_polling() || settings.dead_letter().policy().on_bad_row != OnBadRow::Stop {
+        return Ok(false);
+    }
+    let position = context.position().await?;
+    let is_idle = position.usage.slot.as_ref().is_some_and(|slot| slot.active_pid.is_none());
+    Ok(is_idle && matches!(&position.stored, Ok(Some(stored)) if stored.commit_time.is_some()))
+}
+
+/// Warns about values that a filter misses by their spelling, and about those that no relay's include list has.
+pub(super) async fn filters(context: &Context) -> Checked {
+    let mut findings = Vec::new();
+    for outbox in context.configured.outboxes().iter() {
+        let subject = format!("outbox {}", outbox.table);
+        for filter in &outbox.router.extensions().filters {
+            let sql = context.sql().await?;
+            let name = &filter.name;
+            let path = column_path(&outbox.router, name);
+            let search = ValueSearch { table: &outbox.table, path: &path, pages: context.page_limit() };
+            let others = switch::other_profiles(sql, &context.configured).await?;
+            let claimed = Profile::included_by_all(&others, &outbox.table, filter);
+            let mut similar = search.similar(sql, &filter.values).await?;
+            similar.retain(|value| claimed.as_ref().is_none_or(|claimed| !claimed.contains(value)));
+            if !similar.is_empty() {
+                let effect = if filter.includes { "skips" } else { "publishes" };
+                let message = format!(
+                    "{} the relay {effect} the rows whose \"{name}\" is {}, because the filter ({}) has another case or padding",
+                    codes::FILTER_VALUE_SIMILAR,
+                    shown_values(&similar),
+                    shown_values(&filter.values)
+                );
+                findings.push(Finding::warning(&subject, message, "add that exact text to the filter"));
+            }
+            let Some(claimed) = claimed else { continue };
+            let unclaimed = search.unlisted(sql, &claimed).await?;
+            if !unclaimed.is_empty() {
+                let message = format!(
+                    "{} no relay's include list has the rows whose \"{name}\" is {}, so nothing publishes them",
+                    codes::ROWS_UNCLAIMED,
+                    shown_values(&unclaimed)
+                );
+                let remedy = "add the value to one relay's list and replay those rows, or delete them";
+                findings.push(Finding::warning(&subject, message, remedy));
+            }
+        }
+    }
+    Ok(findings)
+}
+
+/// Notes that rows are deleted, which matters only to the commands that read the table.
+pub(super) async fn deletes(context: &Context) -> Checked {
+    let mut findings = Vec::new();
+    for outbox in context.configured.outboxes().iter() {
+        if repair::outbox(context.sql().await?, &outbox.table).await?.is_some_and(|table| table.changes.deletes > 0) {
+            let message = format!(
+                "{} rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot publish \
+                 a row that is gone",
+                codes::OUTBOX_ROWS_DELETED
+            );
+            let remedy = "no action is needed if only walpost prunes the table";
+            findings.push(Finding::note(format!("outbox {}", outbox.table), message, remedy));
+        }
+    }
+    Ok(findings)
+}

@@ -1,0 +1,178 @@
+//! Checks the server, the publications and the outbox tables of WAL mode.
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::{self, Code};
+use walpost_core::router::Input;
+use walpost_postgres::admin::repair::{self, TracksCommits};
+use walpost_postgres::admin::{failover, inspect, patroni, preflight, synchronous};
+
+use super::{Checked, Context, User, is_error};
+use crate::backends::factory;
+use crate::operations::rows::changes;
+use crate::operations::rows::tables::time_column;
+use crate::operations::{backfill, patterns, prune, schema_check};
+
+/// The preflight errors about what the relay stores, which stop its first stream.
+const STORAGE_ERRORS: [Code; 5] = [
+    codes::CHECKPOINT_TABLE_DENIED,
+    codes::DLQ_TABLE_DENIED,
+    codes::DLQ_TABLE_MISSING,
+    codes::OUTBOX_KEY_MISSING,
+    codes::OUTBOX_KEY_NOT_PUBLISHED,
+];
+
+/// Reports the ways in which an insert into an outbox can miss the stream.
+pub(super) async fn bypasses(context: &Context) -> Checked {
+    let subject = factory::subject(context.expanded().await?);
+    let paths = inspect::insert_paths(context.sql().await?, &subject.outboxes).await?;
+    let bypasses = preflight::bypasses(&paths, &context.inspection().await?.publications);
+    // The preflight names all inheriting tables in one warning.
+    Ok(bypasses.into_iter().filter(|bypass| !bypass.is_inheritance()).map(|bypass| bypass.finding).collect())
+}
+
+/// Reports the first outbox that is not published, with the fill that then becomes necessary.
+pub(super) async fn publication_gap(context: &Context) -> Checked {
+    let subject = factory::subject(&context.configured);
+    let missing = inspect::missing_tables(context.sql().await?, &subject.outboxes).await?;
+    let mut is_prepared = true;
+    if context.user == User::Status {
+        let position = context.position().await?;
+        is_prepared = position.usage.slot.is_some() || matches!(position.stored, Ok(Some(_)));
+    }
+    let check = if is_prepared { preflight::gap } else { preflight::unprepared };
+    Ok(Vec::from_iter(check(context.publications().await?, &missing, &subject)))
+}
+
+pub(super) async fn pattern_publication(context: &Context) -> Checked {
+    Ok(Vec::from_iter(patterns::uncovered(&context.configured, context.publications().await?)))
+}
+
+pub(super) async fn pattern_tables(context: &Context) -> Checked {
+    patterns::unpublished(context.sql().await?, &context.configured).await
+}
+
+async fn preflight(context: &Context, is_wanted: impl Fn(&Finding) -> bool) -> Checked {
+    let mut findings = preflight::findings(context.inspection().await?, &factory::subject(context.expanded().await?));
+    findings.retain(is_wanted);
+    Ok(findings)
+}
+
+pub(super) async fn preflight_errors(context: &Context) -> Checked {
+    preflight(context, is_error).await
+}
+
+pub(super) async fn dead_letter_access(context: &Context) -> Checked {
+    preflight(context, |finding| STORAGE_ERRORS.iter().any(|code| code.is_code_of(&finding.sentence))).await
+}
+
+pub(super) async fn row_filters(context: &Context) -> Checked {
+    Ok(preflight::filters(context.publications().await?, &factory::subject(&context.configured)))
+}
+
+pub(super) async fn preflight_advice(context: &Context) -> Checked {
+    let settings = &context.configured;
+    let is_unavoidable = |finding: &Finding| settings.reads(Input::Pattern) && patterns::is_cost_warning(finding);
+    let mut findings = preflight(context, |finding| !is_error(finding) && !is_unavoidable(finding)).await?;
+    // PostgreSQL's default is a valid choice, so only `check` warns about it, and not if the guard limits the WAL.
+    if context.user != User::Check || settings.guard().max.is_some() {
+        for finding in
+            findings.iter_mut().filter(|finding| codes::WAL_RETENTION_UNLIMITED.is_code_of(&finding.sentence))
+        {
+            finding.severity = Severity::Note;
+        }
+    }
+    Ok(findings)
+}
+
+/// Reports the columns that a router cannot use. The preflight has a better remedy for a missing one.
+pub(super) async fn schemas(context: &Context) -> Checked {
+    let inspection = context.inspection().await?;
+    let mut findings = Vec::new();
+    for (outbox, inspected) in context.expanded().await?.outboxes().iter().zip(&inspection.tables) {
+        let Some(table) = &inspected.found else { continue };
+        let has = |required: &&str| table.columns.iter().any(|column| column.name == **required);
+        if context.user == User::Takeover || outbox.router.required_columns().iter().all(has) {
+            findings.extend(schema_check::of_outbox(outbox, table, &inspection.publications));
+        }
+    }
+    Ok(findings)
+}
+
+/// Reports settings that would lose the slot in a failover, or make commits wait for the relay.
+pub(super) async fn standbys(context: &Context) -> Checked {
+    let sql = context.sql().await?;
+    let source = context.configured.source();
+    let mut findings = failover::findings(&failover::look(sql, source.slot()).await?, source.is_for_standbys());
+    findings.extend(synchronous::name_finding(sql).await?);
+    findings.extend(patroni::finding(sql, source.slot()).await?);
+    Ok(findings)
+}
+
+pub(super) async fn local_times(context: &Context) -> Checked {
+    let tables = &context.inspection().await?.tables;
+    schema_check::local_time::of_tables(context.sql().await?, context.expanded().await?, tables).await
+}
+
+/// Warns about each table whose gap no fill could publish after the guard has dropped the slot.
+pub(super) async fn unfillable_tables(context: &Context) -> Checked {
+    let settings = context.expanded().await?;
+    let mut findings = Vec::new();
+    if !settings.guard().drops_slot || repair::tracks_commits(context.sql().await?).await? != TracksCommits::No {
+        return Ok(findings);
+    }
+    for (outbox, inspected) in settings.outboxes().iter().zip(&context.inspection().await?.tables) {
+        let Some(table) = &inspected.found else { continue };
+        if !matches!(time_column(settings, outbox, table, None), Ok(Some(_))) {
+            let problem = format!(
+                "[time_column_needed] the rows of {} have no time, so a fill could not find those in the gap after a drop",
+                outbox.table
+            );
+            let remedy = "turn track_commit_timestamp on, or set outbox.time_column";
+            findings.push(Finding::warning("guard.drop_slot", problem, remedy));
+        }
+    }
+    Ok(findings)
+}
+
+/// Reports each backfill that cannot run. Validating one reads its table, so `status` skips one that is running.
+pub(super) async fn backfills(context: &Context) -> Checked {
+    let inspection = context.inspection().await?;
+    let is_running = inspection.slot.as_ref().is_some_and(|slot| slot.active_pid.is_some());
+    if inspection.tables.iter().any(|table| table.found.is_none()) || (is_running && context.user == User::Status) {
+        return Ok(Vec::new());
+    }
+    let will_create = context.configured.source().may_create() && context.user != User::Takeover;
+    let pending = backfill::pending(context.sql().await?, &context.configured, will_create).await?;
+    Ok(pending.into_iter().filter_map(Result::err).collect())
+}
+
+/// Suggests a backfill for existing rows, until the relay has published an event.
+pub(super) async fn backfill_suggestions(context: &Context) -> Checked {
+    let position = context.position().await?;
+    let is_unused = matches!(&position.stored, Ok(Some(stored)) if stored.commit_time.is_none());
+    if position.usage.slot.is_some() && !is_unused {
+        return Ok(Vec::new());
+    }
+    Ok(backfill::suggestions(context.sql().await?, &context.configured).await)
+}
+
+/// Reports what keeps a prune from proving or removing rows.
+pub(super) async fn retention(context: &Context) -> Checked {
+    let sql = context.sql().await?;
+    let mut findings = prune::findings(sql, &context.configured).await?;
+    findings.extend(changes::findings(sql, &context.configured).await?);
+    Ok(findings)
+}
+
+/// Reports what keeps the relay from creating or dropping partitions, or from deleting rows.
+pub(super) async fn partitions(context: &Context) -> Checked {
+    let sql = context.sql().await?;
+    let subject = factory::subject(&context.configured);
+    let missing = inspect::missing_tables(sql, &subject.outboxes).await?;
+    let is_pruned = context.configured.retention().older_than.is_some();
+    let mut findings = Vec::new();
+    for outbox in subject.outboxes.iter().filter(|outbox| !missing.contains(&outbox.table)) {
+        findings.extend(prune::table_findings(sql, &outbox.table, is_pruned).await?);
+    }
+    Ok(findings)
+}

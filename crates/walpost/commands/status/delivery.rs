@@ -1,0 +1,123 @@
+//! Decides from the database whether events flow, for a `walpost status` that has no answer from the relay.
+
+use std::time::Duration;
+
+use serde::Serialize;
+use tokio::time::Instant;
+use walpost_core::internal::codes;
+
+use super::Source;
+use crate::checks::dlq::DlqStatus;
+use crate::commands::hint::command;
+use crate::config::Settings;
+use crate::exit::CommandError;
+use crate::operations::delivery::{Look, Unsettled, Watch, no_relay};
+
+/// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.
+const MAX_AGE: Duration = Duration::from_secs(30);
+const WATCH_TIME: Duration = Duration::from_secs(5);
+
+/// The field names and the states are a stable interface.
+#[derive(Debug, Serialize)]
+pub(super) struct Delivery {
+    pub(super) state: State,
+    pub(super) reason: String,
+    /// The finding, unless another check has reported the cause.
+    #[serde(skip)]
+    pub(super) problem: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum State {
+    Idle,
+    Flowing,
+    Stalled,
+    Stopped,
+    Unknown,
+}
+
+impl Delivery {
+    fn new(state: State, reason: impl Into<String>) -> Self {
+        Self { state, reason: reason.into(), problem: None }
+    }
+}
+
+/// Returns the state of a slot or a table that no relay reads.
+pub(super) fn without_relay(settings: &Settings, source: Source<'_>) -> Option<Delivery> {
+    let run = command("run");
+    let problem = match source {
+        Source::Slot(position, _) if position.usage.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none()) => {
+            let can_start = position.start.as_ref().is_none_or(|state| state.start().is_some());
+            can_start.then(|| {
+                format!("[slot_inactive] no relay is reading the slot {}; run: {run}", settings.source().slot())
+            })
+        }
+        Source::Table(summary) if summary.instances.is_empty() => Some(format!(
+            "[poll_no_instance] no relay is polling {}, or none can reach its sink; check the relay's log, or run: {run}",
+            settings.outbox_names()
+        )),
+        _ => return None,
+    };
+    Some(Delivery { problem, ..Delivery::new(State::Stopped, no_relay(settings)) })
+}
+
+/// Returns the state of a slot or a table that a relay reads. The checks have already watched a polled table.
+pub(super) async fn judge(settings: &Settings, source: Source<'_>, findings: &[String]) -> Delivery {
+    let is_stall =
+        |finding: &String| codes::POLL_ROWS_STUCK.is_code_of(finding) || codes::POLL_ROWS_RETRYING.is_code_of(finding);
+    match source {
+        Source::Table(_) if findings.iter().any(is_stall) => Delivery::new(State::Stalled, "some rows are not moving"),
+        Source::Table(summary) if summary.pending > 0 => Delivery::new(State::Flowing, "the pending rows are moving"),
+        Source::Table(_) => Delivery::new(State::Idle, "no event is waiting"),
+        Source::Slot(position, dlq) => {
+            let mut watch = Watch::new(settings);
+            if let Some(checkpoint) = position.start.as_ref().and_then(|state| state.start()) {
+                watch.skip_to(checkpoint);
+            }
+            watch_slot(settings, watch, matches!(dlq, DlqStatus::Open(summary) if summary.marked > 0)).await
+        }
+    }
+}
+
+async fn watch_slot(settings: &Settings, mut watch: Watch, has_marks: bool) -> Delivery {
+    // A settled event stays in the slot until the next checkpoint.
+    let max_age = MAX_AGE.max(2 * settings.session().feedback.checkpoint_interval);
+    let mut deadline = None;
+    loop {
+        let is_last = deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        let look =
+            if has_marks { watch.look_with_marks(None).await.map(|(look, _)| look) } else { watch.look(None).await };
+        match look {
+            Ok(look) => {
+                if let Some(delivery) = conclude(look, max_age, is_last) {
+                    return delivery;
+                }
+            }
+            Err(error) => return Delivery::new(State::Unknown, CommandError::from(error).to_string()),
+        }
+        deadline.get_or_insert_with(|| Instant::now() + WATCH_TIME);
+        watch.pause().await;
+    }
+}
+
+/// Returns `None` if a further look may show progress.
+fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
+    let Some(oldest) = look.oldest else { return Some(Delivery::new(State::Idle, "no event is waiting")) };
+    let still = format!("{oldest}, and nothing has advanced in {} s", WATCH_TIME.as_secs());
+    Some(match oldest {
+        Unsettled::Backfill if look.has_advanced => Delivery::new(State::Flowing, "a backfill is moving"),
+        _ if look.has_advanced => Delivery::new(State::Flowing, "the backlog is moving"),
+        Unsettled::Event { age, .. } if age <= max_age => Delivery::new(State::Flowing, oldest.to_string()),
+        _ if !is_last => return None,
+        Unsettled::Event { hides_progress: true, .. } => Delivery::new(
+            State::Unknown,
+            format!("{oldest}, in a large transaction whose progress this relay does not record"),
+        ),
+        Unsettled::Event { .. } => {
+            let problem = format!("{} {still}; read the relay's log", codes::DELIVERY_STALLED);
+            Delivery { problem: Some(problem), ..Delivery::new(State::Stalled, oldest.to_string()) }
+        }
+        _ => Delivery::new(State::Unknown, still),
+    })
+}

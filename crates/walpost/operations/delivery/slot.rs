@@ -1,0 +1,175 @@
+//! Finds the oldest unsettled event in the relay's slot.
+//!
+//! The slot's position alone does not show it, because an idle relay confirms WAL without events only every few minutes.
+//! So a temporary copy of the slot is decoded up to its first event. The relay confirms that event within one
+//! checkpoint interval of settling it, and only then is the slot decoded again.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use walpost_core::internal::RouteError;
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::protocol::pgoutput::{Begin, Message, ParseError};
+use walpost_core::wal::preview::Preview;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::preflight::Coverage;
+use walpost_postgres::admin::repair;
+use walpost_postgres::admin::usage::usage;
+use walpost_postgres::client::error::Phase;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::scan::{Scan, end_of_commits};
+use walpost_postgres::wal::describe::describe;
+
+use super::{Look, Unsettled};
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::exit::CommandError;
+use crate::operations::setup::SetupError;
+use crate::operations::{backfill, coverage, observed, slot_copy, switch};
+
+/// A backlog of more WAL than this is decoded only after the slot has stood still for `STILL_TIME`.
+const LARGE_BACKLOG_BYTES: u64 = 8 << 20;
+const STILL_TIME: Duration = Duration::from_millis(1500);
+
+/// How long the server may decode. A search that fails is repeated after `RETRY_FACTOR` times its duration.
+const SEARCH_LIMIT: Duration = Duration::from_secs(5);
+const RETRY_FACTOR: u32 = 4;
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A transaction with this many rows after its first event can take longer than a relay's usual progress.
+const LARGE_TRANSACTION_ROWS: usize = 100;
+
+pub(super) struct SlotWatch {
+    /// The watched events have committed before this position.
+    pub(super) end: Lsn,
+    /// The position before which all events are settled, and when it last moved.
+    settled: Option<(Lsn, Instant)>,
+    progress: Option<Progress>,
+    search: Option<Search>,
+}
+
+/// What advances while the slot cannot.
+#[derive(PartialEq, Eq)]
+struct Progress {
+    first_pending: Option<String>,
+    /// The rows that the unfinished backfills have published.
+    backfilled_rows: Option<u64>,
+}
+
+enum Search {
+    Found { begin: Begin, is_large: bool },
+    Failed { reason: String, from: Lsn, retry_at: Instant },
+}
+
+impl SlotWatch {
+    pub(super) async fn start(sql: &sql::Session) -> Result<Self, PostgresError> {
+        Ok(Self { end: end_of_commits(sql).await?, settled: None, progress: None, search: None })
+    }
+
+    pub(super) async fn look(
+        &mut self,
+        sql: &sql::Session,
+        settings: &Settings,
+        checkpoint: Lsn,
+        own: Option<Lsn>,
+    ) -> Result<Look, SetupError> {
+        // A backfill ends before the stream starts, so it is read first.
+        let backfilled_rows = backfill::progress(sql, settings).await?;
+        let usage = usage(sql, settings.source().slot()).await?;
+        // A failover can discard the end of the WAL.
+        self.end = self.end.min(usage.flushed);
+        let confirmed = usage.slot.as_ref().and_then(|slot| slot.confirmed);
+        let settled = confirmed.max(own).unwrap_or(Lsn::INVALID).max(checkpoint);
+        let has_moved = self.settled.is_some_and(|(before, _)| settled > before);
+        let moved_at = self.settled.filter(|_| !has_moved).map_or_else(Instant::now, |(_, at)| at);
+        self.settled = Some((settled, moved_at));
+
+        let progress = Progress { first_pending: observed::first_pending(sql, settings).await?, backfilled_rows };
+        let has_progressed = self.progress.as_ref().is_some_and(|before| *before != progress);
+        self.progress = Some(progress);
+        // An idle checkpoint moves the slot up to an event that is stuck.
+        let is_at_same_event = matches!(&self.search, Some(Search::Found { begin, .. }) if begin.final_lsn >= settled);
+        let has_advanced = has_progressed || (has_moved && !is_at_same_event);
+
+        let oldest = if backfilled_rows.is_some() {
+            Some(Unsettled::Backfill)
+        } else if settled >= self.end {
+            None
+        } else if own.is_some() || (self.is_large(settled) && moved_at.elapsed() < STILL_TIME && !is_at_same_event) {
+            Some(Unsettled::Unknown(format!("the relay has settled the events before {settled}, of {}", self.end)))
+        } else {
+            self.oldest(sql, settings, settled).await?
+        };
+        Ok(Look { has_advanced, oldest })
+    }
+
+    fn is_large(&self, settled: Lsn) -> bool {
+        self.end.bytes_since(settled) > LARGE_BACKLOG_BYTES
+    }
+
+    /// Returns the result of the last search, or searches again if that is out of date.
+    async fn oldest(
+        &mut self,
+        sql: &sql::Session,
+        settings: &Settings,
+        settled: Lsn,
+    ) -> Result<Option<Unsettled>, SetupError> {
+        let is_current = match &self.search {
+            Some(Search::Found { begin, .. }) => begin.final_lsn >= settled,
+            Some(Search::Failed { from, retry_at, .. }) => *from == settled && Instant::now() < *retry_at,
+            None => false,
+        };
+        if !is_current {
+            let started_at = Instant::now();
+            self.search = search(sql, settings, settled, self.end).await.unwrap_or_else(|error| {
+                let reason = format!("cannot decode a temporary copy of the slot: {}", CommandError::from(error));
+                let retry_at = Instant::now() + (started_at.elapsed() * RETRY_FACTOR).max(MIN_RETRY_DELAY);
+                Some(Search::Failed { reason, from: settled, retry_at })
+            });
+        }
+        Ok(Some(match &self.search {
+            None => {
+                // No later look needs to decode that WAL again.
+                self.end = settled;
+                return Ok(None);
+            }
+            Some(Search::Failed { reason, .. }) => Unsettled::Unknown(reason.clone()),
+            Some(Search::Found { begin, is_large }) => Unsettled::Event {
+                commit_lsn: begin.final_lsn,
+                age: repair::now(sql).await?.since(begin.commit_time).unwrap_or_default(),
+                hides_progress: *is_large && !switch::is_recorded(sql, settings).await?,
+            },
+        }))
+    }
+}
+
+/// Returns the first transaction between two positions that has an event for this relay.
+async fn search(sql: &sql::Session, settings: &Settings, from: Lsn, end: Lsn) -> Result<Option<Search>, SetupError> {
+    let publications = coverage::publications(sql, settings).await?;
+    let relations = Coverage::of(&publications, &factory::subject(settings)).relations();
+    let mut preview = Preview::new(settings.all_outboxes().clone()).with_relations(relations);
+    let malformed = |error: ParseError| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() };
+    let mut scan = Scan::start(slot_copy::copy(sql, settings).await?, end, SEARCH_LIMIT).await?;
+    let mut open = None;
+    // The number of messages since the first event.
+    let mut following = None;
+    'scan: while let messages @ [_, ..] = scan.next().await?.as_slice() {
+        for message in messages {
+            match (Message::parse(message).map_err(malformed)?, &mut following) {
+                (Message::Commit(_), Some(_)) | (_, Some(LARGE_TRANSACTION_ROWS)) => break 'scan,
+                (_, Some(count)) => *count += 1,
+                (Message::Begin(begin), None) => open = Some(begin),
+                (_, None) => {
+                    let routed = preview.try_apply(message).map_err(malformed)?;
+                    let is_event = !matches!(routed, None | Some(Err(RouteError::Filtered)));
+                    following = (is_event && open.is_some_and(|begin| begin.final_lsn >= from)).then_some(0);
+                    if let Some(relation) = preview.undescribed() {
+                        preview.described(relation, &describe(sql, relation).await?);
+                    }
+                }
+            }
+        }
+    }
+    scan.close().await?;
+    Ok(open.zip(following).map(|(begin, rows)| Search::Found { begin, is_large: rows == LARGE_TRANSACTION_ROWS }))
+}

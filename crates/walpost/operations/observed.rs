@@ -1,0 +1,209 @@
+//! Keeps in `walpost.publisher` what a relay has seen, so that a later start or a command can compare with it.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::position::Identity;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::preflight::Coverage;
+use walpost_postgres::admin::repair::{self, Changes};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::publisher;
+use walpost_postgres::internal::statistics::live_rows;
+
+use super::polled::Polled;
+use super::switch;
+use crate::config::Settings;
+
+// These names are part of a stored format.
+const COUNTERS: &str = "counters";
+const FIRST_PENDING: &str = "first_pending";
+const PARTITIONS: &str = "partitions";
+const PUBLICATIONS: &str = "publications";
+
+/// Fewer rows that disappear may be an error in the statistics, which are estimates.
+const MIN_DELETES: i64 = 10;
+
+/// The counters start again after this many marks, so that a long healthy past does not hide new deletes.
+const RESTART_UPDATES: i64 = 100;
+
+/// The number of partitions of each topic.
+pub(crate) type Partitions = BTreeMap<String, usize>;
+
+async fn load<T: DeserializeOwned>(
+    sql: &sql::Session,
+    settings: &Settings,
+    name: &str,
+) -> Result<Option<T>, PostgresError> {
+    publisher::observed(sql, &switch::source(settings), name).await
+}
+
+async fn store(
+    sql: &sql::Session,
+    settings: &Settings,
+    name: &str,
+    value: &(impl Serialize + Sync),
+) -> Result<(), PostgresError> {
+    publisher::observe(sql, &switch::source(settings), name, value).await
+}
+
+/// Returns a text that changes while the relay works its way through one transaction, which the slot does not show.
+pub(super) async fn first_pending(sql: &sql::Session, settings: &Settings) -> Result<Option<String>, PostgresError> {
+    load(sql, settings, FIRST_PENDING).await
+}
+
+pub(crate) async fn store_first_pending(
+    sql: &sql::Session,
+    settings: &Settings,
+    row: Identity,
+) -> Result<(), PostgresError> {
+    store(sql, settings, FIRST_PENDING, &format!("{} {}", row.commit_lsn, row.ordinal)).await
+}
+
+/// Returns how the same outboxes were published when the relay last ran, if it recorded that.
+pub(crate) async fn publications(
+    sql: &sql::Session,
+    settings: &Settings,
+    now: &Coverage,
+) -> Result<Option<Coverage>, PostgresError> {
+    Ok(load(sql, settings, PUBLICATIONS).await?.map(|stored| now.restored(stored)))
+}
+
+pub(crate) async fn store_publications(
+    sql: &sql::Session,
+    settings: &Settings,
+    now: Option<&Coverage>,
+) -> Result<(), PostgresError> {
+    store(sql, settings, PUBLICATIONS, &now.map(Coverage::stored)).await
+}
+
+/// Returns the partitions that each topic had when the relay last published to it.
+pub(crate) async fn partitions(sql: &sql::Session, settings: &Settings) -> Result<Partitions, PostgresError> {
+    Ok(load(sql, settings, PARTITIONS).await?.unwrap_or_default())
+}
+
+pub(crate) async fn store_partitions(
+    sql: &sql::Session,
+    settings: &Settings,
+    all: &Partitions,
+) -> Result<(), PostgresError> {
+    store(sql, settings, PARTITIONS, all).await
+}
+
+/// Returns the partitions of the topics to which this process has published.
+pub(crate) fn seen_partitions(settings: &Settings) -> Partitions {
+    match settings.kafka() {
+        #[cfg(feature = "kafka")]
+        Some(kafka) => walpost_kafka::internal::seen_partitions(kafka),
+        _ => Partitions::new(),
+    }
+}
+
+/// Asks the brokers about these topics, and stops at the first failure.
+pub(crate) async fn current_partitions(settings: &Settings, topics: &Partitions) -> Partitions {
+    match settings.kafka().filter(|_| !topics.is_empty()) {
+        #[cfg(feature = "kafka")]
+        Some(kafka) => walpost_kafka::internal::current_partitions(kafka, topics.keys().cloned().collect()).await,
+        _ => Partitions::new(),
+    }
+}
+
+pub(crate) fn partition_changes(before: &Partitions, now: &Partitions) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (topic, partitions) in now {
+        let Some(before) = before.get(topic).filter(|before| *before != partitions) else { continue };
+        let message = format!(
+            "{} the topic had {before} partitions and now has {partitions}, so a consumer that has not caught up can \
+             read a key's new events before its old ones",
+            codes::TOPIC_PARTITIONS_CHANGED
+        );
+        let remedy = "let the consumers read the older events first";
+        findings.push(Finding::warning(format!("topic \"{topic}\""), message, remedy));
+    }
+    findings
+}
+
+/// The changes of a polled table, as PostgreSQL's statistics count them. The field names are part of a stored format.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct Counters {
+    inserts: i64,
+    updates: i64,
+    deletes: i64,
+    live: i64,
+    /// Whether they begin at a time when a relay was polling the table, or at the last reset of the statistics.
+    #[serde(skip)]
+    pub(crate) is_since_first_poll: bool,
+}
+
+impl Counters {
+    /// Returns `None` if they include a period in which the relay marked no rows.
+    pub(crate) async fn read(sql: &sql::Session, polled: Polled<'_>) -> Result<Option<Self>, PostgresError> {
+        let start: Option<Option<Self>> = load(sql, polled.settings, COUNTERS).await?;
+        if matches!(start, Some(None)) || switch::has_streamed(sql, polled.settings).await? {
+            return Ok(None);
+        }
+        let now = Self::totals(sql, polled).await?;
+        // A lower total means that the statistics were reset, or a partition was dropped.
+        let is_earlier =
+            |start: &Self| start.inserts <= now.inserts && start.updates <= now.updates && start.deletes <= now.deletes;
+        let before = start.flatten().filter(is_earlier).unwrap_or_default();
+        Ok(Some(Self {
+            inserts: now.inserts - before.inserts,
+            updates: now.updates - before.updates,
+            deletes: now.deletes - before.deletes,
+            live: now.live - before.live,
+            is_since_first_poll: start.is_some(),
+        }))
+    }
+
+    async fn totals(sql: &sql::Session, polled: Polled<'_>) -> Result<Self, PostgresError> {
+        let Some(table) = repair::outbox(sql, &polled.outbox.table).await? else { return Ok(Self::default()) };
+        let Changes { inserts, updates, deletes } = table.changes;
+        Ok(Self { inserts, updates, deletes, live: live_rows(sql, table.id).await?, ..Self::default() })
+    }
+
+    /// Makes the counters begin now, unless they may show a loss. `has_polled` is whether the last relay did.
+    pub(crate) async fn advance(sql: &sql::Session, polled: Polled<'_>, has_polled: bool) -> Result<(), PostgresError> {
+        if polled.options.deletes {
+            return store(sql, polled.settings, COUNTERS, &None::<Self>).await;
+        }
+        let is_kept = |counters: Self| {
+            counters.is_since_first_poll
+                && (counters.updates < RESTART_UPDATES || counters.unmarked_deletes(0).is_some())
+        };
+        if has_polled && Self::read(sql, polled).await?.is_some_and(is_kept) {
+            return Ok(());
+        }
+        store(sql, polled.settings, COUNTERS, &Self::totals(sql, polled).await?).await
+    }
+
+    /// Returns how many rows were deleted without a mark, if they outnumber the marked ones. `unsent` rows are waiting.
+    pub(crate) fn unmarked_deletes(self, unsent: u64) -> Option<i64> {
+        let committed = self.inserts.min(self.live + self.deletes);
+        let unmarked = (committed - self.updates).saturating_sub_unsigned(unsent);
+        Some(unmarked.min(self.deletes)).filter(|lost| *lost >= MIN_DELETES && *lost > self.updates)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_deletes_of_unmarked_rows_count() {
+        let cases = [
+            ("deleted with their inserts", [250, 0, 250, 0], 0, Some(250)),
+            ("marked and pruned", [1000, 1000, 1000, 0], 0, None),
+            ("older rows pruned during an outage", [1000, 0, 5000, -4000], 1000, None),
+            ("older rows pruned, and most inserts rolled back", [32, 2, 120, -118], 0, None),
+            ("rolled back, and nothing deleted", [1000, 0, 0, 0], 0, None),
+        ];
+        for (case, [inserts, updates, deletes, live], unsent, lost) in cases {
+            let counters = Counters { inserts, updates, deletes, live, is_since_first_poll: true };
+            assert_eq!(counters.unmarked_deletes(unsent), lost, "{case}");
+        }
+    }
+}

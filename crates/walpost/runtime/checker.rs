@@ -1,0 +1,95 @@
+//! Runs the relay's checks when it starts to publish and each minute after that, because a migration can add a problem.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::poll::internal::old_snapshot;
+
+use crate::checks::{self, Check, Context, Kind, Server, User};
+use crate::config::Settings;
+use crate::operations::observed::Counters;
+use crate::operations::polled::Polled;
+use crate::telemetry::events;
+use crate::telemetry::status::SharedStatus;
+
+/// Keeps the first round from slowing down the first events.
+const FIRST_DELAY: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_mins(1);
+
+struct Checker {
+    status: SharedStatus,
+    /// The last result of each check that has run, so that a finding is logged once.
+    results: BTreeMap<&'static str, Vec<Finding>>,
+}
+
+pub(crate) async fn run(settings: Settings, status: SharedStatus) {
+    let mut checker = Checker { status, results: BTreeMap::new() };
+    sleep(FIRST_DELAY).await;
+    if let Err(error) = checker.round(&settings).await {
+        tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
+    }
+    loop {
+        sleep(INTERVAL).await;
+        // The relay reports an unreachable database itself.
+        if let Err(error) = checker.round(&settings).await {
+            tracing::debug!(reason = chain(&error), "cannot check the database");
+        }
+    }
+}
+
+impl Checker {
+    /// Runs the checks that are due. After a failed query, it skips the other checks of the database.
+    async fn round(&mut self, settings: &Settings) -> Result<(), PostgresError> {
+        let context = Context::new(settings, User::Start);
+        let mut outcome = Ok(());
+        for check in checks::LIST.iter().filter(|check| check.applies(&context)) {
+            if !self.is_due(check) || (outcome.is_err() && check.server() == Server::Postgres) {
+                continue;
+            }
+            match check.findings(&context).await {
+                Ok(findings) => self.record(check, findings),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome?;
+        if let Some(polled) = Polled::of(settings)
+            && let Some(table) = context.table().await?
+        {
+            let sql = context.sql().await?;
+            let holder = old_snapshot(sql, &table).await?;
+            self.status.measurements().old_snapshot = holder;
+            Counters::advance(sql, polled, true).await?;
+        }
+        Ok(())
+    }
+
+    fn is_due(&self, check: &Check) -> bool {
+        let needs_action = |findings: &Vec<Finding>| findings.iter().any(|finding| finding.severity > Severity::Note);
+        check.users.contains(&User::Relay) || self.results.get(check.name).is_none_or(needs_action)
+    }
+
+    fn record(&mut self, check: &Check, findings: Vec<Finding>) {
+        let known = self.results.get(check.name).map_or(&[][..], Vec::as_slice);
+        // The numbers in a message can change while the problem stays.
+        for finding in
+            findings.iter().filter(|finding| !known.iter().any(|known| checks::is_same_problem(known, finding)))
+        {
+            events::finding(finding);
+        }
+        let shown = findings.iter().filter_map(|finding| match finding.severity {
+            Severity::Note => None,
+            // The relay's readiness shows a failing broker, and clears as soon as that recovers.
+            Severity::Error if check.server() == Server::Broker => None,
+            Severity::Warning if check.kind == Kind::Advice => {
+                Some(Finding { severity: Severity::Note, ..finding.clone() })
+            }
+            _ => Some(finding.clone()),
+        });
+        self.status.show_findings(check.name, shown.collect());
+        self.results.insert(check.name, findings);
+    }
+}

@@ -1,0 +1,202 @@
+//! Decides when `walpost run --drain` is done, and when it or `--until` gives up.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::protocol::lsn::Lsn;
+
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::checks::{self, User};
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch};
+use crate::operations::polled::Polled;
+use crate::operations::setup::SetupError;
+use crate::telemetry::events;
+use crate::telemetry::health::{Limits, evaluate};
+use crate::telemetry::status::SharedStatus;
+use crate::telemetry::takeover::Role;
+
+const MIN_PATIENCE: Duration = Duration::from_mins(1);
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time since an event was last settled.
+struct Patience {
+    limit: Duration,
+    since: Instant,
+    /// The number of events that the relay in this process had settled then.
+    settled: u64,
+}
+
+impl Patience {
+    fn new(settings: &Settings) -> Self {
+        Self { limit: MIN_PATIENCE.max(2 * settings.sink_timeout()), since: Instant::now(), settled: 0 }
+    }
+
+    fn renew(&mut self) {
+        self.since = Instant::now();
+    }
+
+    /// Renews it if the relay in this process has settled an event. A stream that has none to settle is not stalled,
+    /// because the server may be decoding a large transaction.
+    fn follow(&mut self, status: &SharedStatus, may_be_idle: bool) {
+        let snapshot = status.lock();
+        let counters = &snapshot.totals.counters;
+        let settled = snapshot.totals.delivered + counters.set_aside + counters.parked + counters.given_up;
+        let is_idle = snapshot.link.as_ref().is_some_and(|stream| stream.view.oldest_unsettled.is_none());
+        if std::mem::replace(&mut self.settled, settled) != settled || (is_idle && may_be_idle) {
+            self.renew();
+        }
+    }
+
+    /// Fails once it has run out.
+    fn check(&self, cause: impl FnOnce() -> String) -> Result<(), CommandError> {
+        if self.since.elapsed() < self.limit {
+            return Ok(());
+        }
+        let what = format!("no event has been settled for {} s", self.limit.as_secs());
+        let failure =
+            Diagnostic::new(codes::EVENTS_UNSETTLED, what).cause(cause()).hint("the next run publishes the rest");
+        Err(CommandError::because(Exit::ForcedStop, failure))
+    }
+}
+
+/// Returns the position before which the relay in this process has settled and checkpointed all events, if it streams.
+fn settled_position(status: &SharedStatus) -> Option<Lsn> {
+    let (durable, _) = status.durable()?;
+    let snapshot = status.lock();
+    let view = snapshot.link.as_ref().map(|stream| &stream.view);
+    // The watermark does not pass WAL without events that arrives while a record is pending.
+    let idle =
+        view.filter(|view| view.oldest_unsettled.is_none() && view.owed.records == 0 && durable >= view.watermark);
+    Some(idle.map_or(durable, |view| view.received.max(durable)))
+}
+
+/// Returns why the relay in this process is not ready.
+fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<String> {
+    evaluate(&status.read(), status.is_backfilling(), status.clock().now(), Limits::of(settings)).unready
+}
+
+/// Returns an error once `run --until` has stalled. A standby waits for its turn.
+pub(crate) async fn until_stalled(settings: &Settings, status: &SharedStatus) -> CommandError {
+    let mut patience = Patience::new(settings);
+    loop {
+        sleep(INTERVAL).await;
+        patience.follow(status, true);
+        if status.measurements().takeover.role == Role::Standby {
+            patience.renew();
+        }
+        if let Err(error) = patience.check(|| reasons(settings, status).join("; ")) {
+            return error;
+        }
+    }
+}
+
+/// Follows the events that were committed at the start of `run --drain`.
+pub(crate) struct Drain {
+    settings: Settings,
+    watch: Watch,
+    patience: Patience,
+    /// What the last look was waiting for.
+    oldest: Option<Unsettled>,
+    open: OpenDeadLetters,
+}
+
+impl Drain {
+    /// Reaches the database, which may have to wake up first.
+    pub(crate) async fn start(settings: &Settings) -> Result<Self, CommandError> {
+        let mut watch = Watch::new(settings);
+        let patience = Patience::new(settings);
+        let mut connect = async || {
+            if let Some(polled) = Polled::of(settings).filter(|_| settings.source().may_create()) {
+                polled.create(&polled.settings.connect(STATEMENT_TIMEOUT).await?).await?;
+            }
+            watch.connect().await.map(drop)
+        };
+        while let Err(error) = connect().await {
+            let reason = retried(error)?;
+            tracing::warn!(code = "reconnecting", reason, "retrying after a delay");
+            patience.check(|| reason)?;
+            sleep(INTERVAL).await;
+        }
+        Ok(Self { settings: settings.clone(), watch, patience, oldest: None, open: OpenDeadLetters::default() })
+    }
+
+    /// Returns the WAL position after which the relay need not read.
+    pub(crate) fn end(&self) -> Option<Lsn> {
+        self.watch.end()
+    }
+
+    /// Waits for another instance. Returns `false` as soon as none is connected.
+    pub(crate) async fn wait_for_other(&mut self) -> Result<bool, CommandError> {
+        let mut is_logged = false;
+        // The relay reports a database that fails.
+        while self.watch.is_connected().await.unwrap_or(false) {
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::info!(code = "standing_by", "another instance is publishing; waiting for it");
+            }
+            if self.is_done(None).await? {
+                return Ok(true);
+            }
+            self.patience.check(|| self.cause(Vec::new()))?;
+            self.watch.pause().await;
+        }
+        Ok(false)
+    }
+
+    /// Waits until the relay in this process has settled the events, or an instance that has started meanwhile has.
+    pub(crate) async fn wait_for_own(&mut self, status: &SharedStatus) -> Result<(), CommandError> {
+        loop {
+            let own = settled_position(status);
+            let is_standby = status.measurements().takeover.role == Role::Standby;
+            // Until then, the relay may still refuse to start.
+            let has_started = own.is_some() || is_standby || status.poll().is_some();
+            if has_started && self.is_done(own).await? {
+                return Ok(());
+            }
+            // A poller also publishes later rows, which are no progress of these.
+            if !self.settings.is_polling() {
+                self.patience.follow(status, own < self.end());
+            }
+            self.patience.check(|| self.cause(reasons(&self.settings, status)))?;
+            self.watch.pause().await;
+        }
+    }
+
+    /// Logs the end, and what remains. Fails if the relay does not see some events.
+    pub(crate) async fn finish(&self) -> Result<(), CommandError> {
+        checks::refuse_skipped_events(&self.settings, User::Drain).await?.iter().for_each(events::finding);
+        if let Some(warning) = self.open.diagnostic() {
+            events::warning(
+                &warning.hint("replay or drop the dead letters; to list them, run: walpost dlq list").to_string(),
+            );
+        }
+        tracing::info!(code = "drained", "all events from before the start are settled");
+        Ok(())
+    }
+
+    async fn is_done(&mut self, own: Option<Lsn>) -> Result<bool, CommandError> {
+        match self.watch.look_with_marks(own).await {
+            Ok((look, open)) => {
+                if look.has_advanced {
+                    self.patience.renew();
+                }
+                self.oldest = look.oldest;
+                self.open = open;
+            }
+            Err(error) => self.oldest = Some(Unsettled::Unknown(retried(error)?)),
+        }
+        Ok(self.oldest.is_none())
+    }
+
+    fn cause(&self, mut reasons: Vec<String>) -> String {
+        reasons.extend(self.oldest.as_ref().map(Unsettled::to_string));
+        reasons.join("; ")
+    }
+}
+
+/// Returns the message of an error that may pass, and fails for any other.
+fn retried(error: SetupError) -> Result<String, CommandError> {
+    if error.is_transient() { Ok(CommandError::from(error).to_string()) } else { Err(error.into()) }
+}
