@@ -176,6 +176,46 @@ fn renamed_tenant_is_published_exactly_once() {
     assert_eq!(published, ["1@tenant_a", "2@tenant_a", "3@tenant_b"]);
 }
 
+/// Renames a tenant with a parked key, first under a running relay and then under a stopped one.
+fn assert_key_stays_parked(mut rig: Rig) {
+    rig.configure(|config| config.kafka(shared_kafka().bootstrap()).outbox_key("headers_column", r#""headers""#));
+    create(&rig, &["tenant_a", "tenant_other"]);
+    rig.sql("ALTER TABLE tenant_a.outbox ADD headers text; ALTER TABLE tenant_other.outbox ADD headers text");
+    for schema in ["tenant_a", "tenant_b", "tenant_c", "tenant_other"] {
+        shared_kafka().create_topics(&[(&rig.topic(schema), 1)]).unwrap();
+    }
+    rig.init();
+    let mut consumer = rig.consumer();
+    let relay = rig.start_streaming();
+    rig.sql("INSERT INTO tenant_a.outbox VALUES ('bad', 'key', 'x', 'no JSON')");
+    relay.wait_for_log("[row_dead_lettered]", LIMIT).unwrap();
+    run(&rig, &[rename("tenant_a", "tenant_b"), insert("tenant_b", "1"), insert("tenant_other", "2")]);
+    consumer.read_count(1, LIMIT).unwrap();
+    relay.stop(LIMIT).unwrap().assert_success();
+    run(&rig, &[rename("tenant_b", "tenant_c"), insert("tenant_c", "3")]);
+    rig.catch_up();
+    assert_eq!(routes(consumer.read_to_end(LIMIT).unwrap()), ["2@tenant_other"]);
+
+    rig.call(&["dlq", "drop", "--cause", "row", "--yes"]).assert_success();
+    let relay = rig.start_streaming();
+    let mut published = routes(consumer.read_count(3, LIMIT).unwrap());
+    published.sort();
+    assert_eq!(published, ["1@tenant_b", "2@tenant_other", "3@tenant_c"]);
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn key_of_a_renamed_tenant_stays_parked() {
+    assert_key_stays_parked(with_tenants(Rig::empty("rename_parked")));
+}
+
+#[test]
+fn key_of_a_renamed_tenant_stays_parked_in_a_dlq_topic() {
+    let mut rig = with_tenants(Rig::empty("rename_parked_topic"));
+    rig.keep_all_in_kafka();
+    assert_key_stays_parked(rig);
+}
+
 /// While a commit waits for a synchronous standby, the stream has it, and the catalog still shows the old name.
 #[test]
 fn rename_that_is_not_yet_visible_loses_no_row() {

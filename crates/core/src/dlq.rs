@@ -16,6 +16,8 @@ mod matching;
 pub(crate) mod reference;
 mod wal_row;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 pub use matching::DeadLetteredRows;
 pub use reference::{Keep, Reference};
@@ -183,11 +185,11 @@ pub struct Row {
 }
 
 impl Row {
-    /// Returns the relation's OID, which is the first field of the `Relation` message.
+    /// Unstable. Returns the relation's OID.
+    #[doc(hidden)]
     #[must_use]
-    pub(crate) fn relation_id(&self) -> u32 {
-        let bytes = self.relation.get(1..).and_then(|rest| rest.first_chunk());
-        bytes.copied().map_or(0, u32::from_be_bytes)
+    pub fn relation_id(&self) -> u32 {
+        relation_id(&self.relation)
     }
 }
 
@@ -283,4 +285,14 @@ pub struct Inventory {
     pub roots: u64,
     /// The total [`DeadLetter::parked_bytes`] of the open dead letters.
     pub parked_bytes: u64,
+}
+
+/// Unstable. Table names by the OID of their relation.
+#[doc(hidden)]
+pub type TableNames = BTreeMap<u32, BTreeSet<TableName>>;
+
+/// Returns the OID, which is the first field of a `Relation` message.
+fn relation_id(message: &[u8]) -> u32 {
+    let bytes = message.get(1..).and_then(|rest| rest.first_chunk());
+    bytes.copied().map_or(0, u32::from_be_bytes)
 }

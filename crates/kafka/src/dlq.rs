@@ -181,6 +181,13 @@ impl DlqTopic {
         Self::with_index(settings, relay, topic, keep_ended, cache.0.clone())
     }
 
+    /// Unstable. Returns the table names of the dead letters that have been read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn table_names(&self) -> walpost_core::dlq::TableNames {
+        self.reader.index().table_names.clone()
+    }
+
     pub(crate) fn with_index(
         settings: Settings,
         relay: &str,

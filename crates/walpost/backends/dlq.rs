@@ -5,7 +5,7 @@
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request};
+use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request, TableNames};
 use walpost_core::port::DeadLetters;
 use walpost_core::router::outbox::Outboxes;
 #[cfg(feature = "kafka")]
@@ -254,6 +254,15 @@ impl AnyDlq {
         }
         let sql = sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await?;
         self.owner.record(&sql, &rows).await
+    }
+
+    /// Returns the table names of the dead letters in the last inventory.
+    pub(crate) fn table_names(&self) -> TableNames {
+        match &self.store {
+            Store::Table(table) => table.table_names(),
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => topic.table_names(),
+        }
     }
 
     /// Fetches the source rows that these entries need. Entries beyond [`FETCHED_BYTES`] stay marked for the next poll.

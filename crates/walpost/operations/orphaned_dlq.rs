@@ -44,8 +44,8 @@ pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<F
     }
 }
 
-/// Warns about open dead letters whose table is not among the existing ones, because its keys are parked under the old
-/// name.
+/// Warns about open dead letters whose table is not among the existing ones. Parking follows a renamed table only while
+/// it keeps its OID, and only if the DLQ stores whole rows.
 pub(crate) async fn of_renamed_tables(settings: &Settings, tables: &[TableName]) -> Result<Vec<Finding>, CommandError> {
     // A message prefix or a partition is not among the tables.
     let is_configured = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
@@ -53,7 +53,7 @@ pub(crate) async fn of_renamed_tables(settings: &Settings, tables: &[TableName])
     let names = dead_letters.tables().filter(|name| !tables.contains(name) && !is_configured(name));
     let finding = |name: &TableName| {
         let message = "[dlq_table_renamed] the table has open dead letters, but no longer exists under this name: if it \
-                       was renamed, its new rows overtake them";
+                       was renamed, its new rows may overtake them";
         Finding::warning(format!("outbox {name}"), message, "replay or drop them; to list them, run: walpost dlq list")
     };
     Ok(names.map(finding).collect())

@@ -105,6 +105,9 @@ where
     Gone: Future<Output = ()>,
 {
     session.follow_renames();
+    if let Some(writer) = &workers.letters {
+        session.set_dlq_table_names(writer.table_names.clone());
+    }
     let Signals { stop, server_gone, recorder } = signals;
     let inputs = Inputs {
         stop: std::pin::pin!(stop),

@@ -74,7 +74,7 @@ section! {
     DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
         "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
     DLQ_TABLE_RENAMED = "dlq_table_renamed":
-        "Open dead letters belong to a table name that no longer exists, so new rows can overtake them. Replay or \
+        "Open dead letters belong to a table name that no longer exists, so new rows may overtake them. Replay or \
          drop them.";
     ERASED_EVENTS_SKIPPED = "erased_events_skipped":
         "A fill or backfill leaves out the events that `dlq erase` has removed.";

@@ -207,7 +207,11 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Builds the dead letter for a row that is being dead-lettered.
     pub(crate) fn dead_letter(&self, ticket: Ticket, cause: Cause) -> Option<DeadLetter> {
         let Item { identity, made, origin: Origin::Log(row) } = self.ledger.item(ticket)? else { return None };
-        let dead_letter = self.dlq.fields.dead_letter(row, *identity, cause, made.as_ref().ok().cloned());
+        let mut dead_letter = self.dlq.fields.dead_letter(row, *identity, cause, made.as_ref().ok().cloned());
+        if let Some(key) = self.dlq.queued_key(ticket) {
+            dead_letter.table = key.table.clone();
+            dead_letter.parking_key = Some(key.clone());
+        }
         Some(dead_letter.stored_as(self.dlq.policy.keep))
     }
 

@@ -51,7 +51,8 @@ pub(crate) use unparking::KeyStatus;
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{
-    Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, KeyTexts, Marked, ParkingKey, Policy, Request, WalRow,
+    Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, KeyTexts, Marked, ParkingKey, Policy, Request, TableNames,
+    WalRow,
 };
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
@@ -66,6 +67,9 @@ pub(crate) struct DlqTracker {
     pub(crate) policy: Policy,
     pub(crate) fields: RowFields,
     open: OpenEntries,
+    /// The table names under which each relation has, or had, dead letters.
+    pub(crate) table_names: TableNames,
+
     /// Rows to write to the store. The unsubmitted ones are in WAL order.
     writes: Queue<QueuedWrite>,
     /// The earlier row that the next write waits for.
@@ -150,6 +154,7 @@ impl DlqTracker {
         Self {
             policy,
             fields: RowFields::default(),
+            table_names: TableNames::new(),
             open: OpenEntries::of(inventory, |_, _, first| KeyEntries {
                 first: Some(first),
                 ..KeyEntries::since(Ticket(0))
@@ -184,13 +189,6 @@ impl DlqTracker {
         self.is_transactional = true;
     }
 
-    fn key_entries(&self, row: &WalRow) -> Option<&KeyEntries> {
-        if self.open.keys.is_empty() || !self.policy.is_parking() {
-            return None;
-        }
-        self.open.keys.get(&row.head.table)?.get(&self.fields.key_texts(row)?)
-    }
-
     /// Returns an error if dead-lettering this row would exceed a DLQ limit.
     pub(super) fn limit_error(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
         match cause {
@@ -211,10 +209,10 @@ impl DlqTracker {
     /// Queues a row for the DLQ, and parks its key.
     pub(super) fn queue_write(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
         let waits_for_earlier = cause.is_root() || self.key_entries(row).is_some_and(|entries| entries.is_late);
-        // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
-        let copy = |text: bytes::Bytes| bytes::Bytes::copy_from_slice(&text);
-        let texts = self.fields.key_texts(row).map(|(route, key)| (route.map(copy), copy(key)));
-        let key = texts.map(|(route, key)| ParkingKey { table: row.head.table.clone(), route, key });
+        let key = self.parking_key(row);
+        if let Some(key) = &key {
+            self.table_names.entry(row.head.relation_id()).or_default().insert(key.table.clone());
+        }
         let is_root = cause.is_root();
         let footprint =
             Footprint { key, is_root, parked_bytes: if is_root { 0 } else { row.stored_bytes(self.policy.keep) } };

@@ -31,6 +31,12 @@ pub struct RowLayout {
     pub key: Option<usize>,
 }
 
+impl RowLayout {
+    pub(crate) fn relation_id(&self) -> u32 {
+        super::relation_id(&self.relation)
+    }
+}
+
 /// A row as received from the WAL, from which a dead letter can be built.
 #[derive(Debug, Clone)]
 pub struct WalRow {

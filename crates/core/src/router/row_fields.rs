@@ -8,19 +8,31 @@ use bytes::Bytes;
 
 use super::Options;
 use super::json_field::Source;
-use super::outbox::{Outbox, Outboxes};
+use super::outbox::{self, Outboxes};
 use crate::dlq::{Cause, DeadLetter, KeyTexts, ParkingKey, WalRow};
 use crate::position::Identity;
 use crate::record::Record;
+use crate::table::TableName;
 
-/// The outboxes, unless all of them read whole columns.
+/// The outboxes, which say how to read a row.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RowFields(Option<Outboxes>);
+pub(crate) struct RowFields {
+    outboxes: Outboxes,
+    /// Whether any outbox reads less than a whole column.
+    has_fields: bool,
+}
 
 impl RowFields {
     pub(crate) fn new(outboxes: &Outboxes) -> Self {
         let has_fields = outboxes.iter().any(|outbox| outbox.router.appends_columns());
-        Self(has_fields.then(|| Arc::clone(outboxes)))
+        Self { outboxes: Arc::clone(outboxes), has_fields }
+    }
+
+    /// Returns whether a row's table may have had this name. After a dump and restore, its OID may have been that of
+    /// another outbox.
+    pub(crate) fn may_be_former_name(&self, name: &TableName, row: &WalRow) -> bool {
+        let own = outbox::of_table(&self.outboxes, &row.head.table).map(|outbox| &outbox.table);
+        outbox::of_table(&self.outboxes, name).is_none_or(|former| Some(&former.table) == own)
     }
 
     /// Returns the route and key text, or `None` if the row has no key.
@@ -44,7 +56,7 @@ impl RowFields {
         record: Option<Record>,
     ) -> DeadLetter {
         let mut dead_letter = row.to_dead_letter(identity, cause, record);
-        if self.0.is_some() {
+        if self.has_fields {
             let table = row.head.table.clone();
             dead_letter.parking_key = self.key_texts(row).map(|(route, key)| ParkingKey { table, route, key });
             dead_letter.event_id = self.event_id(row);
@@ -52,16 +64,10 @@ impl RowFields {
         dead_letter
     }
 
-    fn outbox(&self, row: &WalRow) -> Option<&Outbox> {
-        let outboxes = self.0.as_ref()?;
-        let table = &row.head.table;
-        let by_pattern = || outboxes.iter().find(|outbox| outbox.matches(&table.schema, &table.table));
-        outboxes.iter().find(|outbox| outbox.table == *table).or_else(by_pattern)
-    }
-
     /// Returns the value that an option names, given the text of its column.
     fn value(&self, row: &WalRow, option: fn(&Options) -> &str, text: Bytes) -> Option<Bytes> {
-        let Some(outbox) = self.outbox(row) else { return Some(text) };
+        let outbox = self.has_fields.then(|| outbox::of_table(&self.outboxes, &row.head.table));
+        let Some(outbox) = outbox.flatten() else { return Some(text) };
         match outbox.router.source(option(outbox.router.options())) {
             Source::Column(_) => Some(text),
             source => source.scalar(&text).map(|value| value.into_owned().into()),

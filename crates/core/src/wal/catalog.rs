@@ -35,7 +35,7 @@ use crate::dlq::{DeadLetter, RowLayout, WalRow};
 use crate::protocol::pgoutput::{Column, Message, Relation, Type};
 use crate::record::Record;
 use crate::router::event::Event;
-use crate::router::outbox::{Outbox, Outboxes};
+use crate::router::outbox::{self, Outbox, Outboxes};
 use crate::router::row_fields::RowFields;
 use crate::router::{Binding, Input, Routed};
 use crate::table::TableName;
@@ -206,17 +206,21 @@ impl Catalog {
         dead_letter: &DeadLetter,
         description: &Description,
     ) -> Result<Record, RouteError> {
-        let TableName { schema, table } = &dead_letter.table;
-        let by_pattern = || self.outboxes.iter().find(|outbox| outbox.matches(schema, table));
-        let Some(outbox) = self.outboxes.iter().find(|outbox| outbox.table == dead_letter.table).or_else(by_pattern)
-        else {
+        let relation = Message::parse(&dead_letter.row.relation);
+        // A parked row of a renamed table is stored under the former name.
+        let by_name_in_wal = || {
+            let Ok(Message::Relation(relation)) = &relation else { return None };
+            let name = TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
+            outbox::of_table(&self.outboxes, &name)
+        };
+        let Some(outbox) = outbox::of_table(&self.outboxes, &dead_letter.table).or_else(by_name_in_wal) else {
             let reason = format!("[outbox_not_configured] {} is no longer a configured outbox", dead_letter.table);
             return dead_letter.record.clone().ok_or_else(|| RowError::new(reason).into());
         };
         // The stored record may be older than the transform's rules or the filters, and so contain what they keep out.
         let has_rules = outbox.router.has_transform() || !outbox.router.extensions().filters.is_empty();
         let stored = dead_letter.record.as_ref().filter(|_| !has_rules);
-        let (relation, insert) = (Message::parse(&dead_letter.row.relation), Message::parse(&dead_letter.row.insert));
+        let insert = Message::parse(&dead_letter.row.insert);
         let (Ok(Message::Relation(relation)), Ok(Message::Insert(insert))) = (relation, &insert) else {
             let reason = "[dlq_entry_damaged] cannot parse the row stored in the dead letter";
             return stored.cloned().ok_or_else(|| RowError::new(reason).into());

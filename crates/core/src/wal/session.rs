@@ -190,6 +190,12 @@ impl Session {
         self.dispatcher.retry_limits = limits;
     }
 
+    /// Unstable. Sets the names under which the inventory's dead letters are stored, so that parking follows a rename.
+    #[doc(hidden)]
+    pub fn set_dlq_table_names(&mut self, names: crate::dlq::TableNames) {
+        self.dispatcher.dlq.table_names = names;
+    }
+
     /// Unstable. Declares whether the sink isolates keys, so that a failure need not stop the other keys.
     #[doc(hidden)]
     pub fn set_isolates_keys(&mut self, isolates_keys: bool) {

@@ -24,7 +24,7 @@ use ended::Ended;
 pub(super) use entry::{Details, DocumentInfo, Entry};
 use tracing::warn;
 use walpost_core::dlq::admin::{CauseKind, State, Unreadable};
-use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request};
+use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request, TableNames};
 use walpost_core::position::Place;
 use walpost_core::time::Timestamp;
 
@@ -92,6 +92,8 @@ pub(crate) struct Index {
     marked: BTreeSet<i64>,
     /// The ids in `marked` that have no earlier open dead letter with the same key.
     ready: BTreeSet<i64>,
+    /// The table names of all dead letters read so far.
+    pub(super) table_names: TableNames,
     open_count: u64,
     /// The number of open dead letters that failed themselves, as opposed to being parked.
     roots: u64,
@@ -134,6 +136,7 @@ impl Index {
             replayable: BTreeSet::new(),
             marked: BTreeSet::new(),
             ready: BTreeSet::new(),
+            table_names: TableNames::new(),
             open_count: 0,
             roots: 0,
             parked_bytes: 0,
@@ -289,7 +292,9 @@ impl Index {
     /// attempt.
     fn add(&mut self, row: RowId, assembled: Assembled) -> Result<(), DecodeError> {
         let document = format::read_document(&row, &assembled.bytes)?;
-        let queue = document.dead_letter.parking_key.as_ref().map(|key| self.intern(key));
+        let dead_letter = &document.dead_letter;
+        let queue = dead_letter.parking_key.as_ref().map(|key| self.intern(key));
+        self.table_names.entry(dead_letter.row.relation_id()).or_default().insert(dead_letter.table.clone());
         let Some(entry) = self.entries.get_mut(&row) else { return Ok(()) };
         entry.unreadable_document = None;
         match &mut entry.document {

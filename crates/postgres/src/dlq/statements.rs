@@ -94,6 +94,7 @@ pub(super) const PARKED_KEYS: &str = "
 SELECT queue, outbox_schema, outbox_table, route, key,
        min(id) AS id,
        min(id) FILTER (WHERE state <> 'drop') AS first_kept_id,
+       array_agg(DISTINCT substring(relation_message FROM 2 FOR 4)) AS relation_ids,
        count(*) AS entries,
        min(commit_time) AS commit_time,
        (array_agg(commit_lsn ORDER BY commit_lsn, ordinal))[1] AS commit_lsn,

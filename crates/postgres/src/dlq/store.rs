@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::FOLLOWS;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request};
 use walpost_core::port::DeadLetters;
+use walpost_core::table::TableName;
 
 use super::parked::{self, KeyEntries};
 use super::row::{Batch, field};
@@ -57,6 +59,7 @@ pub struct DlqTable {
     purged: Option<Instant>,
     /// The `marked_at` of each entry that [`DeadLetters::marked`] has returned and that is not concluded yet.
     mark_times: BTreeMap<DeadLetterId, Option<ServerTime>>,
+    table_names: TableNames,
 }
 
 /// A statement and its parameters.
@@ -77,7 +80,15 @@ impl DlqTable {
             charset: None,
             purged: None,
             mark_times: BTreeMap::new(),
+            table_names: TableNames::new(),
         }
+    }
+
+    /// Unstable. Returns the table names of the keys in the last inventory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn table_names(&self) -> TableNames {
+        self.table_names.clone()
     }
 
     /// Sets whether a write waits until the standbys in `synchronized_standby_slots` have the entry. Their copy of the
@@ -198,6 +209,7 @@ impl DeadLetters for DlqTable {
         let mut inventory = Inventory::default();
         let rows = self.execute(&[(PARKED_KEYS, vec![&relay])]).await?;
         inventory.parked = parked::keys(rows.iter().map(key_entries).collect::<Result<_, _>>()?)?;
+        self.table_names = table_names(&rows)?;
         // Release parked entries only after every entry's key has been validated.
         self.execute(&[(&statements::release_all(), vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
         if let Some(row) = self.execute(&[(TOTALS, vec![&relay])]).await?.first() {
@@ -375,4 +387,16 @@ fn damaged_message(id: DeadLetterId, column: &str) -> String {
 fn count(row: &Row, column: &'static str) -> Result<u64, Error> {
     let number: i64 = field(row, column)?;
     Ok(u64::try_from(number).unwrap_or_default())
+}
+
+fn table_names(keys: &[Row]) -> Result<TableNames, Error> {
+    let mut names = TableNames::new();
+    for key in keys {
+        let name = TableName { schema: field(key, "outbox_schema")?, table: field(key, "outbox_table")? };
+        let ids: Vec<&[u8]> = field(key, "relation_ids")?;
+        for id in ids.into_iter().filter_map(<[u8]>::first_chunk) {
+            names.entry(u32::from_be_bytes(*id)).or_default().insert(name.clone());
+        }
+    }
+    Ok(names)
 }

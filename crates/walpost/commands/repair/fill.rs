@@ -37,7 +37,7 @@ use super::gap::{GapAnalysis, rows};
 use super::{Diagnosis, Fill, Outcome, Repair, backfills, dead_letters, impossible, options, show};
 use crate::backends::dlq::AnyDlq;
 use crate::backends::sink::SelectedSink;
-use crate::backends::{dlq, factory};
+use crate::backends::{factory};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::Audit;
@@ -403,7 +403,7 @@ impl Filling {
             Some((store, inventory)) => {
                 start.inventory = inventory;
                 self.dead_lettered.place(&mut start.inventory.parked);
-                Some(DlqWriter::start(store, !self.dlq_policy().is_parking(), dlq::Error::with_remedy))
+                Some(DlqWriter::of(store, !self.dlq_policy().is_parking()))
             }
             None => None,
         };

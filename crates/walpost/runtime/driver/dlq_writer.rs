@@ -15,8 +15,10 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, TableNames};
 use walpost_core::port::{DeadLetters, Ticket};
+
+use crate::backends::dlq::{self, AnyDlq};
 
 /// How often to poll for marked entries while none are being processed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -55,6 +57,8 @@ pub struct DlqWriter {
     unread: Option<UnreadableRequests>,
     /// Whether the task's exit has been reported.
     has_exited: bool,
+    /// The table names of the dead letters that were open at the start.
+    pub(super) table_names: TableNames,
 }
 
 /// A period in which the marked entries could not be read.
@@ -116,6 +120,12 @@ impl DlqWriter {
         Self::with_poll_interval(POLL_INTERVAL, store, is_overtaking, describe)
     }
 
+    /// Like [`start`](Self::start), for a store whose inventory has been taken.
+    pub(crate) fn of(store: AnyDlq, is_overtaking: bool) -> Self {
+        let table_names = store.table_names();
+        Self { table_names, ..Self::start(store, is_overtaking, dlq::Error::with_remedy) }
+    }
+
     pub(super) fn with_poll_interval<L: DeadLetters + 'static>(
         poll_interval: Duration,
         mut store: L,
@@ -152,6 +162,7 @@ impl DlqWriter {
             polling_since: None,
             unread: None,
             has_exited: false,
+            table_names: TableNames::new(),
         }
     }
 

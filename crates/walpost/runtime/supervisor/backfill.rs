@@ -41,7 +41,6 @@ use super::progress::Unfinished;
 use super::stream::main_cause;
 use super::{Supervisor, synchronous};
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::dlq;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
@@ -157,7 +156,7 @@ impl Supervisor {
         let workers = Workers {
             checkpointer: Checkpointer::start(progress.clone(), checkpoint, progress::SaveError::is_final),
             describer: describer_for(&self.settings, sql.endpoint(), self.seed),
-            letters: dlq_store.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy)),
+            letters: dlq_store.map(|store| DlqWriter::of(store, is_overtaking)),
         };
         let (inventory, lessons, first_ticket) = (beginning.inventory, beginning.lessons, beginning.first_ticket);
         let start =

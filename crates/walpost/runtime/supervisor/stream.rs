@@ -22,7 +22,6 @@ use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
 use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
-use crate::backends::dlq;
 use crate::backends::dlq::AnyDlq;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
 use crate::telemetry::events;
@@ -138,7 +137,7 @@ impl Supervisor {
             Checkpointer::start(store, checkpoint, |error| !error.is_retried_while_streaming())
         };
         let is_overtaking = !self.session_settings.poison.is_parking();
-        let dlq_writer = dlq_store.map(|store| DlqWriter::start(store, is_overtaking, dlq::Error::with_remedy));
+        let dlq_writer = dlq_store.map(|store| DlqWriter::of(store, is_overtaking));
         let describer = crate::runtime::driver::describer_for(&self.settings, sql.endpoint(), self.seed);
         Workers { checkpointer, describer, letters: dlq_writer }
     }

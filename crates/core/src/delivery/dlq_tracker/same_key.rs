@@ -1,10 +1,64 @@
-//! Finds the earlier row that a write must wait for, if the sink isolates keys.
+//! Determines which rows and dead letters keep their order among each other.
+//!
+//! A store orders only the dead letters of one [`ParkingKey`]. So a row of a renamed table takes the key of the open
+//! dead letters that it must follow, with the table's former name.
+
+use std::iter::once;
+
+use bytes::Bytes;
 
 use super::DlqTracker;
+use super::open_entries::KeyEntries;
 use crate::delivery::ledger::{Ledger, Origin};
+use crate::dlq::{Keep, KeyTexts, ParkingKey, WalRow};
 use crate::port::Ticket;
+use crate::table::TableName;
 
 impl DlqTracker {
+    /// Returns the open dead letters that a row must follow.
+    pub(super) fn key_entries(&self, row: &WalRow) -> Option<&KeyEntries> {
+        let (_, _, entries) = self.open_key(row)?;
+        Some(entries)
+    }
+
+    /// Returns the key for a row's dead letter.
+    pub(super) fn parking_key(&self, row: &WalRow) -> Option<ParkingKey> {
+        if let Some((table, (route, key), _)) = self.open_key(row) {
+            return Some(ParkingKey { table: table.clone(), route: route.clone(), key: key.clone() });
+        }
+        // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
+        let copy = |text: Bytes| Bytes::copy_from_slice(&text);
+        let (route, key) = self.fields.key_texts(row)?;
+        Some(ParkingKey { table: row.head.table.clone(), route: route.map(copy), key: copy(key) })
+    }
+
+    /// Returns the key under which a row's write was queued.
+    pub(crate) fn queued_key(&self, ticket: Ticket) -> Option<&ParkingKey> {
+        // The write was submitted last.
+        let mut submitted = self.writes.items.iter().take(self.writes.submitted).rev();
+        submitted.find(|write| write.ticket == ticket)?.footprint.key.as_ref()
+    }
+
+    fn open_key(&self, row: &WalRow) -> Option<(&TableName, &KeyTexts, &KeyEntries)> {
+        if self.open.keys.is_empty() || !self.policy.is_parking() {
+            return None;
+        }
+        let texts = self.fields.key_texts(row)?;
+        once(&row.head.table).chain(self.former_names(row)).find_map(|name| {
+            let (table, keys) = self.open.keys.get_key_value(name)?;
+            let (texts, entries) = keys.get_key_value(&texts)?;
+            Some((table, texts, entries))
+        })
+    }
+
+    fn former_names<'a>(&'a self, row: &'a WalRow) -> impl Iterator<Item = &'a TableName> {
+        let relation = row.head.relation_id();
+        // Logical messages have no relation. A reference could not be read back under the former name.
+        let can_follow = relation != 0 && self.policy.keep == Keep::Row;
+        let names = self.table_names.get(&relation).filter(|_| can_follow).into_iter().flatten();
+        names.filter(|name| **name != row.head.table && self.fields.may_be_former_name(name, row))
+    }
+
     /// Like [`Ledger::first_undecided`], among the rows with the parking key of the row `end`.
     pub(super) fn first_undecided_of_key(
         &self,
@@ -12,13 +66,19 @@ impl DlqTracker {
         from: Option<Ticket>,
         end: Ticket,
     ) -> Option<Ticket> {
-        let key_of = |ticket| match &ledger.item(ticket)?.origin {
-            Origin::Log(row) => Some((&row.head.table, self.fields.key_texts(row)?)),
+        let row_of = |ticket| match &ledger.item(ticket)?.origin {
+            Origin::Log(row) => Some(row),
             Origin::Letter(_) => None,
         };
-        let key = key_of(end)?;
+        let last = row_of(end)?;
+        let texts = self.fields.key_texts(last)?;
+        let is_same_table = |row: &WalRow| {
+            let relation = row.head.relation_id();
+            row.head.table == last.head.table || (relation != 0 && relation == last.head.relation_id())
+        };
+        let has_same_key = |row: &WalRow| is_same_table(row) && self.fields.key_texts(row).as_ref() == Some(&texts);
         let next = |Ticket(number): &Ticket| ledger.first_undecided(Some(Ticket(number + 1)), end);
         let mut undecided = std::iter::successors(ledger.first_undecided(from, end), next);
-        undecided.find(|ticket| key_of(*ticket).as_ref() == Some(&key))
+        undecided.find(|ticket| row_of(*ticket).is_some_and(has_same_key))
     }
 }
