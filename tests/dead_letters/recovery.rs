@@ -25,7 +25,7 @@ fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
     rig.sql("INSERT INTO outbox VALUES (201, NULL, 'gone', 'old')");
     wait_for_count(&rig, "state = 'waiting'", 201);
     let status = rig.call(&["status"]);
-    status.assert_success();
+    status.assert_said(10, &["[rows_would_fail]"]);
     let last = status.output.lines().last().unwrap();
     assert!(last.contains("201") && last.contains("walpost dlq list"), "{}", status.output);
 

@@ -121,7 +121,8 @@ fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
             eventually("the other sessions to report", || rig.value(sessions) == "1");
             rig.value(&format!("SELECT {sum} FROM pg_stat_user_tables WHERE relname = 'outbox'")).parse().unwrap()
         };
-        let before = statistic("seq_tup_read + idx_tup_fetch");
+        let scanned_before = statistic("seq_tup_read");
+        let fetched_before = statistic("idx_tup_fetch");
         let started_at = Instant::now();
         let relay = rig.start_polling();
         eventually("the drain", || metric(&relay, "walpost_delivered_records_total", &[]) == Some(8000.0));
@@ -129,8 +130,11 @@ fn work_is_linear_in_the_backlog_whatever_the_statistics_say() {
         // The relay counts the pending rows again every two seconds, and half of them are left on average.
         let recounted = i64::try_from(started_at.elapsed().as_secs() / 2).unwrap() * BACKLOG / 2;
         eventually("the statistics", || statistic("n_tup_upd") > BACKLOG);
-        let read = statistic("seq_tup_read + idx_tup_fetch") - before;
-        assert!((2 * BACKLOG..4 * BACKLOG + recounted).contains(&read), "{label}: {read} rows were read");
+        let fetched = statistic("idx_tup_fetch") - fetched_before;
+        assert!((2 * BACKLOG..4 * BACKLOG + recounted).contains(&fetched), "{label}: {fetched} rows were fetched");
+        // The search for unlisted statuses samples a fixed number of pages, which is all of this small table.
+        let scanned = statistic("seq_tup_read") - scanned_before;
+        assert!(scanned < SENT + 2 * BACKLOG, "{label}: {scanned} rows were scanned");
     }
 }
 

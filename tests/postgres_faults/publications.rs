@@ -8,7 +8,6 @@ use super::slots::{fill, fill_and_resume, wait_for_horizon, while_relay_is_froze
 use super::watched::{Watched, findings};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::{value, wait_for_value, wait_until_ready};
-use crate::wording;
 
 /// Returns whether the stream fails at a row that was committed while the publication was missing. PostgreSQL 18 skips
 /// the row instead.
@@ -225,8 +224,10 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
         rig.insert("key", 10, 10);
         rig.assert_delivered(Repeats::Forbidden);
         watched.wait_until_healthy();
-        rig.call(&["status"])
-            .assert_said(0, &["note:", "[publication_row_filter] … (seq >= 0)", wording::STATUS_HEALTHY]);
+        rig.call(&["status"]).assert_said(
+            0,
+            &["note: … [publication_row_filter] … (seq >= 0)", "[publication_altered]", "healthy, but has 1 warning"],
+        );
         rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
         assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     }
