@@ -72,6 +72,8 @@ impl Facts {
     pub fn reason(self) -> Reason {
         match self.in_dlq {
             _ if self.in_table == Reason::Excluded => Reason::Excluded,
+            // An erasure holds for every relay, but another relay's dead letter can still be replayed.
+            Some(reason @ (Reason::Failed | Reason::BehindFailedRow)) => reason,
             _ if self.is_erased => Reason::Erased,
             Some(reason) => reason,
             None => self.in_table,
@@ -224,6 +226,12 @@ mod tests {
                 assert_ne!(state(in_table, Some(in_dlq), false), State::Published);
             }
         }
+    }
+
+    #[test]
+    fn row_is_not_erased_while_its_dead_letter_is_open() {
+        assert_eq!(state(Reason::Settled, Some(Reason::Failed), true), State::Dead);
+        assert_eq!(state(Reason::Settled, Some(Reason::Dropped), true), State::Erased);
     }
 
     #[test]
