@@ -2,7 +2,9 @@
 
 mod aws;
 mod contract;
+mod http;
 mod nats;
+mod order;
 mod rabbitmq;
 mod redis;
 mod webhook;
@@ -72,6 +74,11 @@ impl Shop {
     /// Writes an event without a number, whose key and headers are SQL expressions.
     fn write_with_headers(&self, key: &str, headers: &str) {
         self.rig.sql(&format!("SELECT walpost.enqueue('order', {key}, 'Odd', '1', {headers})"));
+    }
+
+    /// Writes a numbered event of a type.
+    fn write_typed(&self, key: &str, kind: &str) {
+        self.rig.sql(&format!("SELECT walpost.enqueue('order', '{key}', '{kind}', '1', numbered => true)"));
     }
 
     /// Publishes everything in WAL mode, and exits.

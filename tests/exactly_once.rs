@@ -2,6 +2,7 @@
 
 mod large_topics;
 mod large_transactions;
+mod topic_policy;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;

@@ -136,6 +136,7 @@ list! {
     servers::http_address: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
+    servers::refused_events: Host, Advice, [Check];
     servers::topic_partitions: Broker, Setup, [Check, Start];
     servers::registries: Registry, Setup, [Check, Takeover];
 }

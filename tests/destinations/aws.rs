@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use walpost_testkit::delay::Delay;
-use walpost_testkit::destinations::{Aws, Server as _};
+use walpost_testkit::destinations::{Aws, HttpServer, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
 use super::{Shop, TOPIC};
@@ -100,4 +100,38 @@ fn default_chain_exchanges_a_web_identity_token() {
     shop.rig.walpost.set_variable("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/relay");
     shop.catch_up().assert_success();
     shop.expect(&server, 3);
+}
+
+#[test]
+fn rotated_key_of_a_profile_is_read_again() {
+    let mut shop = Shop::open("wal", &Webhook::start().unwrap(), 1);
+    let keys = shop.rig.walpost.folder().join("keys");
+    let rotate =
+        |id: &str| fs::write(&keys, format!("[p]\naws_access_key_id = {id}\naws_secret_access_key = x\n")).unwrap();
+    let current = keys.clone();
+    let queue = HttpServer::answering(move |request| {
+        let signature = request.headers()["authorization"].to_str().unwrap();
+        let id = signature.split(['=', '/']).nth(1).unwrap();
+        std::future::ready(match fs::read_to_string(&current).unwrap().contains(id) {
+            true => (200, json!({"Successful": [{"Id": "0"}]}).to_string()),
+            false => (403, json!({"__type": "InvalidClientTokenId"}).to_string()),
+        })
+    });
+    let queue = queue.unwrap();
+    for variable in ["AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"] {
+        shop.rig.walpost.set_variable(variable, keys.to_str().unwrap());
+    }
+    shop.rig.walpost.set_variable("AWS_EC2_METADATA_DISABLED", "true");
+    shop.rig.configure(|config| config.sink("sqs"));
+    shop.set("sink.sqs", "queue_url", &format!("'http://127.0.0.1:{}/1/q.fifo'", queue.port()));
+    shop.set("sink.sqs", "region", "'us-east-1'");
+    shop.set("sink.sqs", "profile", "'p'");
+    shop.rig.sql("DELETE FROM walpost.destination");
+    rotate("OLD");
+    let _relay = shop.rig.start();
+    shop.write(1, "n");
+    shop.call("wait").assert_success();
+    rotate("NEW");
+    shop.write(1, "n");
+    shop.call("wait").assert_success();
 }

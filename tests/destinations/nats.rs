@@ -113,3 +113,23 @@ fn reconciles() {
         contract::reconciles(mode, &server, || server.create_topic(TOPIC).unwrap(), trim);
     }
 }
+
+#[test]
+fn subject_has_the_type_as_text_and_its_stream_is_checked_before_the_first_event() {
+    let (mut shop, server) = shop_and_server("", "");
+    shop.set(SECTION, "subject", "'shop.{partition}.{type}'");
+    shop.set(SECTION, "partitions", "1");
+    shop.call("check").assert_said(5, &["shop.0.>: no stream"]);
+    let stream = json!({"name": "shop", "subjects": ["shop.>"], "storage": "memory"});
+    server.manage("CREATE", "shop", &stream).unwrap();
+    shop.call("check").assert_said(0, &["stream shop … in memory"]);
+
+    for kind in ["order.paid", "a *>$", "a..b"] {
+        shop.write_typed(kind, kind);
+    }
+    shop.catch_up().assert_success();
+    let info = server.manage("INFO", "shop", &json!({"subjects_filter": ">"})).unwrap();
+    assert_eq!(info["state"]["subjects"], json!({"shop.0.order.paid": 1, "shop.0.a%20%2A%3E%24": 1}));
+    assert!(shop.has_dead_letter("two in a row"));
+    assert!(shop.call("reconcile --since 1h").output.says("matching … 2"));
+}

@@ -59,11 +59,13 @@ fn full_queue_and_an_alarm_only_delay_events() {
     shop.write(500, "n % 5");
     let relay = shop.rig.start();
     relay.wait_for_log("[destination_failed] … a queue is full", LIMIT).unwrap();
+    eventually("a failing check", || shop.call("check").output.says("error: [destination_failed] … it is full"));
     shop.expect(&broker, 500);
 
     broker.control(&["set_disk_free_limit", "100000GB"]).unwrap();
     shop.write(50, "n % 5");
     eventually("the alarm to show", || shop.rig.status_of(&relay, &[]).output.says("low on disk"));
+    shop.call("check").assert_said(5, &["an alarm blocks"]);
     broker.control(&["set_disk_free_limit", "1MB"]).unwrap();
     shop.expect(&broker, 550);
 }
@@ -86,7 +88,7 @@ fn check_and_run_report_queues_that_lose_events() {
     eventually("the policy to show", || shop.call("check").output.says("order … message-ttl"));
     shop.rig.start().wait_for_log("drops its oldest", LIMIT).unwrap();
 
-    broker.create_queue("kept", &json!({"x-queue-type": "quorum"})).unwrap();
+    broker.create_queue("kept", &json!({"x-queue-type": "quorum", "x-delivery-limit": -1})).unwrap();
     broker.manage("POST bindings/%2F/e/amq.match/q/kept", &json!({})).unwrap();
     let policy = json!({"pattern": "^overridden$", "definition": {"overflow": "drop-head"}});
     broker.manage("PUT policies/%2F/overflow", &policy).unwrap();
@@ -100,10 +102,15 @@ fn check_and_run_report_queues_that_lose_events() {
     eventually("the policy to show", || shop.call("check").output.says("overridden … drops its oldest"));
 
     for (name, arguments, is_lossy) in [
-        ("a", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-overflow": "reject-publish-dlx"}), true),
+        (
+            "a",
+            json!({"x-queue-type": "quorum", "x-max-length": 3, "x-overflow": "reject-publish-dlx", "x-delivery-limit": -1}),
+            true,
+        ),
         ("b", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "missing"}), true),
         ("c", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.match"}), false),
         ("e", json!({"x-queue-type": "quorum", "x-max-length": 3, "x-dead-letter-exchange": "amq.fanout"}), true),
+        ("f", json!({"x-queue-type": "quorum"}), true),
         ("d", json!({"x-queue-type": "stream", "x-max-age": "5m"}), true),
     ] {
         broker.create_queue(name, &arguments).unwrap();
@@ -141,4 +148,20 @@ fn logs_in_with_a_certificate_and_stops_at_a_wrong_login() {
     shop.use_certificates(SECTION, &certificates);
     shop.catch_up().assert_success();
     shop.expect(&broker, 3);
+}
+
+#[test]
+#[ignore = "slow: starts a broker"]
+fn routing_key_has_the_type_and_a_returned_delayed_message_is_not_repeated() {
+    let (mut shop, broker) = shop_and_broker("");
+    broker.manage(&format!("POST bindings/%2F/e/events/q/{TOPIC}"), &json!({"routing_key": "0.Order.*"})).unwrap();
+    shop.set(SECTION, "routing_key", "'{partition}.{type}'");
+    shop.set(SECTION, "partitions", "1");
+    for kind in ["Order.Placed", "Order.Paid"].repeat(10) {
+        shop.write_typed("k", kind);
+    }
+    shop.write_with_headers("'late'", r#"'{"x-delay": "1000"}'"#);
+    shop.catch_up().assert_success();
+    shop.expect(&broker, 20);
+    assert!(shop.has_dead_letter("delayed-message exchange"));
 }

@@ -153,3 +153,50 @@ fn reconciles() {
         contract::reconciles(mode, &server, || server.run("FLUSHALL").unwrap(), trim);
     }
 }
+
+#[test]
+fn partitions_divide_the_keys_and_old_entries_are_trimmed() {
+    let (mut shop, server) = shop_and_server("");
+    server.create_topic("shop:*").unwrap();
+    shop.set(SECTION, "stream", "'shop:{partition}'");
+    shop.set(SECTION, "partitions", "3");
+    shop.set(SECTION, "max_age_ms", "86400000");
+    shop.call("check").assert_said(5, &["may not run XTRIM, TIME"]);
+    shop.set(SECTION, "max_age_ms", "0");
+    shop.write(90, "n % 30");
+    shop.catch_up().assert_success();
+    for partition in 0..3 {
+        let stored = server.take(&format!("shop:{partition}")).unwrap();
+        shop.arrived.add(&stored).unwrap();
+        // This is the expression of the manual.
+        let hash = "('x' || left(encode(sha256(convert_to(aggregate_id, 'UTF8')), 'hex'), 8))::bit(32)::bigint";
+        let expected = shop.rig.value(&format!("SELECT count(*) FROM outbox WHERE {hash} % 3 = {partition}"));
+        assert_eq!(stored.len().to_string(), expected);
+    }
+    shop.call("reconcile --since 1h").assert_said(0, &["matching … 90"]);
+
+    shop.set(SECTION, "max_age_ms", "1");
+    shop.call("check").assert_said(5, &["may not run XTRIM, TIME", "drops events within a day"]);
+    server.run("ACL SETUSER walpost +xtrim +time").unwrap();
+    shop.write(30, "n % 30");
+    shop.catch_up().assert_success();
+    assert!(server.query::<u32>(0, "XLEN shop:0").unwrap() <= 30);
+    let output = shop.call("reconcile --since 1h --publish-missing").output;
+    assert!(output.says("deleted records") && output.says("nothing to publish"), "{output}");
+}
+
+#[test]
+fn waits_for_the_replica_before_its_fsync_and_check_examines_each_replica() {
+    let server = Redis::start(Nodes::Replicated, "").unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    shop.rig.configure(|config| server.configure(config, &server.ports()));
+    shop.write(1, "1");
+    shop.catch_up().assert_success();
+    assert!(shows(&server, "INFO commandstats", "cmdstat_wait:"));
+    assert!(!shop.call("check").output.contains("destination_unsafe"));
+
+    server.query::<()>(1, "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru").unwrap();
+    let second = Redis::start(Nodes::One, &format!("replicaof 127.0.0.1 {}", server.port())).unwrap();
+    eventually("the second replica", || shows(&second, "INFO replication", "master_link_status:up"));
+    shop.call("check").assert_said(0, &["evicts whole streams", "set sink.redis.replicas to 2"]);
+}

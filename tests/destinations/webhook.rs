@@ -29,6 +29,12 @@ fn failing_key_delays_no_other_and_shows_in_the_status() {
         shop.write(300, "n % 100");
         shop.expect(&receiver, 300);
         eventually("a failing status", || shop.rig.status_of(&relay, &[]).code() == Some(10));
+        if mode == "wal" {
+            shop.set("http", "listen", &format!("'{}'", relay.http_address(LIMIT).unwrap()));
+            eventually("a failing check", || {
+                shop.call("check").output.says("error: [destination_failed] … running relay … 503")
+            });
+        }
         eventually("the dead letter", || shop.has_dead_letter("[destination_rejected] … 422"));
         receiver.fail_keys(&[("down", Reply::Status(503))]);
         shop.call("dlq replay --key bad --yes").assert_success();

@@ -15,7 +15,8 @@ Benchmark options:
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
-                     encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, debezium-server
+                     encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
+                     debezium-server
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
@@ -23,6 +24,7 @@ Benchmark options:
                      [default: 3 for singles and latency-500, else 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
+  --baseline PATH    Also measure this binary in the destinations workload
   --out DIR          Output directory [default: target/bench]
   --publish          Also write to docs/; WAL, polling and contracts results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";

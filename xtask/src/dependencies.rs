@@ -64,12 +64,15 @@ mod tests {
         assert_eq!(workspace("walpost-events"), ["walpost-core"]);
         assert_eq!(workspace("walpost-kafka"), ["walpost-core", "walpost-http", "walpost-shell"]);
         assert_eq!(workspace("walpost-postgres"), ["walpost-core", "walpost-shell"]);
-        assert_eq!(workspace("walpost-sink"), ["walpost-core", "walpost-http"]);
-        assert_eq!(workspace("walpost-import"), ["walpost-core", "walpost-http", "walpost-sink"]);
+        assert_eq!(workspace("walpost-sink"), ["walpost-core", "walpost-http", "walpost-shell"]);
+        assert_eq!(workspace("walpost-import"), ["walpost-core", "walpost-http", "walpost-shell", "walpost-sink"]);
         for name in destinations {
-            assert_eq!(workspace(&format!("walpost-{name}")), ["walpost-core", "walpost-http", "walpost-sink"]);
+            assert_eq!(
+                workspace(&format!("walpost-{name}")),
+                ["walpost-core", "walpost-http", "walpost-shell", "walpost-sink"]
+            );
         }
-        assert!(workspace("walpost-http").is_empty());
+        assert_eq!(workspace("walpost-http"), ["walpost-shell"]);
         assert!(workspace("walpost-shell").is_empty());
         assert!(workspace("walpost-core").is_empty());
         assert!(workspace("walpost-inbox").is_empty());

@@ -5,7 +5,7 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, Key, Kind, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `sqs`.
 pub const SQS: Kind = Kind {
@@ -121,6 +121,7 @@ const SHARED_KEYS: &[Key] = &[
         samples: [r#""${file:/run/secrets/session-token}""#, r#""other""#],
         doc: &["The session token of that key, if it is temporary."],
     },
+    PROXY_KEY,
     TIMEOUT_KEY,
 ];
 

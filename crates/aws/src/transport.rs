@@ -11,6 +11,7 @@ mod sqs;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use batches::Batches;
 use entry::Entry;
@@ -19,7 +20,7 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::util::options::OptionError;
 use walpost_http::{Client, Uri};
 use walpost_sink::{
-    CONNECT_TIMEOUT, Connection, Destination, ErrorKind, Message, Pending, SendError, Values, closed_route,
+    CONNECT_TIMEOUT, Connection, Destination, ErrorKind, Message, Pending, Requests, SendError, Values, closed_route,
     is_loopback, unsafe_setting, untested,
 };
 
@@ -53,14 +54,18 @@ impl Destination for Options {
         CONCURRENCY
     }
 
+    fn requests(&self) -> Option<Requests> {
+        Some(Requests { timeout: self.timeout, messages: batches::MAX_ENTRIES })
+    }
+
     fn validate(&self, message: &Message) -> Result<(), SendError> {
         Entry::new(message, self.is_fifo).map(drop)
     }
 
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
         Box::pin(async move {
-            let endpoint = sdk::endpoint(&self)?;
-            let client = Arc::new(Client::new(&endpoint, &self.tls).map_err(|error| SendError::from(&error))?);
+            let endpoint = sdk::endpoint(&self).await?;
+            let client = Arc::new(Client::through(&endpoint, &self.network).map_err(|error| SendError::from(&error))?);
             probe(&client).await?;
             let config = sdk::configure(&self, &endpoint, Arc::clone(&client)).await?;
             let api: Arc<dyn Api> = match self.service {
@@ -85,7 +90,16 @@ impl Connection for Aws {
     fn send(self: Arc<Self>, message: Message) -> Pending<()> {
         Box::pin(async move {
             let entry = Entry::new(&message, self.options.is_fifo)?;
-            self.batches.send(self.options.target_of(&message.record.topic), entry).await
+            let mut outcome = self.batches.send(self.options.target_of(&message.record.topic), entry).await;
+            match &mut outcome {
+                Ok(()) => self.options.has_delivered.store(true, Relaxed),
+                // The key may have been rotated, and a new connection reads the credentials again.
+                Err(error) if error.kind == ErrorKind::Denied && self.options.has_delivered.load(Relaxed) => {
+                    error.kind = ErrorKind::Unreachable;
+                }
+                Err(_) => {}
+            }
+            outcome
         })
     }
 

@@ -71,6 +71,10 @@ pub(crate) enum Contestant {
     Nats,
     /// walpost appending to a Redis stream.
     Redis,
+    /// walpost sending to a stand-in for SQS.
+    Sqs,
+    /// The binary of `--baseline`, with the same destination.
+    Baseline,
     /// Debezium Server with its HTTP sink.
     DebeziumServer,
 }
@@ -132,6 +136,8 @@ impl fmt::Display for Contestant {
             Self::Rabbitmq => "walpost, RabbitMQ",
             Self::Nats => "walpost, NATS",
             Self::Redis => "walpost, Redis",
+            Self::Sqs => "walpost, SQS",
+            Self::Baseline => "walpost, baseline",
         })
     }
 }

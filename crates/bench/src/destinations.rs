@@ -1,6 +1,7 @@
 //! Measures the destinations other than Kafka, each against its own load tool, the null sink and a direct publisher.
 
 mod brokers;
+mod limited;
 mod webhook;
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -35,7 +36,7 @@ const PEER_TIME: Duration = Duration::from_secs(30);
 /// How often to count the events of Debezium Server.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The stand-ins for AWS say nothing about its speed, so SQS and SNS are missing.
+/// The stand-ins for AWS say nothing about its speed, so SQS has only the case of its quota.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Sink {
@@ -44,6 +45,8 @@ pub(crate) enum Sink {
     Rabbitmq,
     Nats,
     Redis,
+    ReplicatedRedis,
+    Sqs,
 }
 
 impl Sink {
@@ -52,7 +55,8 @@ impl Sink {
             Self::Webhook => Contestant::Webhook,
             Self::Rabbitmq => Contestant::Rabbitmq,
             Self::Nats => Contestant::Nats,
-            Self::Redis => Contestant::Redis,
+            Self::Redis | Self::ReplicatedRedis => Contestant::Redis,
+            Self::Sqs => Contestant::Sqs,
         }
     }
 
@@ -77,24 +81,45 @@ pub(crate) enum Case {
         pace: Pace,
         round_trip_ms: u32,
     },
+    /// A receiver with one worker, or a queue with a quota.
+    Limited { sink: Sink, events: u32 },
+}
+
+impl Case {
+    pub(crate) fn sink(self) -> Sink {
+        let (Self::Drain { sink, .. } | Self::Latency { sink, .. } | Self::Limited { sink, .. }) = self;
+        sink
+    }
+
+    fn round_trip_ms(self) -> u32 {
+        match self {
+            Self::Drain { round_trip_ms, .. } | Self::Latency { round_trip_ms, .. } => round_trip_ms,
+            Self::Limited { .. } => 0,
+        }
+    }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Drain { sink, round_trip_ms, .. } | Self::Latency { sink, round_trip_ms, .. }) = self;
         let load = match self {
+            Self::Limited { sink: Sink::Sqs, events } => {
+                return write!(f, "sqs: {events} events at twice its quota of requests");
+            }
+            Self::Limited { events, .. } => return write!(f, "webhook: {events} events for one worker"),
             Self::Drain { rows: Rows { keys: 1, .. }, .. } => "one key".to_owned(),
             Self::Drain { rows, .. } => rows.to_string(),
             Self::Latency { pace, .. } => pace.to_string(),
         };
-        write!(f, "{}: {load}, {round_trip_ms} ms", format!("{sink:?}").to_lowercase())
+        let sink = format!("{:?}", self.sink()).to_lowercase().replace("replicated", "replicated ");
+        write!(f, "{sink}: {load}, {} ms", self.round_trip_ms())
     }
 }
 
 /// Returns a backlog with many keys, one with a single key, and steady writes, for each sink and round trip.
 pub(crate) fn plans(round_trips: &[u32], scale: f64) -> Vec<Plan> {
     let mut plans = Vec::new();
-    let mut add = |case, contestants| {
+    let mut add = |case, mut contestants: Vec<Contestant>| {
+        contestants.push(Contestant::Baseline);
         plans.push(Plan { task: Task::Destination(case), contestants, ..Workload::Destinations.plan(scale) });
     };
     for sink in [Sink::Webhook, Sink::Rabbitmq, Sink::Nats, Sink::Redis] {
@@ -103,7 +128,7 @@ pub(crate) fn plans(round_trips: &[u32], scale: f64) -> Vec<Plan> {
             let events = match sink {
                 Sink::Webhook => 40_000 / (1 + 8 * round_trip_ms),
                 Sink::Rabbitmq => 4000 / (1 + round_trip_ms),
-                Sink::Nats | Sink::Redis => 100_000,
+                _ => 100_000,
             };
             for rows in [Rows::many_keys(scale), Rows { events: scaled(events, scale), keys: 1, sent: 0 }] {
                 let contestants = vec![Contestant::Null, sink.load_tool(), sink.relay(), Contestant::DebeziumServer];
@@ -112,6 +137,13 @@ pub(crate) fn plans(round_trips: &[u32], scale: f64) -> Vec<Plan> {
             let pace = Pace::new(500, 6).scaled(scale);
             add(Case::Latency { sink, pace, round_trip_ms }, vec![Contestant::Producer, sink.relay()]);
         }
+    }
+    for pace in [Pace::new(20, 6), Pace::new(500, 6)] {
+        let case = Case::Latency { sink: Sink::ReplicatedRedis, pace: pace.scaled(scale), round_trip_ms: 0 };
+        add(case, vec![Contestant::Producer, Contestant::Redis]);
+    }
+    for (sink, events) in [(Sink::Webhook, 200), (Sink::Sqs, 1200)] {
+        add(Case::Limited { sink, events: scaled(events, scale) }, vec![sink.relay()]);
     }
     plans
 }
@@ -161,12 +193,13 @@ impl<'a> Prepared<'a> {
             let row = format!("'order0', 'order-' || n % {}, 'OrderPlaced', {payload}", rows.keys);
             backlog = Some(Outbox::create(testbed)?.load_rows(Shape::fifties(rows.events), &row)?);
         }
-        let (Case::Drain { sink, round_trip_ms, .. } | Case::Latency { sink, round_trip_ms, .. }) = case;
-        let receiver: Box<dyn Receiver> = match sink {
-            Sink::Webhook => Box::new(webhook::Endpoint::start()?),
+        let round_trip_ms = case.round_trip_ms();
+        let receiver: Box<dyn Receiver> = match case.sink() {
+            Sink::Webhook | Sink::Sqs => Box::new(webhook::Endpoint::start()?),
             Sink::Rabbitmq => Box::new(RabbitMq::start(Nodes::One, "")?),
             Sink::Nats => Box::new(Nats::start(Nodes::One, "", "")?),
             Sink::Redis => Box::new(Redis::start(Nodes::One, "auto-aof-rewrite-percentage 0")?),
+            Sink::ReplicatedRedis => Box::new(Redis::start(Nodes::Replicated, "auto-aof-rewrite-percentage 0")?),
         };
         let delay = (round_trip_ms > 0).then(Delay::start).transpose()?;
         if let Some(delay) = &delay {
@@ -185,18 +218,19 @@ impl<'a> Prepared<'a> {
         let backlog = || self.backlog.as_ref().context("this case has no backlog");
         self.testbed.wait_until_idle()?;
         match (self.case, contestant) {
+            (Case::Limited { sink, events }, _) => limited::turn(self, contestant, sink, events),
             (Case::Latency { pace, .. }, _) => self.latency(pace, contestant),
             (Case::Drain { rows, .. }, Contestant::Wrk | Contestant::LoadTool) => {
                 Ok(Measurements::default().with(Metric::EventsPerSecond, self.receiver.load(self.port(), rows.keys)?))
             }
             (_, Contestant::DebeziumServer) => self.debezium_server(backlog()?),
             (_, Contestant::Null) => drain::whole(self.testbed, backlog()?, contestant, None),
-            _ => self.drain(backlog()?),
+            _ => self.drain(backlog()?, contestant),
         }
     }
 
-    fn drain(&self, backlog: &Backlog) -> Result<Measurements> {
-        let walpost = self.relay(&backlog.outbox)?;
+    fn drain(&self, backlog: &Backlog, contestant: Contestant) -> Result<Measurements> {
+        let walpost = self.relay(&backlog.outbox, contestant)?;
         let mut meter = Meter::start(self.testbed)?;
         let running = Running::Relays(vec![walpost.begin(&["run", "--until", &backlog.end])?]);
         meter.watch(&running, TIMEOUT)?;
@@ -212,7 +246,7 @@ impl<'a> Prepared<'a> {
 
     fn latency(&self, pace: Pace, contestant: Contestant) -> Result<Measurements> {
         let outbox = Outbox::create(self.testbed)?;
-        let walpost = self.relay(&outbox)?;
+        let walpost = self.relay(&outbox, contestant)?;
         let publisher =
             (contestant == Contestant::Producer).then(|| self.receiver.direct_publisher(self.port())).transpose()?;
         let relay = publisher.is_none().then(|| walpost.start()).transpose()?;
@@ -230,13 +264,23 @@ impl<'a> Prepared<'a> {
         Ok(measurements.with(Metric::PeakMb, relay.and_then(|relay| peak_mb_of(relay.pid()))))
     }
 
-    fn relay(&self, outbox: &Outbox) -> Result<Walpost> {
+    fn relay(&self, outbox: &Outbox, contestant: Contestant) -> Result<Walpost> {
+        self.relay_with(outbox, contestant, |config| self.receiver.relay_config(config, self.port()))
+    }
+
+    fn relay_with(
+        &self,
+        outbox: &Outbox,
+        contestant: Contestant,
+        sink: impl FnOnce(Config) -> Config,
+    ) -> Result<Walpost> {
+        let baseline = self.testbed.baseline.as_ref().filter(|_| contestant == Contestant::Baseline);
         let slot = new_slot(outbox)?;
         let config = Config::new(&outbox.database.url(), &slot)
             .set("source", "publication", &toml_string(PUBLICATION))
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[]);
-        let walpost = Walpost::new(&self.testbed.walpost, &self.receiver.relay_config(config, self.port()))?;
+        let walpost = Walpost::new(baseline.unwrap_or(&self.testbed.walpost), &sink(config))?;
         succeed(&walpost, "init")?;
         Ok(walpost)
     }

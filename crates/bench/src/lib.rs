@@ -75,7 +75,9 @@ fn measure(options: &Options) -> Result<Report> {
     install(&options.needs())?;
     let since = Instant::now();
     println!("==> Starting a temporary PostgreSQL server and Kafka broker");
-    let testbed = Testbed::start(walpost, options.scale)?;
+    let mut testbed = Testbed::start(walpost, options.scale)?;
+    testbed.baseline =
+        options.baseline.as_deref().map(Path::canonicalize).transpose().context("cannot find the baseline")?;
     let mut report = Report::new(options, &testbed)?;
     let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };

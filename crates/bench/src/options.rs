@@ -50,6 +50,9 @@ pub struct Options {
     /// The walpost binary to measure [default: the one next to this binary]
     #[arg(long, value_name = "PATH")]
     walpost: Option<PathBuf>,
+    /// Another walpost binary, which the destinations workload measures in the same rounds
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
     /// Output directory [default: target/bench]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -101,6 +104,7 @@ impl Options {
 
     /// Applies the options for contestants and rounds.
     fn adjust(&self, mut plan: Plan) -> Plan {
+        plan.contestants.retain(|contestant| *contestant != Contestant::Baseline || self.baseline.is_some());
         plan.contestants.retain(|contestant| match self.contestants.as_slice() {
             [] => self.peers || !contestant.is_peer(),
             named => named.contains(contestant),
@@ -147,6 +151,7 @@ impl Options {
             self.peer_runs.map(|runs| format!("--peer-runs {runs}")),
             (self.scale != 1.0).then(|| format!("--scale {}", self.scale)),
             self.walpost.as_ref().map(|_| "--walpost PATH".to_owned()),
+            self.baseline.as_ref().map(|_| "--baseline PATH".to_owned()),
         ];
         words.into_iter().flatten().collect::<Vec<_>>().join(" ")
     }

@@ -40,6 +40,7 @@ pub(crate) struct Testbed {
     /// The path to the broker in the network workloads.
     pub(crate) delay: Delay,
     pub(crate) walpost: PathBuf,
+    pub(crate) baseline: Option<PathBuf>,
     pub(crate) contracts: Fixtures,
     /// The Kafka Connect worker of the network workloads. It keeps running between turns, so that its JVM stays warm.
     pub(crate) worker: OnceCell<Debezium>,
@@ -62,7 +63,18 @@ impl Testbed {
         delay.set_upstream(kafka.proxied_port().context("the broker has no listener for the proxy")?);
         let (worker, peer, idle_timeout) = (OnceCell::new(), OnceCell::new(), IDLE_TIMEOUT.mul_f64(scale));
         let contracts = Fixtures::create()?;
-        Ok(Self { postgres, kafka, delay, walpost, contracts, worker, peer, namastack: OnceCell::new(), idle_timeout })
+        Ok(Self {
+            postgres,
+            kafka,
+            delay,
+            walpost,
+            baseline: None,
+            contracts,
+            worker,
+            peer,
+            namastack: OnceCell::new(),
+            idle_timeout,
+        })
     }
 
     pub(crate) fn postmaster(&self) -> Result<Identity> {

@@ -4,6 +4,7 @@ pub use crate::delivery::attempts::{RetryLimit, RetryLimits};
 pub use crate::delivery::resender::Resender;
 pub use crate::diagnostic::Diagnostic;
 pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
+pub use crate::router::internal::TYPE_HEADER;
 pub use crate::util::quotable::is_quotable;
 
 /// The table of all error and log codes.

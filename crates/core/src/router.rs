@@ -165,6 +165,7 @@ impl Router {
         columns.extend(self.extensions.trace_column.as_deref());
         columns.push(&options.table_field_event_key);
         columns.extend(self.routes.only_topic().is_none().then_some(options.route_by_field.as_str()));
+        columns.extend(self.extensions.has_type_header.then_some(self.extensions.type_column.as_str()));
         columns.extend(self.transform_columns(true));
         columns.extend(self.extensions.filters.iter().map(|filter| filter.name.as_str()));
         let mut columns: Vec<&str> = columns.into_iter().filter_map(|name| self.source(name).column()).collect();
@@ -188,11 +189,37 @@ impl Router {
         self.routes.only_topic().filter(|_| !uses_schema(&self.options)).map(|topic| &**topic)
     }
 
-    /// Unstable. Returns whether rows with different values in the route column are certain to have different topics.
+    /// Unstable. Returns whether rows of one key with different routes never need to keep their order.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_distinct_topics(&self) -> bool {
-        self.routes.has_distinct_topics()
+    pub fn has_independent_routes(&self) -> bool {
+        self.routes.has_distinct_topics() && !self.extensions.orders_across_topics
+    }
+
+    /// Returns whether rows of one key with these routes keep their order.
+    pub(crate) fn keeps_order(&self, one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
+        if one == other || self.extensions.orders_across_topics || self.routes.only_topic().is_some() {
+            return true;
+        }
+        let topic = |route: Option<&[u8]>| self.routes.topic(route?, &mut topic::TopicCache::default()).ok();
+        !self.has_independent_routes() && topic(one).is_some_and(|one| topic(other) == Some(one))
+    }
+
+    /// Unstable. Returns whether a row of this topic is parked together with the rows of this route.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn parks_together(&self, topic: &str, route: &str) -> bool {
+        let own = self.routes.topic(route.as_bytes(), &mut topic::TopicCache::default());
+        let is_unknown = uses_schema(&self.options) || self.routes.only_topic().is_some();
+        self.extensions.orders_across_topics || is_unknown || own.ok().is_none_or(|own| *own == *topic)
+    }
+
+    /// Unstable. Returns the text with which all topics start, which may be empty.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn topic_prefix(&self) -> &str {
+        let replacement = &self.options.route_topic_replacement;
+        replacement.split(['$', '\\']).next().filter(|_| self.routes.has_distinct_topics()).unwrap_or_default()
     }
 
     /// Returns whether the value converter turns a JSON payload into a JSON string, or wraps it with its schema.
@@ -361,6 +388,10 @@ impl Placements {
                 self.headers.push(Header { name: Arc::clone(name), value: present(slot)?.bytes(event)? });
             }
             Placed::Headers(slot) => headers::append(present(slot)?, event, &mut self.headers)?,
+            Placed::Type(name, slot) => {
+                let value = present(slot)?.route(event)?.map(bytes::Bytes::copy_from_slice);
+                self.headers.push(Header { name: Arc::clone(name), value });
+            }
             Placed::Constant(header) => self.headers.push(header.clone()),
             Placed::Trace(index) => {
                 if let Some(Cell::Text(text)) = event.cells.get(*index) {

@@ -4,10 +4,12 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::pin::Pin;
 
+use hyper::Uri;
+use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::ssl::{SslConnector, SslConnectorBuilder, SslFiletype, SslMethod};
-use openssl::x509::X509VerifyResult;
 use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::{X509, X509VerifyResult};
 use tokio::net::TcpStream;
 use tokio_openssl::SslStream;
 
@@ -36,7 +38,22 @@ pub struct TlsFiles {
     pub key: Option<String>,
 }
 
-pub(crate) fn connector(files: &TlsFiles) -> Result<SslConnector, Error> {
+impl TlsFiles {
+    /// Returns why no server can accept the client's certificate at this time. An unreadable file is no such reason.
+    #[must_use]
+    pub fn expiry_error(&self) -> Option<String> {
+        let path = self.certificate.as_ref()?;
+        let certificate = X509::from_pem(&std::fs::read(path).ok()?).ok()?;
+        let now = Asn1Time::days_from_now(0).ok()?;
+        if certificate.not_before() > now {
+            return Some(format!("the client certificate {path} is not valid before {}", certificate.not_before()));
+        }
+        let has_expired = certificate.not_after() < now;
+        has_expired.then(|| format!("the client certificate {path} expired on {}", certificate.not_after()))
+    }
+}
+
+pub(crate) fn connector(files: &TlsFiles, is_http2: bool) -> Result<SslConnector, Error> {
     let mut builder = SslConnector::builder(SslMethod::tls_client()).map_err(unusable("OpenSSL".to_owned()))?;
     match &files.roots {
         Roots::System => trust_system(&mut builder)?,
@@ -56,6 +73,9 @@ pub(crate) fn connector(files: &TlsFiles) -> Result<SslConnector, Error> {
     {
         builder.set_certificate_chain_file(certificate).map_err(unusable(format!("the certificate {certificate}")))?;
         builder.set_private_key_file(key, SslFiletype::PEM).map_err(unusable(format!("the key {key}")))?;
+    }
+    if is_http2 {
+        builder.set_alpn_protos(b"\x02h2").map_err(unusable("OpenSSL".to_owned()))?;
     }
     Ok(builder.build())
 }
@@ -81,6 +101,7 @@ pub(crate) async fn start(
     host: &str,
     stream: TcpStream,
 ) -> Result<SslStream<TcpStream>, Error> {
+    let host = host.trim_matches(['[', ']']);
     let failed = |cause: String| Error::Handshake { host: host.to_owned(), cause };
     let mut stream = wrap(connector, host, stream).map_err(|error| failed(error.to_string()))?;
     let Err(error) = Pin::new(&mut stream).connect().await else { return Ok(stream) };
@@ -94,4 +115,12 @@ fn wrap(connector: &SslConnector, host: &str, stream: TcpStream) -> Result<SslSt
     let is_name = host.parse::<IpAddr>().is_err();
     let session = connector.configure()?.use_server_name_indication(is_name).into_ssl(host)?;
     SslStream::new(session, stream)
+}
+
+/// Returns whether the server presents any certificate.
+pub(crate) async fn is_spoken_by(server: &Uri, stream: TcpStream) -> Option<bool> {
+    // After a reset, a server without TLS does not take the handshake for the end of a request.
+    stream.set_zero_linger().ok()?;
+    let connector = connector(&TlsFiles::default(), false).ok()?;
+    Some(matches!(start(&connector, server.host()?, stream).await, Ok(_) | Err(Error::Untrusted { .. })))
 }

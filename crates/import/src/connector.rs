@@ -79,7 +79,7 @@ pub fn import_for(
     let mut worker =
         if connector.runtime == Runtime::Connect { everything.worker.clone() } else { OptionMap::default() };
     let encoding = encoding::take(&mut options, &worker, &mut draft);
-    let Chain { routings, undecided } = router::chain(&mut options, &prefix, version, &mut draft);
+    let Chain { mut routings, undecided } = router::chain(&mut options, &prefix, version, &mut draft);
     if routings.is_empty() {
         return Err(
             "transforms does not include io.debezium.transforms.outbox.EventRouter, and walpost only publishes outbox \
@@ -100,9 +100,11 @@ pub fn import_for(
     block_unresolved(&merged, &mut connect);
     block_missing(&connector.options, &mut connect);
     block_omissions(&mut options, &connector.options, &mut connect);
+    let destination = destination::find(&options, destinations).filter(|_| connector.runtime == Runtime::Server);
+    let stream = destination.and_then(|kind| destination::take_stream(kind, &mut routings));
     outboxes(&mut options, (&routings, purpose), connect, encoding.as_ref(), &mut draft);
-    match destination::find(&options, destinations).filter(|_| connector.runtime == Runtime::Server) {
-        Some(kind) => destination::sink(kind, &mut options, &mut draft),
+    match destination {
+        Some(kind) => destination::sink(kind, stream.as_deref(), &mut options, &mut draft),
         None => kafka_sink(&mut options, &mut worker, connector.runtime, &mut draft),
     }
     omit_remaining(&options, connector.runtime, version, &mut draft);

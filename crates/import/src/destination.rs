@@ -4,6 +4,7 @@ use walpost_sink::{Key, Kind, ValueType};
 
 use super::draft::Draft;
 use super::option_map::OptionMap;
+use super::router::Routing;
 use super::text::Reference;
 
 const TYPE: &str = "debezium.sink.type";
@@ -13,7 +14,21 @@ pub(crate) fn find(options: &OptionMap, destinations: &[&'static Kind]) -> Optio
     destinations.iter().copied().find(|kind| options.get(TYPE).map(str::trim) == Some(kind.debezium.name))
 }
 
-pub(crate) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
+/// Redis streams often have colons, which a topic must not. Moves those parts from the topic to the stream's template.
+pub(crate) fn take_stream(kind: &Kind, routings: &mut [Routing]) -> Option<String> {
+    let [Routing { section, rename: None, .. }] = routings else { return None };
+    let replacement = section.get_mut("route.topic.replacement").filter(|_| kind.name == "redis")?;
+    let parts: Vec<&str> = replacement.split(':').collect();
+    let index = parts.iter().position(|part| part.contains('$')).unwrap_or(parts.len() - 1);
+    let stream = [&parts[..index], &["{topic}"], &parts[index + 1..]].concat().join(":");
+    if parts.len() == 1 || stream.contains('$') {
+        return None;
+    }
+    *replacement = parts[index].to_owned();
+    Some(stream)
+}
+
+pub(crate) fn sink(kind: &Kind, stream: Option<&str>, options: &mut OptionMap, draft: &mut Draft) {
     let debezium = &kind.debezium;
     let full_name = |option: &str| format!("debezium.sink.{}.{option}", debezium.name);
     draft.section("[sink]");
@@ -24,6 +39,7 @@ pub(crate) fn sink(kind: &Kind, options: &mut OptionMap, draft: &mut Draft) {
         let mut take = |option: &str| options.take(&full_name(option)).inspect(|_| sources.push(full_name(option)));
         let value = match debezium.keys.iter().find(|(_, name)| *name == key.name) {
             Some((option, _)) => take(option),
+            None if key.name == "stream" => stream.map(str::to_owned),
             None => (debezium.derive)(key.name, &mut take),
         };
         if !sources.is_empty() {

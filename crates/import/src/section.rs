@@ -53,6 +53,14 @@ impl Section {
         })
     }
 
+    /// Returns the value of an option, to change it.
+    pub(crate) fn get_mut(&mut self, option: &str) -> Option<&mut String> {
+        self.0.iter_mut().find_map(|line| match line {
+            Line::Pair(name, value) if name == option => Some(value),
+            _ => None,
+        })
+    }
+
     /// Appends the lines of `other`.
     pub(crate) fn append(&mut self, other: Self) {
         self.0.extend(other.0);

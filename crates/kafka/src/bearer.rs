@@ -1,45 +1,15 @@
-//! OAuth bearer tokens: how one is parsed, when it expires, and why there may be none.
+//! Passes OAuth bearer tokens to the clients, and recognizes their errors about a missing one.
 
 mod receiver;
 mod shared;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 pub(crate) use receiver::TokenReceiver;
-use serde_json::Value;
 pub(crate) use shared::{State, Tokens, lock};
+use walpost_http::oauth::TEMPORARY;
+pub(crate) use walpost_http::oauth::{Token, TokenError};
 
-/// The most bytes that a token source may return.
-pub(crate) const MAX_BYTES: usize = 64 * 1024;
-
-/// The lifetime of a token that states none.
-const DEFAULT_LIFETIME: Duration = Duration::from_mins(5);
-const LONGEST_LIFETIME: Duration = Duration::from_hours(24);
-
-/// How librdkafka's error for a missing token starts, and the text that marks the cause as temporary.
+/// How librdkafka's error for a missing token starts.
 const FAILURE_PREFIX: &str = "Failed to acquire SASL OAUTHBEARER token: ";
-const TEMPORARY: &str = "no OAuth token is available";
-
-/// Why there is no token. The message ends with a remedy. It never contains a token or the client secret, but it
-/// may quote a command's standard error.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum TokenError {
-    /// An outage, which a retry may outlast.
-    #[error("{TEMPORARY}: {0}")]
-    Unavailable(String),
-    /// A wrong setting or credential. At startup it ends the relay, as a wrong password does.
-    #[error("cannot get an OAuth token: {0}")]
-    Refused(String),
-}
-
-impl TokenError {
-    fn message(&self) -> &str {
-        let (Self::Unavailable(message) | Self::Refused(message)) = self;
-        message
-    }
-}
 
 /// Returns the [`TokenError`]'s message, if a client's error says that it has no token.
 pub(crate) fn token_failure(reason: &str) -> Option<&str> {
@@ -49,92 +19,4 @@ pub(crate) fn token_failure(reason: &str) -> Option<&str> {
 /// Returns whether a client's error says that the token source is unavailable for now.
 pub(crate) fn is_outage(reason: &str) -> bool {
     token_failure(reason).is_some_and(|message| message.starts_with(TEMPORARY))
-}
-
-/// A bearer token. It has no `Debug`, so that it cannot be logged.
-pub(crate) struct Token {
-    pub(crate) value: String,
-    pub(crate) expires_at: SystemTime,
-    /// When to get the next token, counted from now.
-    pub(crate) renew_after: Duration,
-}
-
-impl Token {
-    /// Creates a token that is renewed after half its lifetime, which leaves the other half for retries.
-    pub(crate) fn new(value: String, lifetime: Duration) -> Self {
-        let lifetime = lifetime.min(LONGEST_LIFETIME);
-        Self { value, expires_at: SystemTime::now() + lifetime, renew_after: lifetime / 2 }
-    }
-
-    /// Parses a bare token, or a token response (RFC 6749, section 5.1). An error completes the phrase "X returned".
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let text = text.trim_start_matches('\u{feff}').trim();
-        let response = if text.starts_with('{') { text.parse().map_err(|_| "invalid JSON")? } else { Value::Null };
-        let value = match &response {
-            Value::Null => text,
-            response => response["access_token"].as_str().ok_or("JSON without an access_token")?,
-        };
-        if value.is_empty() {
-            return Err("nothing");
-        }
-        // The characters of RFC 6750's b64token. Others could break the SASL message.
-        if value.len() > MAX_BYTES
-            || !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
-        {
-            return Err("text other than one bearer token");
-        }
-        match seconds(&response["expires_in"]).or_else(|| jwt_lifetime(value)).unwrap_or(DEFAULT_LIFETIME) {
-            Duration::ZERO => Err("a token that has expired by this machine's clock"),
-            lifetime => Ok(Self::new(value.to_owned(), lifetime)),
-        }
-    }
-
-    pub(crate) fn remaining(&self) -> Duration {
-        self.expires_at.duration_since(SystemTime::now()).unwrap_or_default()
-    }
-}
-
-/// Reads a number of seconds. Microsoft Entra ID's first API sends them as a string.
-fn seconds(value: &Value) -> Option<Duration> {
-    Duration::try_from_secs_f64(value.as_f64().or_else(|| value.as_str()?.parse().ok())?).ok()
-}
-
-/// Returns the time until a JWT's `exp` claim. The broker verifies the signature.
-fn jwt_lifetime(token: &str) -> Option<Duration> {
-    let claims = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?.trim_end_matches('=')).ok()?;
-    let expiry = seconds(&serde_json::from_slice::<Value>(&claims).ok()?["exp"])?;
-    Some(expiry.saturating_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn jwt(seconds_from_now: i64) -> String {
-        let expiry = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed() + seconds_from_now;
-        format!("e30.{}.", BASE64_URL_SAFE_NO_PAD.encode(format!(r#"{{"exp":{expiry}}}"#)))
-    }
-
-    #[test]
-    fn lifetime_comes_from_the_response_or_the_claims() {
-        for (text, seconds) in [
-            ("opaque\r\n".to_owned(), 300),
-            (jwt(1_000), 1_000),
-            (jwt(1 << 60), 86_400),
-            (format!(r#"{{"access_token": "{}"}}"#, jwt(1_000)), 1_000),
-            (format!(r#"{{"access_token": "{}", "expires_in": 600}}"#, jwt(-5)), 600),
-            (r#"{"access_token": "opaque", "expires_in": "3599"}"#.to_owned(), 3_599),
-        ] {
-            let token = Token::parse(&text).unwrap();
-            assert!(token.remaining().as_secs().abs_diff(seconds) < 60, "{text}");
-            assert!(token.renew_after.as_secs().abs_diff(seconds / 2) < 60, "{text}");
-        }
-    }
-
-    #[test]
-    fn rejects_text_that_is_not_a_valid_token() {
-        for text in ["", "Bearer abc", "a\nb", "a\u{1}b", "<html>", "{", "{}", r#"{"access_token": ""}"#, &jwt(-5)] {
-            assert!(Token::parse(text).is_err(), "{text}");
-        }
-    }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod bootstrap;
 pub(crate) mod classify;
 pub(crate) mod context;
+pub(crate) mod create_topic;
 pub(crate) mod inbox;
 pub(crate) mod message;
 pub(crate) mod raw;

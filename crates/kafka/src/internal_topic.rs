@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, NewTopic, ResourceSpecifier, TopicReplication};
+use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
@@ -13,6 +13,7 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::topic_name;
 
+use crate::client::create_topic::{NewTopic, Refusal};
 use crate::oauth::Authenticated;
 use crate::producer::is_legal_topic;
 use crate::reader::{ReadError, check_partition};
@@ -65,36 +66,30 @@ pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -
         _ => {}
     }
     let admin = admin(settings).map_err(CreateError::Permanent)?;
-    let outcome = create_with(&admin, &bootstrap_argument(settings), topic, spec).await;
-    // Dropping the client joins its thread, which may be asleep for 100 ms.
-    tokio::task::spawn_blocking(move || drop(admin));
-    outcome
-}
-
-async fn create_with(
-    admin: &AdminClient<DefaultClientContext>,
-    servers: &str,
-    topic: &str,
-    spec: &TopicSpec,
-) -> Result<bool, CreateError> {
-    let new = spec
-        .config
-        .iter()
-        .fold(NewTopic::new(topic, 1, TopicReplication::Fixed(-1)), |new, (name, value)| new.set(name, value));
-    let options = AdminOptions::new().request_timeout(Some(ADMIN_TIMEOUT)).operation_timeout(Some(ADMIN_TIMEOUT));
-    let response = admin.create_topics([&new], &options).await;
-    let outcome = response.map_err(|error| create_error(servers, topic, spec, Code::Unknown, &error.to_string()))?;
-    let is_new = match outcome.into_iter().next() {
-        Some(Err((_, Code::TopicAlreadyExists))) => false,
-        Some(Err((_, code))) => return Err(create_error(servers, topic, spec, code, &code.to_string())),
-        Some(Ok(_)) | None => true,
-    };
+    let (owned_settings, name, config) = (settings.clone(), topic.to_owned(), spec.config);
+    let created = tokio::task::spawn_blocking(move || create_within_policy(&owned_settings, &name, config)).await;
+    let created = created.unwrap_or_else(|error| Err(Refusal { code: Code::Unknown, reason: error.to_string() }));
     let deadline = Instant::now() + ADMIN_TIMEOUT;
-    while is_new && describe(admin, topic, deadline).await.is_none() && Instant::now() < deadline {
+    while matches!(created, Ok(true)) && describe(&admin, topic, deadline).await.is_none() && Instant::now() < deadline
+    {
         // Kafka does not signal when the other brokers have learned of the topic, so poll.
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(is_new)
+    // Dropping the client joins its thread, which may be asleep for 100 ms.
+    tokio::task::spawn_blocking(move || drop(admin));
+    created.map_err(|Refusal { code, reason }| create_error(&bootstrap_argument(settings), topic, spec, code, &reason))
+}
+
+/// Confluent Cloud and MSK Serverless refuse the settings that only make compaction run sooner.
+fn create_within_policy(settings: &Settings, name: &str, config: &[(&str, &str)]) -> Result<bool, Refusal> {
+    let mut topic = NewTopic { name, partitions: 1, replication_factor: -1, config: config.to_vec() };
+    match topic.create(settings) {
+        Err(Refusal { code: Code::PolicyViolation | Code::InvalidConfig, .. }) => {
+            topic.config.retain(|(name, _)| !["segment.bytes", "min.cleanable.dirty.ratio"].contains(name));
+            topic.create(settings)
+        }
+        outcome => outcome,
+    }
 }
 
 fn admin(settings: &Settings) -> Result<Authenticated<AdminClient<DefaultClientContext>>, Failure> {

@@ -4,11 +4,9 @@
 //! One thread therefore fetches the tokens for all clients with the same settings, and sets them on each client.
 //! librdkafka connects once it has a token, and uses the latest one to reauthenticate (KIP-368).
 
-mod command;
 mod file;
 #[cfg(feature = "msk-iam")]
 mod msk;
-mod oidc;
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
@@ -17,13 +15,11 @@ use std::time::Duration;
 
 use rdkafka::bindings::rd_kafka_t;
 use rdkafka::error::KafkaError;
+use walpost_http::oauth::{FETCH_LIMIT, from_command};
 
 use crate::bearer::{State, Token, TokenError, TokenReceiver, Tokens, lock};
 use crate::settings::Settings;
-use crate::settings::token_source::{self, Source};
-
-/// The time limit for getting one token. Commands wait ten seconds for a broker, and should show this error instead.
-const FETCH_LIMIT: Duration = Duration::from_secs(8);
+use crate::settings::token_source::{self, Source, TOKEN_COMMAND};
 
 /// The bounds of the wait after a failure, which doubles. The lower one also bounds the wait after a success.
 const SHORTEST_WAIT: Duration = Duration::from_secs(1);
@@ -95,9 +91,9 @@ fn start_thread(settings: Settings, state: Weak<Mutex<State>>) -> std::io::Resul
 fn fetch(settings: &Settings) -> Result<Token, TokenError> {
     let settings = settings.with_current_secrets().map_err(TokenError::Unavailable)?;
     match Source::of(&settings).map_err(|error| TokenError::Refused(error.to_string()))? {
-        Some(Source::Oidc(endpoint)) => block_on(&endpoint.to_string(), oidc::fetch(&endpoint)),
+        Some(Source::Oidc(endpoint)) => block_on(&endpoint.to_string(), endpoint.fetch()),
         Some(Source::File(path)) => file::read(&path),
-        Some(Source::Command(command)) => block_on(token_source::TOKEN_COMMAND, command::fetch(&command)),
+        Some(Source::Command(command)) => block_on(TOKEN_COMMAND, from_command(TOKEN_COMMAND, &command)),
         #[cfg(feature = "msk-iam")]
         Some(Source::Msk { region }) => block_on("the AWS credential chain", msk::fetch(region)),
         None => Err(TokenError::Refused("no token source is configured".to_owned())),
@@ -111,9 +107,5 @@ fn block_on(what: &str, request: impl Future<Output = Result<Token, TokenError>>
     let fetched = runtime.block_on(async { tokio::time::timeout(FETCH_LIMIT, request).await });
     // Dropping the runtime would wait for a DNS lookup that hangs.
     runtime.shutdown_background();
-    fetched.map_err(|_| timed_out(what))?
-}
-
-fn timed_out(what: &str) -> TokenError {
-    TokenError::Unavailable(format!("{what} did not answer within {FETCH_LIMIT:?}; check that it works"))
+    fetched.map_err(|_| TokenError::timed_out(what))?
 }

@@ -1,11 +1,11 @@
 //! Unstable: only walpost's own crates may use this one, and any release can change it.
 //!
-//! Publishes each record to NATS JetStream, with its topic as the subject.
+//! Publishes each record to NATS JetStream, by default with its topic as the subject.
 
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `nats`.
 pub const KIND: Kind = Kind {
@@ -38,6 +38,14 @@ const KEYS: &[Key] = &[
         samples: [r#""tls://nats.example.com""#, r#"["nats://one", "nats://two"]"#],
         doc: &["The server, as `nats://` or `tls://`, or a list of the servers of one cluster. Required."],
     },
+    Key {
+        name: "subject",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""{topic}.{type}""#, r#""events""#],
+        doc: &["The subject, by default `{topic}`. It also takes `{type}` and `{partition}`."],
+    },
+    PARTITIONS_KEY,
     Key {
         name: "token",
         value: ValueType::Secret,

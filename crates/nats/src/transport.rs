@@ -6,6 +6,7 @@ mod message;
 mod options;
 mod reader;
 mod session;
+mod subjects;
 
 use std::sync::Arc;
 
@@ -43,7 +44,7 @@ impl Destination for Options {
     }
 
     fn validate(&self, message: &Message) -> Result<(), SendError> {
-        Outgoing::new(message).map(drop)
+        Outgoing::new(&self.subjects, message).map(drop)
     }
 
     fn connect(self: Arc<Self>) -> Pending<Arc<dyn Connection>> {
@@ -91,8 +92,9 @@ impl JetStream {
     }
 
     async fn publish(&self, message: &Message) -> Result<(), SendError> {
-        let subject = &*message.record.topic;
-        let ack = match self.session.request(subject, Outgoing::new(message)?).await {
+        let mut outgoing = Outgoing::new(&self.options.subjects, message)?;
+        let subject = &std::mem::take(&mut outgoing.subject);
+        let ack = match self.session.request(subject, outgoing).await {
             Ok(answer) => Ack::parse(&answer),
             Err(cause) => return Err(Box::pin(self.explain(subject, cause)).await),
         };
@@ -128,7 +130,7 @@ impl JetStream {
             return self.session.error(subject, cause);
         }
         // A stream without a leader looks like a missing one, so only the list of streams proves anything.
-        match self.session.stream_of(subject).await {
+        match self.session.streams_of(subject).await.map(|mut names| names.pop()) {
             Ok(None) => refusal(ErrorKind::RouteClosed, subject, "no stream has this subject")
                 .hint("create a stream for it, or add the subject to one"),
             Ok(Some(stream)) => refusal(ErrorKind::Temporary, subject, &format!("the stream {stream} did not answer"))
@@ -153,8 +155,9 @@ impl Connection for JetStream {
         Box::pin(async move { self.publish(&message).await })
     }
 
+    /// A batch must go to one stream, but the types of a key may have several.
     fn max_run(&self, topic: &str) -> usize {
-        self.batches.max_messages(topic)
+        if self.options.subjects.has_type() { 1 } else { self.batches.max_messages(topic) }
     }
 
     fn send_run(self: Arc<Self>, first: Message, later: Vec<Message>) -> Pending<usize> {
@@ -170,6 +173,10 @@ impl Connection for JetStream {
 
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {
         Box::pin(async move { check::findings(&self, &topics).await })
+    }
+
+    fn check_before_use(self: Arc<Self>, prefixes: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async move { check::of_prefixes(&self, &prefixes).await })
     }
 
     fn reader(self: Arc<Self>) -> Option<Arc<dyn Reader>> {

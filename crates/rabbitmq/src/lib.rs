@@ -5,7 +5,7 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `rabbitmq`.
 pub const KIND: Kind = Kind {
@@ -56,8 +56,9 @@ const KEYS: &[Key] = &[
         value: ValueType::Text,
         is_required: false,
         samples: [r#""{topic}.{key}""#, r#""""#],
-        doc: &["The routing key, by default `{topic}`. `{key}` stands for the record's key."],
+        doc: &["The routing key, by default `{topic}`. It also takes `{key}`, `{type}` and `{partition}`."],
     },
+    PARTITIONS_KEY,
     Key {
         name: "content_type",
         value: ValueType::Text,

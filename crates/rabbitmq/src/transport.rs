@@ -22,8 +22,9 @@ use link::Link;
 use options::Options;
 use tokio::sync::Semaphore;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::record::Record;
 use walpost_core::util::options::OptionError;
-use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, SendError, Values, lock};
+use walpost_sink::{Connection, Destination, ErrorKind, Message, Node, Pending, Placeholder, SendError, Values, lock};
 
 const CONCURRENCY: usize = 1000;
 
@@ -95,12 +96,12 @@ impl Broker {
         if !is_large && !lock(&self.refused_topics).contains(&record.topic) {
             match self.ask(request()?, false).await? {
                 Answer::Closed { is_at_fault: false, .. } => {}
-                answer => return self.classify(answer, &record.topic),
+                answer => return self.classify(answer, record),
             }
         }
         let answer = self.ask_alone(request()?).await?;
         lock(&self.refused_topics).remove(&record.topic);
-        self.classify(answer, &record.topic)
+        self.classify(answer, record)
     }
 
     async fn ask_alone(&self, request: Request) -> Result<Answer, SendError> {
@@ -122,9 +123,15 @@ impl Broker {
         Err(error)
     }
 
-    fn classify(&self, answer: Answer, topic: &Arc<str>) -> Result<(), SendError> {
+    fn classify(&self, answer: Answer, record: &Record) -> Result<(), SendError> {
+        let topic = &record.topic;
         let (kind, cause, hint) = match answer {
             Answer::Accepted => return Ok(()),
+            // Each retry could add a copy.
+            Answer::Returned if record.headers.iter().any(|header| &*header.name == "x-delay") => {
+                let cause = "it was returned, which a delayed-message exchange does even if it delivers it".to_owned();
+                (ErrorKind::Rejected, cause, "schedule events in poll mode, instead of with the header x-delay")
+            }
             Answer::Returned => {
                 let cause = format!("the exchange {:?} has no queue for it", self.options.exchange.for_topic(topic));
                 (ErrorKind::RouteClosed, cause, "bind a queue, or give the exchange an alternate exchange")
@@ -144,7 +151,7 @@ impl Broker {
                     refused.insert(Arc::clone(topic));
                 }
                 // The broker quotes a denied routing key.
-                let may_show_key = reply_code == ACCESS_REFUSED && self.options.routing_key.has_key();
+                let may_show_key = reply_code == ACCESS_REFUSED && self.options.routing_key.has(Placeholder::Key);
                 (kind, if may_show_key { "ACCESS_REFUSED".to_owned() } else { reply_text.into() }, hint)
             }
         };

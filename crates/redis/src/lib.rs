@@ -5,7 +5,7 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
+use walpost_sink::{DebeziumSink, Key, Kind, LOGIN_KEYS, PARTITIONS_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType};
 
 /// The destination `redis`.
 pub const KIND: Kind = Kind {
@@ -46,14 +46,22 @@ const KEYS: &[Key] = &[
         value: ValueType::Text,
         is_required: false,
         samples: [r#""shop:{topic}""#, r#""events""#],
-        doc: &["The stream's name, in which `{topic}` stands for the record's topic. The default is `{topic}`."],
+        doc: &["The stream's name, by default `{topic}`. It also takes `{partition}`."],
+    },
+    PARTITIONS_KEY,
+    Key {
+        name: "max_age_ms",
+        value: ValueType::Number { default: 0, max: 315_360_000_000 },
+        is_required: false,
+        samples: ["604800000", "86400000"],
+        doc: &["Each append removes the stream's entries that are older than this, even unread ones. 0 keeps all."],
     },
     Key {
         name: "replicas",
         value: ValueType::Number { default: 0, max: 100 },
         is_required: false,
         samples: ["1", "2"],
-        doc: &["How many replicas must have an event before it counts as delivered."],
+        doc: &["How many replicas must have an event before it counts as delivered. Set it to the number of replicas."],
     },
     Key {
         name: "fsync",
@@ -76,7 +84,11 @@ fn from_debezium(key: &str, take: TakeOption<'_>) -> Option<String> {
             take("cluster.enabled");
             let scheme = if is_true(take("ssl.enabled")) { "rediss" } else { "redis" };
             let database = take("db.index").unwrap_or_default();
-            let url = |address: &str| format!("{scheme}://{}/{database}", address.trim());
+            let url = |address: &str| match address.trim() {
+                url if url.contains("://") && database.is_empty() => url.to_owned(),
+                url if url.contains("://") => format!("{}/{database}", url.trim_end_matches('/')),
+                address => format!("{scheme}://{address}/{database}"),
+            };
             Some(take("address")?.split(',').map(url).collect::<Vec<_>>().join(","))
         }
         "replicas" => is_true(take("wait.enabled")).then(|| "1".to_owned()),

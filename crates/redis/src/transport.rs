@@ -79,31 +79,31 @@ struct Streams {
     first: Arc<Writer>,
     /// A failure to connect is kept, because the sink then replaces all connections.
     writers: tokio::sync::Mutex<HashMap<Node, Result<Arc<Writer>, SendError>>>,
-    /// The topics that a cluster has redirected.
+    /// The streams that a cluster has redirected.
     owners: Mutex<HashMap<String, Arc<Writer>>>,
 }
 
 impl Streams {
-    fn owner(&self, topic: &str) -> Arc<Writer> {
-        Arc::clone(lock(&self.owners).get(topic).unwrap_or(&self.first))
+    fn owner(&self, stream: &str) -> Arc<Writer> {
+        Arc::clone(lock(&self.owners).get(stream).unwrap_or(&self.first))
     }
 
-    /// Runs an operation on the owner of a topic's stream.
-    async fn at_owner<T, F>(&self, topic: &str, operation: impl Fn(Arc<Writer>) -> F) -> Result<T, SendError>
+    /// Runs an operation on the owner of a stream.
+    async fn at_owner<T, F>(&self, stream: &str, operation: impl Fn(Arc<Writer>) -> F) -> Result<T, SendError>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         for _ in 0..MAX_REDIRECTS {
-            match operation(self.owner(topic)).await {
+            match operation(self.owner(stream)).await {
                 Ok(value) => return Ok(value),
                 Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Moved(node)) => Box::pin(self.redirect(topic, node)).await?,
+                Err(Failure::Moved(node)) => Box::pin(self.redirect(stream, node)).await?,
             }
         }
-        Err(SendError::new(ErrorKind::Temporary, format!("the cluster's nodes disagree on the owner of {topic}")))
+        Err(SendError::new(ErrorKind::Temporary, format!("the cluster's nodes disagree on the owner of {stream}")))
     }
 
-    async fn redirect(&self, topic: &str, node: Node) -> Result<(), SendError> {
+    async fn redirect(&self, stream: &str, node: Node) -> Result<(), SendError> {
         let mut writers = self.writers.lock().await;
         if !writers.contains_key(&node) {
             let writer = async { Writer::start(Link::open(&self.options, &node).await?).await }.await;
@@ -114,17 +114,17 @@ impl Streams {
         if owners.len() >= MAX_KNOWN_OWNERS {
             owners.clear();
         }
-        owners.insert(topic.to_owned(), writers[&node].clone()?);
+        owners.insert(stream.to_owned(), writers[&node].clone()?);
         Ok(())
     }
 
-    async fn query<T: FromRedisValue>(&self, topic: &str, command: &Cmd) -> Result<T, SendError> {
-        self.at_owner(topic, |writer| async move { writer.link.query(command).await }).await
+    async fn query<T: FromRedisValue>(&self, stream: &str, command: &Cmd) -> Result<T, SendError> {
+        self.at_owner(stream, |writer| async move { writer.link.query(command).await }).await
     }
 
-    /// Returns the type of a topic's key, such as `stream` or `none`.
-    async fn key_type(&self, topic: &str) -> Result<String, SendError> {
-        self.query(topic, redis::cmd("TYPE").arg(self.options.stream.for_topic(topic))).await
+    /// Returns the type of a key, such as `stream` or `none`.
+    async fn key_type(&self, stream: &str) -> Result<String, SendError> {
+        self.query(stream, redis::cmd("TYPE").arg(stream)).await
     }
 }
 
@@ -142,7 +142,8 @@ impl Connection for Streams {
             entry::validate(&first)?;
             let later = later.into_iter().take_while(|message| entry::validate(message).is_ok());
             let run: Arc<[Message]> = std::iter::once(first).chain(later).collect();
-            self.at_owner(&run[0].record.topic, |writer| writer.append(Arc::clone(&run))).await?;
+            let stream = self.options.stream.fill(&run[0].record, |_| Err("cannot be part of a stream's name"))?;
+            self.at_owner(&stream, |writer| writer.append(stream.clone(), Arc::clone(&run))).await?;
             Ok(run.len() - 1)
         })
     }
@@ -153,6 +154,10 @@ impl Connection for Streams {
 
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>> {
         Box::pin(async move { check::findings(&self, &topics).await })
+    }
+
+    fn check_before_use(self: Arc<Self>, prefixes: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async move { check::of_prefixes(&self, &prefixes).await })
     }
 
     fn reader(self: Arc<Self>) -> Option<Arc<dyn Reader>> {

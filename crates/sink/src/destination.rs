@@ -7,7 +7,7 @@ use std::time::Duration;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::{Diagnostic, codes, is_quotable};
 
-use crate::{Message, Reader};
+use crate::{Message, Reader, Requests};
 
 /// A running operation. It must time out by itself, and may be dropped at any point.
 pub type Pending<T> = Pin<Box<dyn Future<Output = Result<T, SendError>> + Send>>;
@@ -19,6 +19,11 @@ pub trait Destination: Send + Sync {
 
     /// Returns the most messages that may await an answer at one time.
     fn concurrency(&self) -> usize;
+
+    /// Describes its requests, if their number adapts to timeouts and throttling.
+    fn requests(&self) -> Option<Requests> {
+        None
+    }
 
     /// Fails if a message could never be sent. `walpost check` tries existing rows with it.
     ///
@@ -53,6 +58,11 @@ pub trait Connection: Send + Sync {
     /// Returns what would lose or block the events of these topics. It must not publish or change anything.
     fn check(self: Arc<Self>, topics: Vec<String>) -> Pending<Vec<Finding>>;
 
+    /// Returns what only `walpost check` tests. `prefixes` are the starts of the topics that no row shows yet.
+    fn check_before_use(self: Arc<Self>, _prefixes: Vec<String>) -> Pending<Vec<Finding>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Returns a reader, if the destination [has one](crate::Kind::has_reader).
     fn reader(self: Arc<Self>) -> Option<Arc<dyn Reader>> {
         None
@@ -72,7 +82,9 @@ pub enum ErrorKind {
     Ambiguous,
     /// The attempt failed or its outcome is unknown, and another may succeed.
     Temporary,
-    /// The server asks for a pause of all messages.
+    /// The server did not answer in time, and may be overloaded.
+    TimedOut,
+    /// The server asks for fewer requests, and for this pause of all messages.
     Throttled(Duration),
     /// The connection is lost, or cannot be opened.
     Unreachable,
@@ -96,7 +108,9 @@ impl SendError {
             ErrorKind::Unfit => codes::DESTINATION_UNFIT,
             ErrorKind::Rejected => codes::DESTINATION_REJECTED,
             ErrorKind::RouteClosed => codes::DESTINATION_ROUTE_CLOSED,
-            ErrorKind::Ambiguous | ErrorKind::Temporary | ErrorKind::Throttled(_) => codes::DESTINATION_FAILED,
+            ErrorKind::Ambiguous | ErrorKind::Temporary | ErrorKind::TimedOut | ErrorKind::Throttled(_) => {
+                codes::DESTINATION_FAILED
+            }
             ErrorKind::Unreachable => codes::DESTINATION_UNREACHABLE,
             ErrorKind::Denied => codes::DESTINATION_DENIED,
         };

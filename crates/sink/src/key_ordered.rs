@@ -75,7 +75,7 @@ impl KeyOrdered {
     pub fn new(destination: Arc<dyn Destination>, reload: Reload, relay: &str, retries: Retries) -> Self {
         let start = Moment::since_origin(Duration::ZERO);
         Self {
-            queues: Queues::new(destination.concurrency(), retries),
+            queues: Queues::new(destination.concurrency(), destination.requests(), retries),
             destination,
             reload,
             relay: relay.into(),
@@ -94,6 +94,11 @@ impl KeyOrdered {
             upkeep_at: start,
             answered_at: start,
         }
+    }
+
+    /// Sets whether the records of a key keep their order even if their topics differ.
+    pub fn order_across_topics(&mut self, is_on: bool) {
+        self.queues.orders_across_topics = is_on;
     }
 
     /// Waits at most `limit` for the open records, and returns the remaining reports.
@@ -256,7 +261,7 @@ impl Sink for KeyOrdered {
     }
 
     fn window(&self) -> Window {
-        self.queues.window()
+        self.queues.window(self.now())
     }
 
     fn verdict(&self) -> Option<Failure> {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use walpost_core::util::options::OptionError;
-use walpost_http::{Roots, TlsFiles};
+use walpost_http::{Network, Proxy, Roots, TlsFiles};
 
-use crate::Destination;
+use crate::{CONNECT_TIMEOUT, Destination};
 
 /// Validates the values without any I/O. An error must not quote a secret.
 pub type Build = fn(&Values) -> Result<Arc<dyn Destination>, OptionError>;
@@ -136,6 +137,15 @@ pub const TIMEOUT_KEY: Key = Key {
     doc: &["How long to wait for an acknowledgement before an event is sent again."],
 };
 
+/// The key for an HTTP proxy.
+pub const PROXY_KEY: Key = Key {
+    name: "proxy",
+    value: ValueType::Url,
+    is_required: false,
+    samples: [r#""http://proxy.example.com:3128""#, r#""http://other:8080""#],
+    doc: &["An HTTP proxy, with its port and any user and password. Variables such as `HTTPS_PROXY` are ignored."],
+};
+
 /// The keys for TLS, which every destination has.
 pub const TLS_KEYS: &[Key] = &[
     Key {
@@ -195,6 +205,22 @@ impl Values {
         let path = |name| self.text(name).map(str::to_owned);
         let roots = path("ca_file").map_or(Roots::System, Roots::Only);
         TlsFiles { roots, certificate: path("certificate_file"), key: path("key_file") }
+    }
+
+    /// Returns how to reach an HTTP server.
+    ///
+    /// # Errors
+    /// The proxy is invalid.
+    pub fn network(&self) -> Result<Network, OptionError> {
+        let invalid = || OptionError::new(PROXY_KEY.name, "write http://HOST:PORT, and percent-encode any password");
+        let timeout = Duration::from_millis(self.number("timeout_ms"));
+        Ok(Network {
+            tls: self.tls_files(),
+            proxy: self.text(PROXY_KEY.name).map(|url| Proxy::parse(url).ok_or_else(invalid)).transpose()?,
+            is_http2: self.text("http2") == Some("true"),
+            // A dead address must leave time for the next one, and for the request.
+            connect_timeout: Some(CONNECT_TIMEOUT.min(timeout) / 2),
+        })
     }
 
     /// Checks that the [`TLS_KEYS`] fit together, and fit a URL that does or does not ask for TLS.

@@ -8,6 +8,7 @@ mod destination;
 mod history;
 mod key_ordered;
 mod kind;
+mod limit;
 mod message;
 mod queues;
 mod reader;
@@ -19,12 +20,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use audit::{SHORT_RETENTION_SECONDS, blocked, closed_route, unsafe_setting, untested};
 pub use destination::{Connection, Destination, ErrorKind, Pending, SendError};
 pub use key_ordered::{KeyOrdered, Reload};
-pub use kind::{Build, DebeziumSink, Key, Kind, LOGIN_KEYS, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType, Values};
+pub use kind::{
+    Build, DebeziumSink, Key, Kind, LOGIN_KEYS, PROXY_KEY, TIMEOUT_KEY, TLS_KEYS, TakeOption, ValueType, Values,
+};
+pub use limit::Requests;
 pub use message::{KEY_HEADER, Message, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
 pub use queues::Retries;
 pub use reader::{Reader, Removals, Stored};
 pub use servers::{CONNECT_TIMEOUT, Node, Scheme, Servers, is_loopback};
-pub use template::Template;
+pub use template::{PARTITIONS_KEY, Placeholder, Template, uses_type};
 
 /// Locks a mutex. A panic ends the process, so poisoning carries no information.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use sha2::{Digest as _, Sha256};
+use walpost_core::internal::TYPE_HEADER;
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::record::Record;
 
@@ -18,8 +19,8 @@ pub const TOPIC_HEADER: &str = "walpost-topic";
 /// Distinguishes a record without a value from one with an empty value.
 pub const TOMBSTONE_HEADER: &str = "walpost-tombstone";
 
-/// These can differ between two attempts for the same row.
-const CHANGING_HEADERS: [&str; 2] = ["traceparent", "ce_time"];
+/// These can differ between two attempts for the same row, or depend on the destination's address.
+const CHANGING_HEADERS: [&str; 3] = ["traceparent", "ce_time", TYPE_HEADER];
 
 /// What CloudEvents' HTTP binding escapes beside non-ASCII bytes (section 3.1.3.2).
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
@@ -145,6 +146,7 @@ pub(crate) mod tests {
         let row = Record { identity, ..record(3, "a") };
         assert_eq!(id_after(&row, |row| row.timestamp_ms += 1), ID);
         assert_eq!(id_after(&row, |row| row.headers.push(header("traceparent"))), ID);
+        assert_eq!(id_after(&row, |row| row.headers.push(header(TYPE_HEADER))), ID);
         assert_ne!(id_after(&row, |row| row.headers.push(header("walpost-replay"))), ID);
         assert_ne!(id_after(&row, |row| row.value = Some("other".into())), ID);
         assert_ne!(id_after(&row, |row| row.identity.ordinal += 1), ID);

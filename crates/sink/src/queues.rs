@@ -1,7 +1,7 @@
 //! Decides which record to send next. It does no I/O and reads no clock.
 //!
-//! No destination refuses the successors of a failed message, so each topic and key has at most one unanswered run: a
-//! single record, or several that the destination stores atomically. A failure withdraws the later records of its key.
+//! No destination refuses the successors of a failed message, so each key has at most one unanswered run: a single
+//! record, or several of one topic that the destination stores atomically. A failure withdraws the later records of its key.
 //! The caller publishes them again, and the failed one then waits here for its backoff while other keys go on.
 
 use std::collections::hash_map::Entry;
@@ -18,6 +18,7 @@ use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
 
 use crate::history::History;
+use crate::limit::{Limit, Requests};
 use crate::{ErrorKind, SendError};
 
 /// The time between two retries during an outage, for all keys together. First attempts do not wait, because what looks
@@ -30,6 +31,11 @@ const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// The most bytes in a run of several records.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
+/// How many records to read while busy keys make progress. Once a record fails or waits this long for its answer, the
+/// relay reads as far as its limits allow, in search of other keys.
+const READ_AHEAD: usize = 20_000;
+const STUCK_AFTER: Duration = Duration::from_millis(500);
+
 /// How a failed record is retried.
 #[derive(Debug, Clone)]
 pub struct Retries {
@@ -39,12 +45,14 @@ pub struct Retries {
     pub ambiguous_attempts: u32,
 }
 
-/// A topic and a key.
-type OrderKey = (Arc<str>, Bytes);
+/// A key, with its topic unless keys keep their order across topics.
+type OrderKey = (Option<Arc<str>>, Bytes);
 
 #[derive(Debug)]
 pub(crate) struct Queues {
     concurrency: usize,
+    limit: Limit,
+    pub(crate) orders_across_topics: bool,
     ambiguous_attempts: u32,
     /// The later records of each key whose first one is new, delayed or open.
     successors: HashMap<OrderKey, VecDeque<(Ticket, Arc<Record>)>>,
@@ -53,6 +61,8 @@ pub(crate) struct Queues {
     delayed: BTreeMap<(Moment, Ticket), Arc<Record>>,
     open: BTreeMap<Ticket, Attempt>,
     open_retries: usize,
+    /// After a timeout, the newest record goes next, because the oldest may all be of keys that hang.
+    prefers_newest: bool,
     paused_until: Option<Moment>,
     retried_at: Option<Moment>,
     pub(crate) history: History,
@@ -75,15 +85,18 @@ struct Attempt {
 }
 
 impl Queues {
-    pub(crate) fn new(concurrency: usize, retries: Retries) -> Self {
+    pub(crate) fn new(concurrency: usize, requests: Option<Requests>, retries: Retries) -> Self {
         Self {
             concurrency,
+            limit: Limit::new(concurrency, requests),
+            orders_across_topics: false,
             ambiguous_attempts: retries.ambiguous_attempts,
             successors: HashMap::new(),
             new: BTreeMap::new(),
             delayed: BTreeMap::new(),
             open: BTreeMap::new(),
             open_retries: 0,
+            prefers_newest: false,
             paused_until: None,
             retried_at: None,
             history: History::new(retries.backoff),
@@ -92,7 +105,7 @@ impl Queues {
     }
 
     pub(crate) fn push(&mut self, ticket: Ticket, record: Arc<Record>) {
-        if let Some(key) = order_key(&record) {
+        if let Some(key) = self.order_key(&record) {
             match self.successors.entry(key) {
                 Entry::Occupied(mut busy) => return busy.get_mut().push_back((ticket, record)),
                 Entry::Vacant(idle) => idle.insert(VecDeque::new()),
@@ -102,8 +115,13 @@ impl Queues {
     }
 
     /// Asks for more records only while too few keys have one, because busy keys may fill a small window.
-    pub(crate) fn window(&self) -> Window {
-        if self.new.len() >= self.concurrency { Window::for_records(2 * self.concurrency) } else { Window::UNLIMITED }
+    pub(crate) fn window(&self, now: Moment) -> Window {
+        if self.new.len() >= self.concurrency {
+            return Window::for_records(2 * self.concurrency);
+        }
+        let is_late = self.open.values().next().is_some_and(|first| now.since(first.started_at) >= STUCK_AFTER);
+        let is_failing = !self.delayed.is_empty() || self.open_retries > 0;
+        if is_late || is_failing { Window::UNLIMITED } else { Window::for_records(READ_AHEAD) }
     }
 
     /// Returns a run to send now. The caller must pass its outcome to [`finish`](Self::finish).
@@ -113,9 +131,12 @@ impl Queues {
         let (ticket, record) = if is_retry {
             self.retried_at = Some(now);
             self.delayed.pop_first().map(|((_, ticket), record)| (ticket, record))?
+        } else if std::mem::take(&mut self.prefers_newest) {
+            self.new.pop_last()?
         } else {
             self.new.pop_first()?
         };
+        self.limit.started(self.open.len(), now);
         self.open_retries += usize::from(is_retry);
         let later = if is_retry { Vec::new() } else { self.take_successors(&record, max_run(&record.topic)) };
         let records = later.iter().map(|(_, record)| Arc::clone(record)).collect();
@@ -127,11 +148,13 @@ impl Queues {
         if max_run == 1 {
             return Vec::new();
         }
-        let Some(queue) = order_key(first).and_then(|key| self.successors.get_mut(&key)) else { return Vec::new() };
+        let Some(queue) = self.order_key(first).and_then(|key| self.successors.get_mut(&key)) else {
+            return Vec::new();
+        };
         let mut bytes = first.weight();
         let fitting = queue.iter().take(max_run - 1).take_while(|(_, record)| {
             bytes += record.weight();
-            bytes <= MAX_RUN_BYTES
+            bytes <= MAX_RUN_BYTES && record.topic == first.topic
         });
         let count = fitting.count();
         queue.drain(..count).collect()
@@ -139,23 +162,31 @@ impl Queues {
 
     /// Returns when a record can start, or `None` if that needs another record or an outcome first.
     pub(crate) fn next_start(&self, now: Moment) -> Option<Moment> {
-        if self.open.len() >= self.concurrency {
-            return None;
-        }
+        let allowed_at = self.limit.next_start(self.open.len(), now)?;
         let due_at = if self.new.is_empty() { self.next_retry()? } else { now };
-        Some(due_at).max(self.paused_until)
+        Some(due_at.max(allowed_at)).max(self.paused_until)
     }
 
     /// Reports the outcome of an open run, which on success is the number of its later records that were delivered.
     pub(crate) fn finish(&mut self, ticket: Ticket, outcome: Result<usize, SendError>, now: Moment) {
         let Some(Attempt { record, mut later, started_at, is_retry }) = self.open.remove(&ticket) else { return };
         self.open_retries -= usize::from(is_retry);
+        match outcome.as_ref().map_err(|error| error.kind) {
+            Ok(_) => self.limit.succeeded(started_at, self.open.len() + 1, now),
+            Err(ErrorKind::TimedOut) => {
+                self.limit.timed_out(started_at, now);
+                self.prefers_newest = true;
+            }
+            // A retry has a backoff of its own, and the server may throttle only its key.
+            Err(ErrorKind::Throttled(_)) if !is_retry => self.limit.throttled(started_at, now),
+            Err(_) => {}
+        }
         let undelivered = later.split_off(*outcome.as_ref().unwrap_or(&0));
         let outcome = outcome.map(drop).map_err(|error| self.classify(&record, error, now));
         if outcome.is_ok() {
             self.history.succeeded(&record, started_at);
         }
-        if let Some(Entry::Occupied(mut queue)) = order_key(&record).map(|key| self.successors.entry(key)) {
+        if let Some(Entry::Occupied(mut queue)) = self.order_key(&record).map(|key| self.successors.entry(key)) {
             for successor in undelivered.into_iter().rev() {
                 queue.get_mut().push_front(successor);
             }
@@ -187,6 +218,12 @@ impl Queues {
         self.open_retries = 0;
     }
 
+    /// Records without a key have no order.
+    fn order_key(&self, record: &Record) -> Option<OrderKey> {
+        let topic = (!self.orders_across_topics).then(|| Arc::clone(&record.topic));
+        Some((topic, record.key.clone()?))
+    }
+
     fn schedule(&mut self, ticket: Ticket, record: Arc<Record>) {
         match self.history.retry_at(&record) {
             Some(retry_at) => self.delayed.insert((retry_at, ticket), record),
@@ -194,11 +231,12 @@ impl Queues {
         };
     }
 
-    /// Retries may all time out, so they get at most half of the concurrency.
+    /// Retries may all time out, so they get at most half of the limit. A single request goes to a new record first.
     fn next_retry(&self) -> Option<Moment> {
         let (retry_at, _) = self.delayed.keys().next()?;
         let paced_until = self.retried_at.filter(|_| self.history.is_outage()).map(|at| at.after(OUTAGE_INTERVAL));
-        paced_until.max(Some(*retry_at)).filter(|_| self.open_retries < self.concurrency.div_ceil(2))
+        let share = (self.limit.current() / 2).max(usize::from(self.new.is_empty()));
+        paced_until.max(Some(*retry_at)).filter(|_| self.open_retries < share)
     }
 
     fn classify(&mut self, record: &Record, error: SendError, now: Moment) -> Failure {
@@ -219,18 +257,17 @@ impl Queues {
                 }
                 _ => Class::Sink,
             },
-            ErrorKind::Temporary | ErrorKind::Throttled(_) | ErrorKind::Unreachable | ErrorKind::Denied => {
+            ErrorKind::Temporary
+            | ErrorKind::TimedOut
+            | ErrorKind::Throttled(_)
+            | ErrorKind::Unreachable
+            | ErrorKind::Denied => {
                 self.history.failed(record, now);
                 Class::Sink
             }
         };
         Failure::new(class, message.to_string())
     }
-}
-
-/// Records without a key have no order.
-fn order_key(record: &Record) -> Option<OrderKey> {
-    Some((Arc::clone(&record.topic), record.key.clone()?))
 }
 
 fn tickets(records: impl IntoIterator<Item = (Ticket, Arc<Record>)>) -> impl Iterator<Item = Ticket> {

@@ -19,7 +19,7 @@ pub trait Reader: Send + Sync {
 /// A stored message, turned back into a record.
 #[derive(Debug, Default)]
 pub struct Stored {
-    /// A number that grows within the topic.
+    /// A number that grows among the records of its key.
     pub offset: i64,
     /// The Unix time at which the server stored it.
     pub timestamp_ms: i64,
@@ -31,8 +31,8 @@ pub struct Stored {
     pub headers: Vec<(String, Bytes)>,
 }
 
-/// The records that a topic may have had and removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The records that a topic may have had and removed. A greater value includes more of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Removals {
     /// None.
     None,

@@ -2,6 +2,7 @@
 
 mod aws;
 mod client;
+mod front;
 mod http;
 mod nats;
 mod rabbitmq;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::redis::Redis;
 pub use aws::Aws;
+pub use front::Front;
 pub use http::{HttpServer, Reply, Request};
 pub use nats::Nats;
 pub use rabbitmq::RabbitMq;
@@ -83,6 +85,11 @@ pub trait Server {
 
     /// Ends it abruptly. In a cluster, this ends the leader.
     fn kill(&mut self) -> Result<(), Error>;
+
+    /// Moves the leadership to another node, as an operator would. [`start_again`](Self::start_again) completes that.
+    fn hand_over(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// Starts it again with its data, unless it is running.
     fn start_again(&mut self) -> Result<(), Error>;

@@ -84,7 +84,7 @@ pub(super) async fn orphans(context: &Context) -> Checked {
     let mut findings = Vec::from_iter(orphaned_dlq::letters(sql, &context.configured).await.unwrap_or_default());
     if context.dlq().await?.open() > 0 {
         let tables = inspect::all_tables(sql).await?;
-        findings.extend(orphaned_dlq::of_renamed_tables(&context.configured, &tables).await.unwrap_or_default());
+        findings.extend(orphaned_dlq::unparked_keys(&context.configured, &tables).await.unwrap_or_default());
     }
     Ok(findings)
 }

@@ -38,6 +38,17 @@ pub(super) async fn http_address(context: &Context) -> Checked {
     Ok(vec![Finding::error("http.listen", message, "give this relay an address of its own, or \"off\"")])
 }
 
+/// Some refusals show only when an event is sent, such as that of a NATS server whose storage is used up.
+pub(super) async fn refused_events(context: &Context) -> Checked {
+    let reasons = endpoint::query(&context.configured).await.reasons();
+    let refusal = |code: &str| {
+        let (_, cause) = reasons.iter().find_map(|reason| reason.split_once(code))?;
+        Some(Finding::error("sink", format!("{code} the running relay reports:{cause}"), ""))
+    };
+    let codes = [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED];
+    Ok(codes.iter().filter_map(|code| refusal(&code.to_string())).collect())
+}
+
 pub(super) async fn broker_login(context: &Context) -> Checked {
     let login = match context.configured.sink_settings() {
         SinkSettings::Destination(destination) => {
@@ -62,7 +73,13 @@ pub(super) async fn destination(context: &Context) -> Checked {
     }
     let topics = Vec::from_iter(topics);
     let mut findings = match settings.sink_settings() {
-        SinkSettings::Destination(destination) => sink_check::findings(destination, topics).await,
+        SinkSettings::Destination(destination) => {
+            let prefixes = settings.all_outboxes().iter().map(|outbox| outbox.router.topic_prefix());
+            let is_unused = |prefix: &&str| !prefix.is_empty() && !topics.iter().any(|topic| topic.starts_with(prefix));
+            let prefixes =
+                (context.user == User::Check).then(|| prefixes.filter(is_unused).map(str::to_owned).collect());
+            sink_check::findings(destination, topics, prefixes).await
+        }
         SinkSettings::Stdout | SinkSettings::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         SinkSettings::Kafka(kafka) => {

@@ -273,6 +273,10 @@ section! {
         exclude_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
+        /// Whether the events of a key keep their order, and are parked together, even if they go to different topics.
+        /// Defaults to `true` if the sink is not Kafka and `route.by.field` is `type_column`. Kafka has no order across
+        /// topics, so there it only parks the events that are not sent yet.
+        order_across_topics: Option<bool> = None, "true" | "false";
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
         /// start with `enqueue`. Set it if the database has several outboxes.
         enqueue_function: Option<Text> = None, "\"enqueue_invoice\"" | "\"enqueue_order\"";

@@ -118,7 +118,7 @@ pub(crate) async fn fetch(address: SocketAddr, path: &str, token: Option<&HttpTo
     get(address, path, token).await.map_err(|error| match error {
         Error::ResponseTimeout(_) => FetchError::Unresponsive,
         Error::ConnectTimeout(_) => FetchError::Unreachable("connection timed out".to_owned()),
-        Error::Connect { cause, .. } => FetchError::Unreachable(cause.to_string()),
+        Error::Connect { cause, .. } => FetchError::Unreachable(cause),
         error => FetchError::Unreachable(chain(&error)),
     })
 }

@@ -2,7 +2,11 @@
 //!
 //! The relay no longer sees these entries, so it would publish later rows with the same key ahead of them.
 
+use std::collections::BTreeSet;
+
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::router::outbox::Outbox;
 
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -12,7 +16,7 @@ use walpost_postgres::dlq::orphaned;
 use crate::backends::dlq;
 use crate::config::settings::{DlqStoreKind, Settings, Store};
 use crate::exit::{CommandError, Exit};
-use crate::operations::rows::dead_letters::DeadLetters;
+use crate::operations::rows::dead_letters::open_whole;
 
 /// An error from the search for orphaned dead letters.
 #[derive(Debug)]
@@ -44,19 +48,38 @@ pub async fn letters(sql: &sql::Session, settings: &Settings) -> Result<Option<F
     }
 }
 
-/// Warns about open dead letters whose table is not among the existing ones. Parking follows a renamed table only while
-/// it keeps its OID, and only if the DLQ stores whole rows.
-pub(crate) async fn of_renamed_tables(settings: &Settings, tables: &[TableName]) -> Result<Vec<Finding>, CommandError> {
-    // A message prefix or a partition is not among the tables.
-    let is_configured = |name: &TableName| settings.all_outboxes().iter().any(|outbox| outbox.table == *name);
-    let dead_letters = DeadLetters::open(settings).await?;
-    let names = dead_letters.tables().filter(|name| !tables.contains(name) && !is_configured(name));
-    let finding = |name: &TableName| {
-        let message = "[dlq_table_renamed] the table has open dead letters, but no longer exists under this name: if it \
-                       was renamed, its new rows may overtake them";
-        Finding::warning(format!("outbox {name}"), message, "replay or drop them; to list them, run: walpost dlq list")
+/// Warns about open dead letters that may no longer park their keys.
+///
+/// Parking follows a renamed table only while it keeps its OID, and only if the DLQ stores whole rows. A parked row has
+/// the route of the dead letter that it follows, which parks the row's own topic only with the same routing.
+pub(crate) async fn unparked_keys(settings: &Settings, tables: &[TableName]) -> Result<Vec<Finding>, CommandError> {
+    let Some(admin) = open_whole(settings).await? else { return Ok(Vec::new()) };
+    let mut messages = BTreeSet::new();
+    let examine = |entry: Listed| {
+        let name = &entry.outbox;
+        let is_of = |outbox: &&Outbox| outbox.table == *name || outbox.matches(&name.schema, &name.table);
+        let outbox = settings.all_outboxes().iter().find(is_of);
+        // A message prefix or a partition is not among the tables.
+        if !tables.contains(name) && outbox.is_none_or(|outbox| outbox.table != *name) {
+            let message = "[dlq_table_renamed] the table has open dead letters, but no longer exists under this name: \
+                           if it was renamed, its new rows may overtake them";
+            messages.insert((name.clone(), message));
+        }
+        if let (Some(outbox), Some(topic), Some(route)) = (outbox, &entry.topic, &entry.route)
+            && entry.cause == CauseKind::Parked.word()
+            && !outbox.router.parks_together(topic, route)
+        {
+            let message = "[dlq_routing_changed] rows were parked with order_across_topics or other routes, so new \
+                           rows of their keys may overtake them";
+            messages.insert((name.clone(), message));
+        }
     };
-    Ok(names.map(finding).collect())
+    admin.visit(&Filter { states: State::OPEN.to_vec(), ..Filter::default() }, examine).await?;
+    let remedy = "replay or drop them; to list them, run: walpost dlq list";
+    Ok(messages
+        .into_iter()
+        .map(|(name, message)| Finding::warning(format!("outbox {name}"), message, remedy))
+        .collect())
 }
 
 /// Finds this relay's dead letters in a store that it no longer uses.

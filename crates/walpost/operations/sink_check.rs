@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::codes;
 use walpost_core::record::Record;
 use walpost_sink::{Connection, ErrorKind, Message, SendError};
 
@@ -13,11 +14,27 @@ pub(crate) async fn connect(destination: &Destination) -> Result<Arc<dyn Connect
     destination.build().map_err(|error| SendError::new(ErrorKind::Denied, error.to_string()))?.connect().await
 }
 
-pub(crate) async fn findings(destination: &Destination, topics: Vec<String>) -> Vec<Finding> {
-    let checked = async { connect(destination).await?.check(topics).await };
+/// Checks these topics. With `prefixes`, it also runs the [tests before use](Connection::check_before_use).
+pub(crate) async fn findings(
+    destination: &Destination,
+    topics: Vec<String>,
+    prefixes: Option<Vec<String>>,
+) -> Vec<Finding> {
+    let subject = format!("sink.{}", destination.kind.name);
+    if let Some(cause) = destination.certificate_error() {
+        return vec![Finding::error(subject, format!("{} {cause}", codes::DESTINATION_DENIED), "renew it")];
+    }
+    let checked = async {
+        let connection = connect(destination).await?;
+        let mut findings = Arc::clone(&connection).check(topics).await?;
+        if let Some(prefixes) = prefixes {
+            findings.extend(connection.check_before_use(prefixes).await?);
+        }
+        Ok(findings)
+    };
     checked.await.unwrap_or_else(|SendError { mut message, .. }| {
         let remedy = message.hint.take().unwrap_or_default();
-        vec![Finding::error(format!("sink.{}", destination.kind.name), message.to_string(), remedy)]
+        vec![Finding::error(subject, message.to_string(), remedy)]
     })
 }
 

@@ -5,7 +5,7 @@
 #[cfg(feature = "transport")]
 mod transport;
 
-use walpost_sink::{DebeziumSink, Key, Kind, TLS_KEYS, ValueType};
+use walpost_sink::{DebeziumSink, Key, Kind, PARTITIONS_KEY, PROXY_KEY, TLS_KEYS, ValueType};
 
 /// The destination `webhook`.
 pub const KIND: Kind = Kind {
@@ -37,10 +37,11 @@ const KEYS: &[Key] = &[
         is_required: true,
         samples: [r#""https://example.com/events/{topic}""#, r#""https://example.com/""#],
         doc: &[
-            "Where to post. Required. `{topic}` and `{key}` in its path or query stand for the escaped values of the",
-            "record. A user and password in it are sent as basic authentication.",
+            "Where to post. Required. `{topic}`, `{key}`, `{type}` and `{partition}` in its path or query stand for the",
+            "escaped values of the record. A user and password in it are sent as basic authentication.",
         ],
     },
+    PARTITIONS_KEY,
     Key {
         name: "secret",
         value: ValueType::Secrets,
@@ -59,6 +60,41 @@ const KEYS: &[Key] = &[
         doc: &["A token for the header `Authorization: Bearer`."],
     },
     Key {
+        name: "token_command",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""gcloud auth print-identity-token""#, r#""other""#],
+        doc: &["A shell command that prints such a token. See [Log in](webhooks.md#log-in)."],
+    },
+    Key {
+        name: "token_url",
+        value: ValueType::Url,
+        is_required: false,
+        samples: [r#""https://login.example.com/token""#, r#""https://other/token""#],
+        doc: &["An OAuth 2.0 endpoint that issues such tokens. It needs `client_id` and `client_secret`."],
+    },
+    Key {
+        name: "client_id",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""walpost""#, r#""other""#],
+        doc: &["The client's ID for `token_url`."],
+    },
+    Key {
+        name: "client_secret",
+        value: ValueType::Secret,
+        is_required: false,
+        samples: [r#""${file:/run/secrets/sink}""#, r#""other""#],
+        doc: &["The client's secret for `token_url`."],
+    },
+    Key {
+        name: "scope",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""events.write""#, r#""other""#],
+        doc: &["The scope to request from `token_url`."],
+    },
+    Key {
         name: "headers",
         value: ValueType::Section,
         is_required: false,
@@ -74,7 +110,7 @@ const KEYS: &[Key] = &[
         value: ValueType::Number { default: 64, max: 1000 },
         is_required: false,
         samples: ["16", "64"],
-        doc: &["The most requests at one time, from 1 to 1000. Each uses its own connection."],
+        doc: &["The most requests at one time, from 1 to 1000. Timeouts and throttling lower their number."],
     },
     Key {
         name: "timeout_ms",
@@ -83,6 +119,14 @@ const KEYS: &[Key] = &[
         samples: ["5000", "30000"],
         doc: &["How long to wait for a response before a request is retried."],
     },
+    Key {
+        name: "http2",
+        value: ValueType::Flag { default: false },
+        is_required: false,
+        samples: ["true", "false"],
+        doc: &["Whether to use only HTTP/2, with or without TLS, instead of HTTP/1.1."],
+    },
+    PROXY_KEY,
     Key {
         name: "reject_statuses",
         value: ValueType::List,

@@ -1,17 +1,24 @@
-//! Combines the waiting messages into requests, without waiting for more.
+//! Combines the waiting messages into requests.
+//!
+//! AWS bills and throttles requests, so a batch that is not full waits while another one is open for its target.
 //!
 //! A batch can fail in part. That keeps the order, because the sink has only one open message for each topic and key.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
 use walpost_sink::{ErrorKind, SendError};
 
 use super::entry::Entry;
 use super::{Api, CONCURRENCY, Outcomes};
 
-const MAX_ENTRIES: usize = 10;
+pub(super) const MAX_ENTRIES: usize = 10;
+
+/// The longest wait for a batch to fill.
+const MAX_WAIT: Duration = Duration::from_millis(200);
 
 /// The limit of SNS, which is the lower one. A larger message goes alone.
 const MAX_BYTES: usize = 256 << 10;
@@ -25,6 +32,7 @@ pub(super) struct Batches {
 struct Job {
     target: String,
     entry: Entry,
+    send_at: Instant,
     outcome: oneshot::Sender<Result<(), SendError>>,
 }
 
@@ -37,20 +45,37 @@ impl Batches {
     pub(super) async fn send(&self, target: String, entry: Entry) -> Result<(), SendError> {
         let (outcome, receiver) = oneshot::channel();
         // If this fails, so does the receiver.
-        let _ = self.queue.send(Job { target, entry, outcome });
+        let _ = self.queue.send(Job { target, entry, send_at: Instant::now() + MAX_WAIT, outcome });
         receiver.await.map_err(|_| SendError::new(ErrorKind::Unreachable, "the request was canceled"))?
     }
 }
 
 async fn send_all(api: Arc<dyn Api>, mut queue: mpsc::UnboundedReceiver<Job>) {
     let mut requests = JoinSet::new();
-    let mut jobs = Vec::new();
-    while queue.recv_many(&mut jobs, CONCURRENCY).await > 0 {
-        while requests.try_join_next().is_some() {}
+    let mut open_targets: Vec<String> = Vec::new();
+    let mut jobs: Vec<Job> = Vec::new();
+    loop {
+        let send_at = jobs.iter().map(|job| job.send_at).min();
+        tokio::select! {
+            count = queue.recv_many(&mut jobs, CONCURRENCY) => if count == 0 { return },
+            Some(Ok(target)) = requests.join_next() => {
+                if let Some(index) = open_targets.iter().position(|open| *open == target) {
+                    open_targets.swap_remove(index);
+                }
+            }
+            () = sleep_until(send_at.unwrap_or_else(Instant::now)), if send_at.is_some() => {}
+        }
         jobs.sort_by(|one, other| one.target.cmp(&other.target));
-        while !jobs.is_empty() {
-            let batch = jobs.drain(..batch_length(&jobs)).collect();
-            requests.spawn(send_batch(Arc::clone(&api), batch));
+        let mut next = 0;
+        while let Some(first) = jobs.get(next) {
+            let end = next + batch_length(&jobs[next..]);
+            let is_full = end - next == MAX_ENTRIES || jobs.get(end).is_some_and(|job| job.target == first.target);
+            if !is_full && open_targets.contains(&first.target) && Instant::now() < first.send_at {
+                next = end;
+                continue;
+            }
+            open_targets.push(first.target.clone());
+            requests.spawn(send_batch(Arc::clone(&api), jobs.drain(next..end).collect()));
         }
     }
 }
@@ -64,8 +89,10 @@ fn batch_length(jobs: &[Job]) -> usize {
     fitting.count().max(1)
 }
 
-async fn send_batch(api: Arc<dyn Api>, jobs: Vec<Job>) {
-    let answer = api.send_batch(jobs[0].target.clone(), jobs.iter().map(|job| job.entry.clone()).collect()).await;
+/// Returns the target.
+async fn send_batch(api: Arc<dyn Api>, jobs: Vec<Job>) -> String {
+    let target = jobs[0].target.clone();
+    let answer = api.send_batch(target.clone(), jobs.iter().map(|job| job.entry.clone()).collect()).await;
     // One bad entry can fail the whole request.
     let may_be_one_entry = |error: &SendError| matches!(error.kind, ErrorKind::Rejected | ErrorKind::Ambiguous);
     let must_split = jobs.len() > 1 && answer.as_ref().is_err_and(may_be_one_entry);
@@ -78,6 +105,7 @@ async fn send_batch(api: Arc<dyn Api>, jobs: Vec<Job>) {
         // This fails only if the job was abandoned.
         let _ = job.outcome.send(outcome);
     }
+    target
 }
 
 fn outcome_of(answer: &Result<Outcomes, SendError>, index: usize) -> Result<(), SendError> {
@@ -109,6 +137,40 @@ mod tests {
         fn check(&self, _: String) -> Pending<Option<Finding>> {
             unreachable!("batches check nothing")
         }
+    }
+
+    /// Takes 100 ms for a request, and notes its size.
+    #[derive(Default)]
+    struct Slow(std::sync::Mutex<Vec<usize>>);
+
+    impl Api for Slow {
+        fn send_batch(&self, target: String, entries: Vec<Entry>) -> Pending<Outcomes> {
+            self.0.lock().unwrap().push(entries.len());
+            Box::pin(async {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                Fake.send_batch(target, entries).await
+            })
+        }
+
+        fn check(&self, target: String) -> Pending<Option<Finding>> {
+            Fake.check(target)
+        }
+    }
+
+    #[tokio::test]
+    async fn batch_fills_while_another_is_open() {
+        let api = Arc::new(Slow::default());
+        let batches = Arc::new(Batches::start(api.clone()));
+        let mut sends = JoinSet::new();
+        for _ in 0..14 {
+            let batches = Arc::clone(&batches);
+            let entry = Entry { body: "good".into(), attributes: Vec::new(), group: None, deduplication_id: None };
+            sends.spawn(async move { batches.send("queue".into(), entry).await.unwrap() });
+            tokio::task::yield_now().await;
+        }
+        sends.join_all().await;
+        let sizes = api.0.lock().unwrap();
+        assert!(sizes.iter().sum::<usize>() == 14 && sizes.len() <= 4, "{sizes:?}");
     }
 
     #[tokio::test]

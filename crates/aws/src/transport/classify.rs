@@ -1,6 +1,7 @@
 //! Decides what an error means. AWS's own text is not quoted, because it can repeat an attribute or a session token.
 
 use std::error::Error;
+use std::time::Duration;
 
 use aws_sdk_sqs::error::{ProvideErrorMetadata, SdkError};
 use walpost_core::diagnostics::failure::chain;
@@ -13,10 +14,10 @@ pub(super) fn request<E: ProvideErrorMetadata + Error + 'static>(target: &str, e
         return answer(target, &code, error.message(), status.is_client_error());
     }
     let mut causes = std::iter::successors(Some::<&(dyn Error + 'static)>(error), |&error| error.source());
+    let failed = |kind| SendError::new(kind, format!("a request for {target} failed: {}", chain(error)));
     match causes.find_map(|cause| cause.downcast_ref()) {
-        None | Some(walpost_http::Error::Exchange(_) | walpost_http::Error::ResponseTimeout(_)) => {
-            SendError::new(ErrorKind::Temporary, format!("a request for {target} failed: {}", chain(error)))
-        }
+        Some(walpost_http::Error::ResponseTimeout(_)) => failed(ErrorKind::TimedOut),
+        None | Some(walpost_http::Error::Exchange(_)) => failed(ErrorKind::Temporary),
         Some(cause) => cause.into(),
     }
 }
@@ -28,7 +29,7 @@ pub(super) fn answer(target: &str, code: &str, text: Option<&str>, is_sender_fau
     let is_too_large = ["toolong", "too long", "must be shorter"].iter().any(|words| text.contains(words));
     let (kind, hint) = match short(code) {
         code if code.contains("Throttl") || matches!(code, "HTTP 408" | "HTTP 429" | "OverLimit") => {
-            (ErrorKind::Temporary, "raise the quota, or set limits.events_per_second")
+            (ErrorKind::Throttled(Duration::ZERO), "raise the quota, or set limits.events_per_second")
         }
         "InvalidClientTokenId"
         | "UnrecognizedClient"
@@ -73,7 +74,7 @@ mod tests {
             ("InvalidParameterValue", "Reason: Message must be shorter than 1024 bytes.", ErrorKind::Rejected),
             ("AWS.SimpleQueueService.BatchRequestTooLong", "secret", ErrorKind::Rejected),
             ("InvalidParameterValue", "secret", ErrorKind::Ambiguous),
-            ("KMS.ThrottlingException", "secret", ErrorKind::Temporary),
+            ("KMS.ThrottlingException", "secret", ErrorKind::Throttled(Duration::ZERO)),
             ("KMSDisabled", "secret", ErrorKind::RouteClosed),
             ("AccessDeniedException", "secret", ErrorKind::RouteClosed),
             ("SignatureDoesNotMatch", "secret", ErrorKind::Denied),

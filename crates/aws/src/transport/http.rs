@@ -12,22 +12,31 @@ use aws_smithy_runtime_api::client::result::ConnectorError;
 use bytes::Bytes;
 use walpost_http::header::CONTENT_LENGTH;
 use walpost_http::http::Method;
-use walpost_http::{Client, Limits, TlsFiles, Uri};
+use walpost_http::{Client, Limits, Network, Proxy};
+
+use super::options::Options;
 
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Without a `pool`, each request connects to the host in its URL. That is for the services that issue credentials.
-pub(super) fn sdk_client(pool: Option<Arc<Client>>, timeout: Duration) -> SharedHttpClient {
+pub(super) fn sdk_client(pool: Option<Arc<Client>>, options: &Options) -> SharedHttpClient {
+    let timeout = options.timeout;
+    let proxy = options.network.proxy.clone();
     http_client_fn(move |settings, _| {
         // The SDK gives up quickly on a metadata service, which may not exist.
         let wanted = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
-        SharedHttpConnector::new(Connector { pool: pool.clone(), timeout: wanted.unwrap_or(timeout) })
+        SharedHttpConnector::new(Connector {
+            pool: pool.clone(),
+            proxy: proxy.clone(),
+            timeout: wanted.unwrap_or(timeout),
+        })
     })
 }
 
 #[derive(Debug, Clone)]
 struct Connector {
     pool: Option<Arc<Client>>,
+    proxy: Option<Proxy>,
     timeout: Duration,
 }
 
@@ -44,9 +53,13 @@ impl Connector {
         let mut request = request.try_into_http1x()?.map(|_| body);
         let client = match self.pool {
             Some(client) => client,
-            None => Arc::new(Client::new(request.uri(), &TlsFiles::default())?),
+            None => {
+                // The services on the machine itself use plain HTTP, and a proxy cannot reach them.
+                let proxy = self.proxy.filter(|_| request.uri().scheme_str() == Some("https"));
+                Arc::new(Client::through(request.uri(), &Network { proxy, ..Network::default() })?)
+            }
         };
-        *request.uri_mut() = request.uri().path_and_query().cloned().map(Uri::from).unwrap_or_default();
+
         if request.method() != Method::GET {
             let length = request.body().len();
             request.headers_mut().insert(CONTENT_LENGTH, length.into());

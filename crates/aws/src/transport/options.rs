@@ -1,11 +1,12 @@
 //! Validates `[sink.sqs]` and `[sink.sns]`.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use aws_credential_types::Credentials;
 use walpost_core::util::options::OptionError;
-use walpost_http::{TlsFiles, Uri};
-use walpost_sink::{Node, Template, Values};
+use walpost_http::{Network, Uri};
+use walpost_sink::{Node, Placeholder, Template, Values};
 
 #[derive(Clone, Copy)]
 pub(super) enum Service {
@@ -24,7 +25,9 @@ pub(super) struct Options {
     pub(super) usual_endpoint: Uri,
     pub(super) login: Login,
     pub(super) timeout: Duration,
-    pub(super) tls: TlsFiles,
+    pub(super) network: Network,
+    /// Whether AWS has accepted the credentials since the start.
+    pub(super) has_delivered: AtomicBool,
 }
 
 pub(super) enum Login {
@@ -62,14 +65,15 @@ impl Options {
         values.check_tls(endpoint.as_ref().unwrap_or(&target.endpoint).scheme_str() == Some("https"))?;
         Ok(Self {
             service,
-            target: Template::parse(key, text, &["{topic}"])?,
+            target: Template::parse(key, text, &[Placeholder::Topic], values)?,
             is_fifo: target.name.ends_with(".fifo"),
             region: region.ok_or_else(no_region)?.to_owned(),
             endpoint,
             usual_endpoint: target.endpoint,
             login: login(values)?,
             timeout: Duration::from_millis(values.number("timeout_ms")),
-            tls: values.tls_files(),
+            network: values.network()?,
+            has_delivered: AtomicBool::new(false),
         })
     }
 

@@ -28,7 +28,7 @@ trait Broker: Server {
 
     fn run_load_tool(port: u16, is_one_key: bool) -> Result<f64>;
 
-    fn connect(port: u16) -> Result<destinations::Publisher>;
+    fn connect(&self, port: u16) -> Result<destinations::Publisher>;
 }
 
 impl<B: Broker> Receiver for B {
@@ -65,7 +65,7 @@ impl<B: Broker> Receiver for B {
     }
 
     fn direct_publisher(&self, port: u16) -> Result<Publisher> {
-        let publish = B::connect(port)?;
+        let publish = self.connect(port)?;
         Ok(Box::new(move |_, _, payload| Ok(publish(TOPIC, payload)?)))
     }
 }
@@ -109,7 +109,7 @@ impl Broker for RabbitMq {
         Ok(warm.iter().sum::<f64>() / warm.len() as f64)
     }
 
-    fn connect(port: u16) -> Result<destinations::Publisher> {
+    fn connect(&self, port: u16) -> Result<destinations::Publisher> {
         Ok(Self::publisher(port)?)
     }
 }
@@ -139,7 +139,7 @@ impl Broker for Nats {
         number_after("stats: ", &output).with_context(|| format!("nats printed no rate:\n{output}"))
     }
 
-    fn connect(port: u16) -> Result<destinations::Publisher> {
+    fn connect(&self, port: u16) -> Result<destinations::Publisher> {
         Ok(Self::publisher(port)?)
     }
 }
@@ -151,7 +151,7 @@ impl Broker for Redis {
     }
 
     fn recreate(&self) -> Result<()> {
-        self.run("FLUSHALL")?;
+        self.query::<()>(0, "FLUSHALL")?;
         Ok(self.create_topic(TOPIC)?)
     }
 
@@ -168,8 +168,8 @@ impl Broker for Redis {
         number_after("throughput summary: ", &output).with_context(|| format!("redis-benchmark printed:\n{output}"))
     }
 
-    fn connect(port: u16) -> Result<destinations::Publisher> {
-        Ok(Self::publisher(port)?)
+    fn connect(&self, port: u16) -> Result<destinations::Publisher> {
+        Ok(self.publisher(port)?)
     }
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::page::{cell, table};
 use super::{Contest, Metric};
-use crate::contestant::Contestant::{self, DebeziumServer, Null, Producer};
+use crate::contestant::Contestant::{self, Baseline, DebeziumServer, Null, Producer};
 use crate::destinations::{Case, Sink};
 use crate::workload::Task;
 
@@ -26,6 +26,16 @@ const LATENCY: &[Column] = &[
     ("p99", |_| Producer, Metric::P99Ms),
     ("walpost p50", Sink::relay, Metric::P50Ms),
     ("p99", Sink::relay, Metric::P99Ms),
+    ("baseline p50", |_| Baseline, Metric::P50Ms),
+];
+
+const LIMITED: &[Column] = &[
+    ("requests an event", Sink::relay, Metric::RequestsPerEvent),
+    ("baseline", |_| Baseline, Metric::RequestsPerEvent),
+    ("share of capacity", Sink::relay, Metric::ShareOfCapacity),
+    ("baseline", |_| Baseline, Metric::ShareOfCapacity),
+    ("events a request", Sink::relay, Metric::EventsPerRequest),
+    ("baseline", |_| Baseline, Metric::EventsPerRequest),
 ];
 
 /// The results, and the run that measured them.
@@ -42,17 +52,46 @@ impl fmt::Display for Destinations {
         writeln!(f, "Measured with `{}`.\n", self.command)?;
         let facts = self.facts.iter().filter(|(name, _)| ["date", "commit", "machine"].contains(&name.as_str()));
         table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))?;
-        let is_drain = |contest: &&Contest| matches!(contest.task, Task::Destination(Case::Drain { .. }));
-        let (drains, steady): (Vec<_>, Vec<_>) = self.contests.iter().partition(is_drain);
-        let drains = drains.into_iter().map(|contest| [row(contest, DRAIN), ratios(contest)].concat());
-        table(f, &[headings(DRAIN), vec!["ratio", "to Debezium Server"]].concat(), drains)?;
-        table(f, &headings(LATENCY), steady.into_iter().map(|contest| row(contest, LATENCY)))
+        let of = |is_wanted: fn(Case) -> bool| {
+            self.contests
+                .iter()
+                .filter(move |contest| matches!(contest.task, Task::Destination(case) if is_wanted(case)))
+        };
+        let drains = of(|case| matches!(case, Case::Drain { .. }))
+            .map(|contest| [row(contest, DRAIN), ratios(contest)].concat());
+        measured_table(f, &[headings(DRAIN), vec!["ratio", "to Debezium Server", "to the baseline"]].concat(), drains)?;
+        measured_table(
+            f,
+            &headings(LATENCY),
+            of(|case| matches!(case, Case::Latency { .. })).map(|contest| row(contest, LATENCY)),
+        )?;
+        measured_table(
+            f,
+            &headings(LIMITED),
+            of(|case| matches!(case, Case::Limited { .. })).map(|contest| row(contest, LIMITED)),
+        )
     }
+}
+
+/// Writes a table without the columns that the run did not measure.
+fn measured_table(
+    f: &mut fmt::Formatter<'_>,
+    headings: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> fmt::Result {
+    let rows: Vec<Vec<String>> = rows.collect();
+    let columns: Vec<usize> =
+        (0..headings.len()).filter(|column| rows.iter().any(|row| !row[*column].is_empty())).collect();
+    if columns.is_empty() {
+        return Ok(());
+    }
+    let headings: Vec<&str> = columns.iter().map(|column| headings[*column]).collect();
+    table(f, &headings, rows.iter().map(|row| columns.iter().map(|column| row[*column].clone()).collect()))
 }
 
 fn sink_of(contest: &Contest) -> Sink {
     match contest.task {
-        Task::Destination(Case::Drain { sink, .. } | Case::Latency { sink, .. }) => sink,
+        Task::Destination(case) => case.sink(),
         _ => Sink::default(),
     }
 }
@@ -75,5 +114,5 @@ fn ratios(contest: &Contest) -> Vec<String> {
     let ratio = |other| contest.ratio(sink.relay(), other, Metric::EventsPerSecond);
     let to_ceiling =
         [sink.load_tool(), Null].into_iter().filter_map(ratio).max_by(|one, other| one.median.total_cmp(&other.median));
-    vec![cell(to_ceiling, 2), cell(ratio(DebeziumServer), 1)]
+    vec![cell(to_ceiling, 2), cell(ratio(DebeziumServer), 1), cell(ratio(Baseline), 2)]
 }

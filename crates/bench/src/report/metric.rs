@@ -40,6 +40,9 @@ pub(crate) enum Metric {
     EventsBeforeKill,
     InstructionsSingles,
     InstructionsFifties,
+    RequestsPerEvent,
+    ShareOfCapacity,
+    EventsPerRequest,
 }
 
 /// The measurements of one turn.
@@ -92,6 +95,9 @@ impl Metric {
             Self::EventsBeforeKill => "events delivered before the kill",
             Self::InstructionsSingles => "instructions per event, with one event per transaction",
             Self::InstructionsFifties => "instructions per event, with 50 events per transaction",
+            Self::RequestsPerEvent => "requests that the receiver got for each distinct event",
+            Self::ShareOfCapacity => "distinct events as a share of what the receiver could have handled in that time",
+            Self::EventsPerRequest => "events in each accepted request",
         }
     }
 
@@ -126,6 +132,9 @@ impl Metric {
             Self::EventsBeforeKill => ("events before kill", 0),
             Self::InstructionsSingles => ("singles", 0),
             Self::InstructionsFifties => ("fifties", 0),
+            Self::RequestsPerEvent => ("requests an event", 2),
+            Self::ShareOfCapacity => ("share of capacity", 2),
+            Self::EventsPerRequest => ("events a request", 2),
         }
     }
 }

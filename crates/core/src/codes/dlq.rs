@@ -73,6 +73,8 @@ section! {
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
     DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
         "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
+    DLQ_ROUTING_CHANGED = "dlq_routing_changed":
+        "Parked rows were stored with other routing, so new rows may overtake them. Restore it, or replay or drop them.";
     DLQ_TABLE_RENAMED = "dlq_table_renamed":
         "Open dead letters belong to a table name that no longer exists, so new rows may overtake them. Replay or \
          drop them.";

@@ -623,7 +623,7 @@ impl DlqTracker {
     #[cfg(test)]
     pub(crate) fn is_known(&self, key: &ParkingKey) -> bool {
         let keys = self.open.keys.get(&key.table);
-        keys.is_some_and(|keys| keys.contains_key(&(key.route.clone(), key.key.clone())))
+        keys.is_some_and(|keys| keys.contains_key(&(key.key.clone(), key.route.clone())))
     }
 
     /// Schedules an inventory. An outstanding request is enough, because it runs after all commands answered so far.

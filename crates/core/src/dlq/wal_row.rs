@@ -48,14 +48,14 @@ pub struct WalRow {
     pub insert: Bytes,
 }
 
-/// The raw text of a row's route and key columns, which together determine parking.
-pub(crate) type KeyTexts = (Option<Bytes>, Bytes);
+/// The raw text of a row's key and route columns, which together determine parking.
+pub(crate) type KeyTexts = (Bytes, Option<Bytes>);
 
 impl WalRow {
-    /// Returns the route and key text, or `None` if the key is NULL.
+    /// Returns the key and route text, or `None` if the key is NULL.
     pub(crate) fn key_texts(&self) -> Option<KeyTexts> {
         let [key, route] = self.texts([self.head.key, self.head.route]);
-        Some((route, key?))
+        Some((key?, route))
     }
 
     /// Returns the text of the column for the `id` header, to identify the row in messages. Truncates long values.
@@ -77,7 +77,7 @@ impl WalRow {
     #[must_use]
     pub fn to_dead_letter(&self, identity: Identity, cause: Cause, record: Option<Record>) -> DeadLetter {
         let table = self.head.table.clone();
-        let parking_key = self.key_texts().map(|(route, key)| ParkingKey { table: table.clone(), route, key });
+        let parking_key = self.key_texts().map(|(key, route)| ParkingKey { table: table.clone(), route, key });
         DeadLetter {
             identity,
             commit_time: self.commit_time,

@@ -76,6 +76,8 @@ pub(super) enum Placed {
     Header(Arc<str>, Slot<ConvertedColumn>),
     /// A JSON object of headers.
     Headers(Slot<Column>),
+    /// The event's type, which no converter changes.
+    Type(Arc<str>, Slot<Column>),
     Constant(Header),
     /// The index of the column with a trace context.
     Trace(usize),
@@ -132,6 +134,10 @@ impl Binding {
         placed.extend(extensions.schema_header.iter().map(|name| {
             Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
         }));
+        if extensions.has_type_header {
+            let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
+            placed.push(Placed::Type(Arc::from(super::internal::TYPE_HEADER), column));
+        }
         // No row fails because of its trace context, so only the startup checks report a missing column.
         let is_trace = |name: &str| extensions.trace_column.as_deref() == Some(name);
         let trace = relation.columns.iter().position(|column| is_trace(column.name));
@@ -204,7 +210,7 @@ impl Placed {
     fn error(&self) -> Option<&RowError> {
         match self {
             Self::Header(_, slot) => slot.as_ref().err(),
-            Self::Headers(slot) | Self::Partition(slot) => slot.as_ref().err(),
+            Self::Headers(slot) | Self::Type(_, slot) | Self::Partition(slot) => slot.as_ref().err(),
             Self::Constant(_) | Self::Trace(_) | Self::Baggage(_) => None,
             Self::Envelope(slot) => slot.as_ref().err(),
         }

@@ -54,6 +54,12 @@ pub struct Extensions {
     /// Unstable. The column or JSON field that holds an event's type.
     #[doc(hidden)]
     pub type_column: String,
+    /// Unstable. Whether each record gets the [header](super::internal::TYPE_HEADER) with its event's type.
+    #[doc(hidden)]
+    pub has_type_header: bool,
+    /// Unstable. Whether rows are ordered and parked by their key alone.
+    #[doc(hidden)]
+    pub orders_across_topics: bool,
     /// Unstable. Only the rows that pass all these filters are published.
     #[doc(hidden)]
     pub filters: Vec<super::internal::Filter>,

@@ -8,6 +8,9 @@ pub use super::filter::Filter;
 pub use super::json_field::{JsonField, Source};
 use crate::time::Timestamp;
 
+/// The header with an event's type, which a record has if the destination's address needs it.
+pub const TYPE_HEADER: &str = "walpost-type";
+
 /// How far a row's time may be ahead of its commit or read, because the clocks of two hosts differ.
 const CLOCK_SKEW_MICROS: i64 = 60_000_000;
 

@@ -35,12 +35,18 @@ impl RowFields {
         outbox::of_table(&self.outboxes, name).is_none_or(|former| Some(&former.table) == own)
     }
 
-    /// Returns the route and key text, or `None` if the row has no key.
+    /// Returns whether a row, which has the route `own`, keeps its order with a row of its key and the route `other`.
+    pub(crate) fn keeps_order(&self, row: &WalRow, own: Option<&[u8]>, other: Option<&[u8]>) -> bool {
+        let outbox = || outbox::of_table(&self.outboxes, &row.head.table);
+        own == other || outbox().is_some_and(|outbox| outbox.router.keeps_order(own, other))
+    }
+
+    /// Returns the key and route text, or `None` if the row has no key.
     pub(crate) fn key_texts(&self, row: &WalRow) -> Option<KeyTexts> {
-        let (route, key) = row.key_texts()?;
+        let (key, route) = row.key_texts()?;
         let key = self.value(row, |options| &options.table_field_event_key, key)?;
         let route = route.and_then(|route| self.value(row, |options| &options.route_by_field, route));
-        Some((route, key))
+        Some((key, route))
     }
 
     pub(crate) fn event_id(&self, row: &WalRow) -> Option<String> {
@@ -58,7 +64,7 @@ impl RowFields {
         let mut dead_letter = row.to_dead_letter(identity, cause, record);
         if self.has_fields {
             let table = row.head.table.clone();
-            dead_letter.parking_key = self.key_texts(row).map(|(route, key)| ParkingKey { table, route, key });
+            dead_letter.parking_key = self.key_texts(row).map(|(key, route)| ParkingKey { table, route, key });
             dead_letter.event_id = self.event_id(row);
         }
         dead_letter

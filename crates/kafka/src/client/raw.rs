@@ -1,7 +1,7 @@
 //! The librdkafka calls for which rdkafka has no suitable safe wrapper.
 //!
-//! This module, `token` and `bearer::receiver` contain all the crate's `unsafe` code. `cargo xtask sanitize` runs it
-//! under AddressSanitizer.
+//! This module, `create_topic`, `token` and `bearer::receiver` contain all the crate's `unsafe` code.
+//! `cargo xtask sanitize` runs it under AddressSanitizer.
 
 #![allow(unsafe_code, reason = "calls into C")]
 

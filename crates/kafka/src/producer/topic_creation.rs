@@ -1,36 +1,28 @@
 //! Creates a missing event topic.
 
-use std::time::Duration;
-
-use rdkafka::admin::{AdminOptions, NewTopic, TopicReplication};
-use rdkafka::types::RDKafkaErrorCode as Code;
 use tracing::{info, warn};
 
+use crate::client::create_topic::{NewTopic, Refusal};
 use crate::settings::Settings;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Creates a topic if the settings have a rule for it, and returns whether it exists now. Blocks the thread, which must
-/// belong to the runtime's blocking pool.
+/// Creates a topic if the settings have a rule for it, and returns whether it exists now. Blocks the thread.
 pub(super) fn create(settings: &Settings, topic: &str) -> bool {
     let Some(group) = settings.topic_creation().and_then(|rules| rules.group_of(topic)) else { return false };
-    let new = NewTopic::new(topic, group.partitions, TopicReplication::Fixed(group.replication_factor));
-    let new = group.config.iter().fold(new, |new, (name, value)| new.set(name, value));
-    let options = AdminOptions::new().request_timeout(Some(TIMEOUT)).operation_timeout(Some(TIMEOUT));
-    let response = crate::client::admin(settings)
-        .and_then(|admin| tokio::runtime::Handle::current().block_on(admin.create_topics([&new], &options)));
-    let reason = match response.map(|results| results.into_iter().find_map(Result::err)) {
-        Ok(None) => {
+    let config = group.config.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let new =
+        NewTopic { name: topic, partitions: group.partitions, replication_factor: group.replication_factor, config };
+    let outcome = new.create(settings);
+    match &outcome {
+        Ok(true) => {
             info!(code = "topic_created", topic, "created the topic with the settings of [sink.topic_creation]");
-            return true;
         }
-        Ok(Some((_, Code::TopicAlreadyExists))) => return true,
-        Ok(Some((_, code))) => code.to_string(),
-        Err(error) => error.to_string(),
-    };
-    warn!(
-        code = "topic_create_failed",
-        topic, reason, "cannot create the topic; check [sink.topic_creation] and the Create ACL, or create it yourself"
-    );
-    false
+        Ok(false) => {}
+        Err(Refusal { reason, .. }) => warn!(
+            code = "topic_create_failed",
+            topic,
+            reason,
+            "cannot create the topic; check [sink.topic_creation] and the Create ACL, or create it yourself"
+        ),
+    }
+    outcome.is_ok()
 }

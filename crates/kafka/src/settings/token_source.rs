@@ -3,7 +3,8 @@
 //! walpost handles these properties itself, and does not pass them to librdkafka. Those that librdkafka also has keep
 //! their meaning.
 
-use walpost_http::Uri;
+use walpost_http::oauth::{Endpoint, KeyNames};
+use walpost_http::{Network, Roots, TlsFiles};
 
 use super::{SettingError, Settings};
 
@@ -46,20 +47,6 @@ pub(crate) enum Source {
     Msk {
         region: String,
     },
-}
-
-/// A token endpoint, and the credentials for it.
-pub(crate) struct Endpoint {
-    /// An `http` or `https` URL with a host.
-    pub(crate) url: Uri,
-    pub(crate) client_id: String,
-    pub(crate) client_secret: String,
-    /// Whether the ID and the secret are form-encoded.
-    pub(crate) encodes_credentials: bool,
-    /// Empty for no scope.
-    pub(crate) scope: String,
-    /// Empty for the system's trust store.
-    pub(crate) ca_file: String,
 }
 
 impl Source {
@@ -107,25 +94,18 @@ fn endpoint(settings: &Settings) -> Result<Endpoint, SettingError> {
     if !["", "oidc"].contains(&settings.get(METHOD).to_ascii_lowercase().as_str()) {
         return Err(error(METHOD, "a token endpoint needs the method oidc; set it to oidc or remove it"));
     }
-    let is_valid = |url: &Uri| {
-        let has_host = url.host().is_some_and(|host| !host.is_empty());
-        // `Uri` ignores a port that is not a number.
-        let has_port = |authority: &str| authority.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
-        let is_plain = |authority: &str| !authority.contains('@') && has_port(authority) == url.port_u16().is_some();
-        matches!(url.scheme_str(), Some("http" | "https"))
-            && has_host
-            && url.authority().is_some_and(|authority| is_plain(authority.as_str()))
-    };
-    let url = settings.get(URL).trim().parse().ok().filter(is_valid);
+    let url = Endpoint::parse_url(settings.get(URL));
     let url =
         url.ok_or_else(|| error(URL, "the value is not a valid URL; write https://HOST/PATH, without a user name"))?;
     let required = |name| match settings.get(name) {
         "" => Err(error(name, format!("the property is missing; {URL} needs it"))),
         value => Ok(value.to_owned()),
     };
-    let (scope, ca_file) = (settings.get(SCOPE).to_owned(), settings.get(CA_LOCATION));
-    // For librdkafka, "probe" means the system's trust store.
-    let ca_file = if ca_file == "probe" { String::new() } else { ca_file.to_owned() };
+    // As in librdkafka, a CA file replaces the system's trust store, which "probe" stands for.
+    let roots = match settings.get(CA_LOCATION) {
+        "" | "probe" => Roots::System,
+        path => Roots::Only(path.to_owned()),
+    };
     let encodes_credentials = match settings.get(URLENCODE).trim().to_ascii_lowercase().as_str() {
         "" | "false" => false,
         "true" => true,
@@ -136,8 +116,15 @@ fn endpoint(settings: &Settings) -> Result<Endpoint, SettingError> {
         encodes_credentials,
         client_id: required(CLIENT_ID)?,
         client_secret: required(CLIENT_SECRET)?,
-        scope,
-        ca_file,
+        scope: settings.get(SCOPE).to_owned(),
+        network: Network { tls: TlsFiles { roots, ..TlsFiles::default() }, ..Network::default() },
+        keys: KeyNames {
+            url: URL,
+            client_id: CLIENT_ID,
+            client_secret: CLIENT_SECRET,
+            scope: SCOPE,
+            ca_file: CA_LOCATION,
+        },
     })
 }
 

@@ -9,6 +9,7 @@ use walpost_sink::{Message, SendError, lock};
 
 use super::message::Outgoing;
 use super::session::Unanswered;
+use super::subjects::Subjects;
 use super::{Ack, JetStream};
 
 /// A batch takes two round trips, and the server stages it.
@@ -49,7 +50,7 @@ impl JetStream {
         match self.publish_batch(first, later).await {
             Ok(Some(stored)) => return Ok(stored),
             Ok(None) | Err(Unanswered::TooLarge) => drop(permit),
-            Err(cause) => return Err(self.explain(&first.record.topic, cause).await),
+            Err(cause) => return Err(self.explain(&self.options.subjects.of(&first.record)?, cause).await),
         }
         // One duplicate or bad message fails a whole batch, so this run goes one at a time.
         self.publish(first).await?;
@@ -67,12 +68,13 @@ impl JetStream {
         let session = &self.session;
         // The last token of an inbox is unique.
         let id = session.client.new_inbox().replace("_INBOX.", "");
-        let mut messages = numbered(&id, std::iter::once(first).chain(later)).unwrap_or_default().into_iter();
+        let mut messages =
+            numbered(&self.options.subjects, &id, std::iter::once(first).chain(later)).unwrap_or_default().into_iter();
         let Some((opening, mut closing)) = messages.next().zip(messages.next_back()) else { return Ok(None) };
         closing.headers.insert("Nats-Batch-Commit", "1");
 
         // A server before 2.12 stores the first message on its own, and must not get the others yet.
-        let answer = session.request(topic, opening).await?;
+        let answer = session.request(&opening.subject.clone(), opening).await?;
         if !answer.is_empty() {
             let ack = Ack::parse(&answer);
             if ack.error.as_ref().is_none_or(|error| error.err_code == ATOMIC_DISABLED) {
@@ -80,21 +82,25 @@ impl JetStream {
             }
             return Ok(ack.is_stored().then_some(0));
         }
-        for Outgoing { headers, payload } in messages {
-            let queued = session.client.publish_with_headers(topic.to_string(), headers, payload);
+        for Outgoing { subject, headers, payload } in messages {
+            let queued = session.client.publish_with_headers(subject, headers, payload);
             if timeout(self.options.timeout, queued).await.map_err(|_| Unanswered::TimedOut)?.is_err() {
                 return Ok(None);
             }
         }
-        let ack = Ack::parse(&session.request(topic, closing).await?);
+        let ack = Ack::parse(&session.request(&closing.subject.clone(), closing).await?);
         Ok((ack.is_stored() && ack.count == later.len() + 1).then_some(later.len()))
     }
 }
 
-fn numbered<'a>(id: &str, messages: impl Iterator<Item = &'a Message>) -> Result<Vec<Outgoing>, SendError> {
+fn numbered<'a>(
+    subjects: &Subjects,
+    id: &str,
+    messages: impl Iterator<Item = &'a Message>,
+) -> Result<Vec<Outgoing>, SendError> {
     let mut batch = Vec::new();
     for message in messages {
-        let mut message = Outgoing::new(message)?;
+        let mut message = Outgoing::new(subjects, message)?;
         message.headers.insert("Nats-Batch-Id", id);
         message.headers.insert("Nats-Batch-Sequence", (batch.len() + 1).to_string());
         batch.push(message);

@@ -1,6 +1,6 @@
 //! Finds the subjects without a stream, and the streams that lose acknowledged messages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -8,18 +8,35 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::JetStream;
-use super::message::is_subject;
+use super::subjects::is_subject;
+
 use super::options::TLS;
 use super::session::Session;
 
 pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let mut findings = Vec::from_iter(jetstream.options.servers.exposure(TLS));
-    let note = match topics {
-        [] => "no topic is known yet, so no stream was checked",
-        _ => "only an event can test the permission to publish",
-    };
-    findings.push(untested("sink.nats", note, ""));
-    match check_streams(&jetstream.session, topics, &mut findings).await {
+    let types =
+        if jetstream.options.subjects.has_type() { ", and that a stream has the subject of its type" } else { "" };
+    findings.push(untested("sink.nats", &format!("only an event can test the permission to publish{types}"), ""));
+    let subjects =
+        topics.iter().filter(|topic| is_subject(topic)).flat_map(|topic| jetstream.options.subjects.all(topic));
+    check_subjects(&jetstream.session, subjects.collect(), findings).await
+}
+
+/// Checks the streams that may take the topics with these prefixes.
+pub(super) async fn of_prefixes(jetstream: &JetStream, prefixes: &[String]) -> Result<Vec<Finding>, SendError> {
+    let filters = prefixes.iter().flat_map(|prefix| jetstream.options.subjects.all(&format!("{prefix}{{")));
+    // Most of the streams that `>` matches may be those of others.
+    let filters: BTreeSet<String> = filters.filter(|filter| filter != ">" && is_subject(filter)).collect();
+    if filters.is_empty() { Ok(Vec::new()) } else { check_subjects(&jetstream.session, filters, Vec::new()).await }
+}
+
+async fn check_subjects(
+    session: &Session,
+    subjects: BTreeSet<String>,
+    mut findings: Vec<Finding>,
+) -> Result<Vec<Finding>, SendError> {
+    match check_streams(session, &subjects, &mut findings).await {
         Err(error) if error.kind == ErrorKind::RouteClosed => {
             let remedy = "allow it to publish to $JS.API.STREAM.NAMES and $JS.API.STREAM.INFO.*";
             findings.push(unsafe_setting("sink.nats", "the user may not check the streams", remedy));
@@ -29,17 +46,23 @@ pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result
     Ok(findings)
 }
 
-async fn check_streams(session: &Session, topics: &[String], findings: &mut Vec<Finding>) -> Result<(), SendError> {
-    if session.stream_of(">").await?.is_none() && topics.is_empty() {
+async fn check_streams(
+    session: &Session,
+    subjects: &BTreeSet<String>,
+    findings: &mut Vec<Finding>,
+) -> Result<(), SendError> {
+    if session.streams_of(">").await?.is_empty() && subjects.is_empty() {
         findings.push(closed_route("sink.nats", "the account has no stream", "create one for the outbox's topics"));
     }
     let mut topics_by_stream: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for topic in topics.iter().filter(|topic| is_subject(topic)) {
-        if let Some(stream) = session.stream_of(topic).await? {
-            topics_by_stream.entry(stream).or_default().push(topic);
-        } else {
+    for subject in subjects {
+        let streams = session.streams_of(subject).await?;
+        if streams.is_empty() {
             let remedy = "create a stream for it, or add the subject to one";
-            findings.push(closed_route(&format!("subject {topic}"), "no stream has it", remedy));
+            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", remedy));
+        }
+        for stream in streams {
+            topics_by_stream.entry(stream).or_default().push(subject);
         }
     }
     for (name, topics) in topics_by_stream {

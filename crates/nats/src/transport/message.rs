@@ -4,21 +4,20 @@ use async_nats::header::NATS_MESSAGE_ID;
 use async_nats::{HeaderMap, HeaderName, HeaderValue};
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
-use walpost_sink::{KEY_HEADER, Message, SendError, Stored, TOMBSTONE_HEADER, percent_encoded};
+use walpost_sink::{KEY_HEADER, Message, SendError, Stored, TOMBSTONE_HEADER, TOPIC_HEADER, percent_encoded};
+
+use super::subjects::Subjects;
 
 #[derive(Default)]
 pub(super) struct Outgoing {
+    pub(super) subject: String,
     pub(super) headers: HeaderMap,
     pub(super) payload: Bytes,
 }
 
 impl Outgoing {
-    pub(super) fn new(message: &Message) -> Result<Self, SendError> {
+    pub(super) fn new(subjects: &Subjects, message: &Message) -> Result<Self, SendError> {
         let record = &*message.record;
-        if !is_subject(&record.topic) {
-            let problem = format!("its subject {} starts or ends with a dot, or has two in a row", record.topic);
-            return Err(SendError::unfit(&problem));
-        }
         let mut headers = HeaderMap::new();
         for (name, value) in message.distinct_headers()? {
             let (renamed, value) = header(name, value).map_err(|problem| SendError::unfit_header(name, problem))?;
@@ -28,19 +27,17 @@ impl Outgoing {
             headers.insert(renamed, value);
         }
         headers.insert(NATS_MESSAGE_ID, message.deduplication_id());
+        if !subjects.is_topic {
+            headers.insert(TOPIC_HEADER, &*record.topic);
+        }
         if let Some(key) = &record.key {
             headers.insert(KEY_HEADER, percent_encoded(key));
         }
         if record.value.is_none() {
             headers.insert(TOMBSTONE_HEADER, "true");
         }
-        Ok(Self { headers, payload: record.value.clone().unwrap_or_default() })
+        Ok(Self { subject: subjects.of(record)?, headers, payload: record.value.clone().unwrap_or_default() })
     }
-}
-
-/// The router already excludes wildcards, spaces and the `$` of the system's subjects.
-pub(super) fn is_subject(topic: &str) -> bool {
-    !topic.split('.').any(str::is_empty)
 }
 
 fn header(name: &str, value: &[u8]) -> Result<(HeaderName, HeaderValue), &'static str> {
@@ -63,7 +60,12 @@ fn is_for_server(name: &str) -> bool {
     name.get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case("nats-"))
 }
 
-pub(super) fn restore(message: &async_nats::Message) -> Stored {
+/// Returns `None` for a message of another topic.
+pub(super) fn restore(topic: &str, message: &async_nats::Message) -> Option<Stored> {
+    let named = message.headers.as_ref().and_then(|headers| headers.get(TOPIC_HEADER));
+    if named.map_or(message.subject.as_str(), HeaderValue::as_str) != topic {
+        return None;
+    }
     let mut stored = Stored { value: Some(message.payload.clone()), ..Stored::default() };
     for (name, values) in message.headers.iter().flat_map(HeaderMap::iter) {
         let name: &str = name.as_ref();
@@ -73,9 +75,9 @@ pub(super) fn restore(message: &async_nats::Message) -> Stored {
             KEY_HEADER => stored.key = Some(decoded()),
             TOMBSTONE_HEADER => stored.value = None,
             _ if name.starts_with("ce-") => stored.headers.push((name.to_owned(), decoded())),
-            _ if is_for_server(name) => {}
+            _ if name == TOPIC_HEADER || is_for_server(name) => {}
             _ => stored.headers.push((name.to_owned(), value.to_owned().into())),
         }
     }
-    stored
+    Some(stored)
 }

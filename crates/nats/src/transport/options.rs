@@ -7,11 +7,14 @@ use walpost_core::util::options::OptionError;
 use walpost_http::Roots;
 use walpost_sink::{ErrorKind, Scheme, SendError, Servers, Values};
 
+use super::subjects::Subjects;
+
 const NATS: Scheme = Scheme { name: "nats", port: 4222 };
 pub(super) const TLS: Scheme = Scheme { name: "tls", port: 4222 };
 
 pub(super) struct Options {
     pub(super) servers: Servers,
+    pub(super) subjects: Subjects,
     pub(super) timeout: Duration,
     login: Login,
     is_tls_first: bool,
@@ -35,7 +38,7 @@ impl Options {
             return Err(OptionError::new("tls_first", "[config_conflict] the URL does not use TLS; change its scheme"));
         }
         let timeout = Duration::from_millis(values.number("timeout_ms"));
-        Ok(Self { login: login(values, &servers)?, servers, timeout, is_tls_first })
+        Ok(Self { login: login(values, &servers)?, subjects: Subjects::new(values)?, servers, timeout, is_tls_first })
     }
 
     pub(super) fn for_client(&self) -> Result<ConnectOptions, SendError> {

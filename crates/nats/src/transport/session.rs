@@ -117,9 +117,10 @@ impl Session {
         Err(refusal(ErrorKind::Unreachable, &subject, cause).hint("check that JetStream is enabled, and has a leader"))
     }
 
-    /// Returns the name of the stream that stores a subject.
-    pub(super) async fn stream_of(&self, subject: &str) -> Result<Option<String>, SendError> {
-        Ok(self.api("STREAM.NAMES", &json!({ "subject": subject })).await?["streams"][0].as_str().map(str::to_owned))
+    /// Returns the names of the streams that store any subject of a filter.
+    pub(super) async fn streams_of(&self, filter: &str) -> Result<Vec<String>, SendError> {
+        let mut answer = self.api("STREAM.NAMES", &json!({ "subject": filter })).await?;
+        Ok(serde_json::from_value(answer["streams"].take()).unwrap_or_default())
     }
 
     pub(super) async fn stream_info(&self, name: &str) -> Result<Value, SendError> {

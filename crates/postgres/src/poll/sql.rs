@@ -48,7 +48,7 @@ pub(super) struct Sql {
     pub(super) statuses: Statuses,
     /// A row's bucket. It ignores the route, because several routes may share a topic.
     pub(super) bucket: String,
-    /// The hash of a row's route and key, or NULL if it has no key.
+    /// The hash of a row's key, or NULL if it has none. It includes the route, unless routes may share their order.
     pub(super) key: String,
     /// The text of a row's event ID, route and key, or NULL if the table has no such column.
     pub(super) texts: [String; 3],
@@ -99,12 +99,7 @@ impl Sql {
         // An index expression must be immutable, and the text of an enum is not.
         let is_json = matches!(router.source(route), Source::Json(_));
         let is_immutable = is_json || shape.is_none_or(|shape| has_fixed_text(shape, route));
-        // With a sink that isolates keys, an outage parks rows too, so routes that may share a topic must share a key.
-        let depends_on_route = match options.settings.isolates_keys {
-            true => router.has_distinct_topics(),
-            false => router.only_topic().is_none(),
-        };
-        let seed = match depends_on_route && is_immutable {
+        let seed = match router.has_independent_routes() && is_immutable {
             // An unreadable route makes the key NULL, and the reader then rejects the row.
             true if is_json => format!("hashtext({})", value(route)),
             true => format!("hashtext(coalesce({}::text, ''))", value(route)),

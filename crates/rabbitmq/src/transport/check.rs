@@ -9,7 +9,7 @@ use amq_protocol::types::ShortString;
 use serde_json::Value;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_http::Uri;
-use walpost_sink::{SendError, closed_route, is_loopback, unsafe_setting, untested};
+use walpost_sink::{SendError, blocked, closed_route, is_loopback, unsafe_setting, untested};
 
 use super::channels::{Answer, Request};
 use super::frames::Encoded;
@@ -54,8 +54,14 @@ fn routes(options: &Options, topics: &[String]) -> BTreeSet<Route> {
     if topics.is_empty() {
         return options.exchange.fixed().map(|exchange| (exchange.to_owned(), None)).into_iter().collect();
     }
-    let routing_key = |topic: &str| (!options.routing_key.has_key()).then(|| options.routing_key.for_topic(topic));
-    topics.iter().map(|topic| (options.exchange.for_topic(topic), routing_key(topic))).collect()
+    let mut routes = BTreeSet::new();
+    for topic in topics {
+        // A placeholder that is left stands for a key or a type.
+        let known = |key: String| Some(key).filter(|key| !key.contains('{'));
+        let routing_keys = options.routing_key.all_for_topic(topic).into_iter().map(known);
+        routes.extend(routing_keys.map(|key| (options.exchange.for_topic(topic), key)));
+    }
+    routes
 }
 
 /// Some versions deny a passive declaration to a user who may only write, which proves nothing.
@@ -75,6 +81,9 @@ async fn check_routes(
     findings: &mut Vec<Finding>,
 ) -> Result<(), String> {
     let mut topology = Topology { management: Management::open(options, url).await?, exchanges: BTreeMap::new() };
+    if topology.management.has_alarm().await {
+        findings.push(blocked("sink.rabbitmq", "an alarm blocks all publishers", "free memory or disk space"));
+    }
     let mut queues = BTreeMap::new();
     for (exchange, routing_key) in routes {
         let reached = topology.queues(exchange, routing_key.as_deref()).await?;
@@ -95,7 +104,11 @@ async fn check_routes(
         if !checked.insert(name.clone()) {
             continue;
         }
-        let queue = Queue(topology.management.get("queues", &name, "").await?);
+        let settings = topology.management.get("queues", &name, "").await?;
+        let queue = Queue { settings, limits_deliveries: topology.management.limits_deliveries };
+        if queue.is_full() {
+            findings.push(blocked(&format!("queue {name:?}"), "it is full", "consume its events, or raise its limit"));
+        }
         let mut keeps_dead_letters = false;
         if let Some(exchange) = queue.text("dead-letter-exchange").filter(|_| queue.can_drop()) {
             let routing_key = queue.text("dead-letter-routing-key").map(str::to_owned).or(routing_key);

@@ -7,6 +7,7 @@ use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::basic::{AMQPMethod, AMQPProperties, Publish};
 use amq_protocol::types::{AMQPValue, FieldTable, ShortString};
 use bytes::Bytes;
+use walpost_core::internal::TYPE_HEADER;
 use walpost_core::record::Record;
 use walpost_sink::{KEY_HEADER, Message, SendError, TOMBSTONE_HEADER, TOPIC_HEADER};
 
@@ -49,14 +50,15 @@ pub(super) fn build(options: &Options, message: &Message, frame_bytes: u32) -> R
 }
 
 fn publish(options: &Options, record: &Record) -> Result<Publish, SendError> {
-    let key = record.key.as_deref().filter(|_| options.routing_key.has_key()).unwrap_or_default();
-    let key = str::from_utf8(key).map_err(|_| SendError::unfit("its key is not UTF-8, as a routing key must be"))?;
+    let routing_key = options.routing_key.fill(record, |value| {
+        str::from_utf8(value).map(Into::into).map_err(|_| "is not UTF-8, as a routing key must be")
+    })?;
     let name = |what: &str, text: String| {
         ShortString::try_new(text).map_err(|_| SendError::unfit(&format!("its {what} has more than 255 bytes")))
     };
     Ok(Publish {
         exchange: name("exchange", options.exchange.for_topic(&record.topic))?,
-        routing_key: name("routing key", options.routing_key.for_key(&record.topic, key))?,
+        routing_key: name("routing key", routing_key)?,
         // Otherwise, the broker confirms and drops a message that no queue is bound for.
         mandatory: true,
         immediate: false,
@@ -75,7 +77,7 @@ fn properties(options: &Options, message: &Message, id: &str) -> Result<AMQPProp
     if let Some(id) = property("id") {
         properties = properties.with_message_id(id);
     }
-    if let Some(kind) = ["event_type", "eventType", "type", "ce_type"].into_iter().find_map(property)
+    if let Some(kind) = ["event_type", "eventType", "type", "ce_type", TYPE_HEADER].into_iter().find_map(property)
         && kind.as_str() != AMQP_1_TYPE
     {
         properties = properties.with_type(kind);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use walpost_core::util::options::OptionError;
 use walpost_http::Uri;
-use walpost_sink::{Scheme, Servers, Template, Values};
+use walpost_sink::{Placeholder, Scheme, Servers, Template, Values};
 
 const AMQP: Scheme = Scheme { name: "amqp", port: 5672 };
 pub(super) const AMQPS: Scheme = Scheme { name: "amqps", port: 5671 };
@@ -27,8 +27,8 @@ impl Options {
         short("url", virtual_host(&servers))?;
         let text = |key, default| short(key, values.text(key).unwrap_or(default));
         Ok(Self {
-            exchange: Template::parse("exchange", text("exchange", "")?, &["{topic}"])?,
-            routing_key: Template::parse("routing_key", text("routing_key", "{topic}")?, &["{topic}", "{key}"])?,
+            exchange: Template::parse("exchange", text("exchange", "")?, &[Placeholder::Topic], values)?,
+            routing_key: Template::parse("routing_key", text("routing_key", "{topic}")?, Placeholder::ALL, values)?,
             content_type: text("content_type", "application/json")?.to_owned(),
             management: values.text("management_url").map(management).transpose()?,
             timeout: Duration::from_millis(values.number("timeout_ms")),

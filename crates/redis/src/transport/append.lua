@@ -1,12 +1,17 @@
 #!lua
 -- Appends entries to one stream. Unlike a pipeline, a script stops at its first error, which keeps their order.
 --
--- ARGV has the producer's name. Then, for each entry, it has the number of its names and values, its deduplication ID
--- or an empty string, and those names and values.
+-- ARGV has the producer's name, and the age in milliseconds at which entries are removed, or 0. Then, for each entry,
+-- it has the number of its names and values, its deduplication ID or an empty string, and those names and values.
 local stream = KEYS[1]
 local producer = ARGV[1]
+local max_age = tonumber(ARGV[2])
+if max_age > 0 then
+  redis.call('XTRIM', stream, 'MINID', string.format('%.0f', redis.call('TIME')[1] * 1000 - max_age))
+end
+
 local length = redis.call('XLEN', stream)
-local position = 2
+local position = 3
 while ARGV[position] do
   local id = ARGV[position + 1]
   local first = position + 2

@@ -1,8 +1,10 @@
 //! Finds the keys that cannot be streams, and the settings that lose acknowledged entries.
 
+use std::collections::BTreeSet;
+
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
-use walpost_sink::{ErrorKind, SendError, blocked, closed_route, unsafe_setting};
+use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::Streams;
 use super::link::Link;
@@ -17,10 +19,16 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
         let remedy = "turn it on, unless the service has a durable log of its own";
         findings.push(unsafe_setting("sink.redis.fsync", "a restart of Redis can lose acknowledged events", remedy));
     }
-    for topic in topics {
-        let name = options.stream.for_topic(topic);
+    if (1..SHORT_RETENTION_SECONDS * 1000).contains(&options.max_age_ms) {
+        findings.push(unsafe_setting(
+            "sink.redis.max_age_ms",
+            "it drops events within a day, even unread ones",
+            "set it to 86400000 or more",
+        ));
+    }
+    for name in topics.iter().flat_map(|topic| options.stream.all_for_topic(topic)).collect::<BTreeSet<_>>() {
         let subject = format!("stream {name}");
-        match check_key(streams, topic, &name, &subject).await {
+        match check_key(streams, &name, &subject).await {
             Ok(finding) => findings.extend(finding),
             Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
                 findings.push(closed_route(&subject, &message.what, &message.hint.unwrap_or_default()));
@@ -30,14 +38,30 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
     }
     let writers: Vec<_> = streams.writers.lock().await.values().flatten().cloned().collect();
     for link in writers.iter().map(|writer| &writer.link).filter(|link| link.is_primary) {
-        let subject = format!("server {}", link.node);
-        match link.query::<String>(&redis::cmd("INFO")).await {
-            Ok(info) => findings.extend(check_info(link, &subject, &info)),
-            Err(failure) => findings.push(unchecked(&subject, failure.into())?),
-        }
+        findings.extend(check_server(link).await?);
         link.query::<()>(redis::cmd("EVAL").arg(DRY_RUN).arg(0)).await?;
-        findings.extend(check_fsync(link, &subject).await);
     }
+    // A replica becomes the primary with its own settings.
+    for node in options.servers.nodes.iter().filter(|node| **node != streams.first.link.node) {
+        match Link::open(&streams.options, node).await {
+            Ok(link) if link.is_primary => {}
+            Ok(link) => findings.extend(check_server(&link).await?),
+            Err(error) => {
+                let warning = format!("the relay could not follow a failover to it: {}", error.message.what);
+                findings.push(unsafe_setting(&format!("server {node}"), &warning, "start it, or correct its users"));
+            }
+        }
+    }
+    Ok(findings)
+}
+
+async fn check_server(link: &Link) -> Result<Vec<Finding>, SendError> {
+    let subject = format!("server {}", link.node);
+    let mut findings = match link.query::<String>(&redis::cmd("INFO")).await {
+        Ok(info) => check_info(link, &subject, &info),
+        Err(failure) => vec![unchecked(&subject, failure.into())?],
+    };
+    findings.extend(check_fsync(link, &subject).await);
     Ok(findings)
 }
 
@@ -49,8 +73,8 @@ fn unchecked(subject: &str, error: SendError) -> Result<Finding, SendError> {
     Ok(unsafe_setting(subject, &format!("cannot check it: {}", error.message.what), "allow that command"))
 }
 
-async fn check_key(streams: &Streams, topic: &str, name: &str, subject: &str) -> Result<Option<Finding>, SendError> {
-    let kind = streams.key_type(topic).await?;
+async fn check_key(streams: &Streams, name: &str, subject: &str) -> Result<Option<Finding>, SendError> {
+    let kind = streams.key_type(name).await?;
     if kind != "stream" && kind != "none" {
         return Ok(Some(closed_route(
             subject,
@@ -58,12 +82,11 @@ async fn check_key(streams: &Streams, topic: &str, name: &str, subject: &str) ->
             "rename it, or set sink.redis.stream",
         )));
     }
-    let denied: String = streams.query(topic, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name)).await?;
+    let denied = denied_commands(streams, name).await?;
     if !denied.is_empty() {
-        let problem = format!("the user may not run {denied}");
-        return Ok(Some(closed_route(subject, &problem, "allow the commands in docs/redis.md")));
+        return Ok(Some(denial(subject, &denied)));
     }
-    let expires = streams.query::<i64>(topic, redis::cmd("TTL").arg(name)).await? >= 0;
+    let expires = streams.query::<i64>(name, redis::cmd("TTL").arg(name)).await? >= 0;
     Ok(expires.then(|| unsafe_setting(subject, "it expires with all its events", "run PERSIST on it")))
 }
 
@@ -75,10 +98,14 @@ fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
         findings.push(unsafe_setting(subject, warning, "set maxmemory-policy to noeviction"));
     }
     let options = &link.options;
-    let can_fail_over = field("connected_slaves") != "0" || (options.servers.nodes.len() > 1 && !link.is_cluster);
-    if can_fail_over && options.replicas == 0 {
-        let warning = "a failover to its replica can lose acknowledged events";
-        findings.push(unsafe_setting(subject, warning, "set sink.redis.replicas"));
+    if options.needs_fsync && field("aof_enabled") == "0" {
+        findings.push(unsafe_setting(subject, "it has no append-only file", "set appendonly to yes"));
+    }
+    let listed = if link.is_cluster { 0 } else { options.servers.nodes.len() as u64 - 1 };
+    let replicas = field("connected_slaves").parse().unwrap_or(0).max(listed);
+    if link.is_primary && options.replicas < replicas {
+        let warning = "a failover to its replica can lose acknowledged events, even a planned one";
+        findings.push(unsafe_setting(subject, warning, &format!("set sink.redis.replicas to {replicas}")));
     }
     findings
 }
@@ -93,4 +120,22 @@ async fn check_fsync(link: &Link, subject: &str) -> Option<Finding> {
         }
         _ => None,
     }
+}
+
+/// Tests the commands with a sample stream. A user who may not even append to it may still be right for the real ones.
+pub(super) async fn of_prefixes(streams: &Streams, prefixes: &[String]) -> Result<Vec<Finding>, SendError> {
+    let Some(prefix) = prefixes.first() else { return Ok(Vec::new()) };
+    let name = streams.options.stream.all_for_topic(prefix).swap_remove(0);
+    Ok(vec![match denied_commands(streams, &name).await {
+        Ok(denied) if !denied.is_empty() && !denied.contains("XADD") => denial("sink.redis", &denied),
+        _ => untested("sink.redis", "no topic is known yet, so no stream was checked", ""),
+    }])
+}
+
+async fn denied_commands(streams: &Streams, name: &str) -> Result<String, SendError> {
+    streams.query(name, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name).arg(streams.options.max_age_ms)).await
+}
+
+fn denial(subject: &str, commands: &str) -> Finding {
+    closed_route(subject, &format!("the user may not run {commands}"), "add them and the stream to the user's ACL")
 }

@@ -1,6 +1,6 @@
 #!lua
 -- Returns the commands of append.lua that the user may not run on the stream, if one is given. Redis takes this for a
--- script that may write, and so refuses it whenever it would refuse a write.
+-- script that may write, and so refuses it whenever it would refuse a write. ARGV has the maximum age.
 local stream = KEYS[1]
 if not stream then
   return ''
@@ -12,6 +12,10 @@ local commands = {
   { 'XINFO', 'STREAM', stream },
   { 'XSETID', stream, '0-1' },
 }
+if ARGV[1] ~= '0' then
+  table.insert(commands, { 'XTRIM', stream, 'MINID', '0' })
+  table.insert(commands, { 'TIME' })
+end
 local denied = {}
 for _, command in ipairs(commands) do
   if not redis.acl_check_cmd(unpack(command)) then

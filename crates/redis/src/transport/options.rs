@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::util::options::OptionError;
-use walpost_sink::{Scheme, Servers, Template, Values};
+use walpost_sink::{Placeholder, Scheme, Servers, Template, Values};
 
 const REDIS: Scheme = Scheme { name: "redis", port: 6379 };
 pub(super) const REDISS: Scheme = Scheme { name: "rediss", port: 6379 };
@@ -12,6 +12,8 @@ pub(super) struct Options {
     pub(super) servers: Servers,
     pub(super) database: u32,
     pub(super) stream: Template,
+    /// 0 if the streams are not trimmed.
+    pub(super) max_age_ms: u64,
     pub(super) replicas: u64,
     pub(super) needs_fsync: bool,
     pub(super) timeout: Duration,
@@ -27,7 +29,8 @@ impl Options {
         }
         Ok(Self {
             database: database.map_err(|_| OptionError::new("url", "its path must be the number of a database"))?,
-            stream: Template::parse("stream", stream, &["{topic}"])?,
+            stream: Template::parse("stream", stream, &[Placeholder::Topic, Placeholder::Partition], values)?,
+            max_age_ms: values.number("max_age_ms"),
             replicas: values.number("replicas"),
             needs_fsync: values.text("fsync") != Some("false"),
             timeout: Duration::from_millis(values.number("timeout_ms")),

@@ -37,6 +37,7 @@ pub(super) struct Writer {
 }
 
 struct Job {
+    stream: String,
     run: Arc<[Message]>,
     bytes: usize,
     outcome: oneshot::Sender<Result<(), Failure>>,
@@ -55,7 +56,7 @@ impl Writer {
         Ok(Self { _tasks: tasks, link, queue })
     }
 
-    pub(super) async fn append(self: Arc<Self>, run: Arc<[Message]>) -> Result<(), Failure> {
+    pub(super) async fn append(self: Arc<Self>, stream: String, run: Arc<[Message]>) -> Result<(), Failure> {
         let bytes = run.iter().map(|message| message.record.weight()).sum();
         // A run of this size has only one message.
         if bytes > MIN_VALUE_LIMIT {
@@ -63,7 +64,7 @@ impl Writer {
         }
         let (outcome, receiver) = oneshot::channel();
         // If this fails, so does the receiver.
-        let _ = self.queue.send(Job { run, bytes, outcome });
+        let _ = self.queue.send(Job { stream, run, bytes, outcome });
         receiver.await.map_err(|_| lost(&self.link.node, &"it was closed"))?
     }
 
@@ -77,12 +78,6 @@ impl Writer {
             }
         }
         Ok(())
-    }
-}
-
-impl Job {
-    fn topic(&self) -> &str {
-        &self.run[0].record.topic
     }
 }
 
@@ -120,9 +115,9 @@ async fn next_batch(queue: &Mutex<mpsc::UnboundedReceiver<Job>>) -> Option<Vec<J
     Some(jobs)
 }
 
-/// Divides the jobs into scripts, each for one topic.
+/// Divides the jobs into scripts, each for one stream.
 fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
-    jobs.sort_by(|one, other| one.topic().cmp(other.topic()));
+    jobs.sort_by(|one, other| one.stream.cmp(&other.stream));
     let mut scripts: Vec<Vec<Job>> = Vec::new();
     let mut entries = 0;
     let mut bytes = 0;
@@ -130,7 +125,7 @@ fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
         entries += job.run.len();
         bytes += job.bytes;
         let fits = entries <= SCRIPT_ENTRIES && bytes <= SCRIPT_BYTES;
-        if let Some(script) = scripts.last_mut().filter(|script| fits && script[0].topic() == job.topic()) {
+        if let Some(script) = scripts.last_mut().filter(|script| fits && script[0].stream == job.stream) {
             script.push(job);
         } else {
             entries = job.run.len();
@@ -150,18 +145,25 @@ async fn write(link: &Link, scripts: &[Vec<Job>]) -> Result<Vec<Result<(), Failu
     let mut commands = redis::pipe();
     for jobs in scripts {
         let mut script = redis::cmd("EVAL");
-        script.arg(SCRIPT).arg(1).arg(options.stream.for_topic(jobs[0].topic())).arg(&*jobs[0].run[0].relay);
+        script.arg(SCRIPT).arg(1).arg(&jobs[0].stream).arg(&*jobs[0].run[0].relay).arg(options.max_age_ms);
         for message in jobs.iter().flat_map(|job| &*job.run) {
             entry::write(message, link.deduplicates, &mut script);
         }
         commands.add_command(script);
     }
-    if let Some(wait) = wait_command(options, options.timeout.as_millis()) {
+    let mut timeout = options.timeout;
+    // A replica reports its fsync only once a second, or when it is asked. WAITAOF asks once, before the replica has
+    // synced, unless WAIT has already waited for the replica.
+    if options.needs_fsync && options.replicas > 0 {
+        timeout /= 2;
+        commands.cmd("WAIT").arg(options.replicas).arg(timeout.as_millis().max(1).to_string());
+    }
+    if let Some(wait) = wait_command(options, timeout.as_millis().max(1)) {
         commands.add_command(wait);
     }
     let mut replies = link.exchange(&commands).await?.into_iter();
     let outcomes: Vec<_> = scripts.iter().zip(&mut replies).map(|(jobs, value)| outcome(link, jobs, value)).collect();
-    if let Some(waited) = replies.next().filter(|_| outcomes.iter().any(Result::is_ok)) {
+    if let Some(waited) = replies.next_back().filter(|_| outcomes.iter().any(Result::is_ok)) {
         require_durable(link, waited).map_err(|error| SendError { kind: ErrorKind::Unreachable, ..error })?;
     }
     Ok(outcomes)
@@ -170,7 +172,7 @@ async fn write(link: &Link, scripts: &[Vec<Job>]) -> Result<Vec<Result<(), Failu
 fn outcome(link: &Link, jobs: &[Job], value: Value) -> Result<(), Failure> {
     let mut outcome = reply(&link.node, value);
     if let Err(Failure::Final(SendError { message, .. })) = &mut outcome {
-        message.what = format!("cannot append to {}: {}", link.options.stream.for_topic(jobs[0].topic()), message.what);
+        message.what = format!("cannot append to {}: {}", jobs[0].stream, message.what);
     }
     outcome
 }

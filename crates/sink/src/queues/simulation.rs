@@ -9,6 +9,7 @@ use super::*;
 use crate::message::tests::record;
 
 const TICK: Duration = Duration::from_millis(10);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 struct World {
     queues: Queues,
@@ -18,6 +19,8 @@ struct World {
     unreported: BTreeSet<u64>,
     unsettled: BTreeSet<u64>,
     open: Vec<u64>,
+    /// The requests that `serve` has not answered, with the times of their answers and their timeouts.
+    pending: Vec<(u64, Moment, Moment)>,
     max_run: usize,
     /// The latest run that each record has started.
     runs: BTreeMap<u64, Vec<u64>>,
@@ -28,14 +31,23 @@ struct World {
 
 impl World {
     fn new(concurrency: usize) -> Self {
+        Self::with(concurrency, None)
+    }
+
+    fn adaptive(concurrency: usize) -> Self {
+        Self::with(concurrency, Some(Requests { timeout: TIMEOUT, messages: 1 }))
+    }
+
+    fn with(concurrency: usize, requests: Option<Requests>) -> Self {
         let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2), 1);
         Self {
-            queues: Queues::new(concurrency, Retries { backoff, ambiguous_attempts: 5 }),
+            queues: Queues::new(concurrency, requests, Retries { backoff, ambiguous_attempts: 5 }),
             now: Moment::since_origin(Duration::ZERO),
             keys: Vec::new(),
             unreported: BTreeSet::new(),
             unsettled: BTreeSet::new(),
             open: Vec::new(),
+            pending: Vec::new(),
             max_run: 1,
             runs: BTreeMap::new(),
             stored: BTreeSet::new(),
@@ -70,7 +82,11 @@ impl World {
             }
         }
         for number in &self.unsettled - &self.unreported {
-            self.queues.push(Ticket(number), record(number, &self.key(number).to_string()).into());
+            let mut record = record(number, &self.key(number).to_string());
+            if self.queues.orders_across_topics && number % 3 == 0 {
+                record.topic = "other".into();
+            }
+            self.queues.push(Ticket(number), record.into());
             self.unreported.insert(number);
         }
         while let Some(Run { ticket: Ticket(number), first, later }) = self.queues.start(self.now, |_| self.max_run) {
@@ -95,6 +111,23 @@ impl World {
         self.queues.finish(Ticket(number), outcome, self.now);
     }
 
+    /// Runs against a server that gives each new request the time of its answer, until `is_done`.
+    fn serve(&mut self, mut answer_at: impl FnMut(u64, Moment) -> Moment, is_done: impl Fn(&Self) -> bool) {
+        let mut pending = std::mem::take(&mut self.pending);
+        while !is_done(self) {
+            assert!(self.now.elapsed() < Duration::from_hours(1), "the records are never delivered");
+            self.turn();
+            for number in std::mem::take(&mut self.open) {
+                pending.push((number, answer_at(self.key(number), self.now), self.now.after(TIMEOUT)));
+            }
+            let now = self.now;
+            for (number, at, deadline) in pending.extract_if(.., |(_, at, deadline)| now >= *at.min(deadline)) {
+                self.answer(number, (at > deadline).then_some(ErrorKind::TimedOut));
+            }
+        }
+        self.pending = pending;
+    }
+
     /// Runs for some ticks against a server that answers at once, by key.
     fn run(&mut self, ticks: u32, server: impl Fn(u64) -> Option<ErrorKind>) {
         for _ in 0..ticks {
@@ -109,12 +142,13 @@ impl World {
 #[test]
 fn every_record_is_reported_once_and_in_the_order_of_its_key() {
     use ErrorKind::*;
-    let errors = [Rejected, RouteClosed, Ambiguous, Temporary, Throttled(TICK * 9), Unreachable, Denied];
+    let errors = [Rejected, RouteClosed, Ambiguous, Temporary, TimedOut, Throttled(TICK * 9), Unreachable, Denied];
     let steps = prop::collection::vec((0..20_u8, 0..60_u8, 0..16_usize), 300);
     let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(Config::with_cases(200), random);
     let outcome = runner.run(&(1..9_usize, 1..5_usize, 1..60_u8, steps), |(concurrency, max_run, keys, steps)| {
-        let mut world = World { max_run, ..World::new(concurrency) };
+        let mut world = World { max_run, ..World::adaptive(concurrency) };
+        world.queues.orders_across_topics = keys % 2 == 0;
         for (action, choice, error) in steps {
             let is_reset = action == 0;
             if is_reset {
@@ -193,4 +227,79 @@ fn throttling_pauses_all_keys_for_a_bounded_time() {
     world.now = world.now.after(MAX_PAUSE);
     world.run(3, |_| None);
     assert!(world.unsettled.is_empty());
+}
+
+#[test]
+fn single_worker_gets_few_duplicates_and_stays_busy() {
+    for (work, is_limit_at_max) in [(10, false), (30, false), (100, false), (200, false), (10, true), (100, true)] {
+        let work = TICK * work;
+        let mut world = World::adaptive(64);
+        if is_limit_at_max {
+            world.write(0..500);
+            world.serve(|_, now| now, |world| world.unsettled.is_empty());
+        }
+        let attempts_before = world.attempts;
+        let mut idle_at = world.now;
+        let started_at = world.now;
+        world.write(0..500);
+        let worker = |_, now: Moment| {
+            idle_at = idle_at.max(now).after(work);
+            idle_at
+        };
+        world.serve(worker, |world| world.unsettled.is_empty());
+        let attempts = world.attempts - attempts_before;
+        let time = world.now.since(started_at);
+        assert!(attempts <= 650 && time * 80 <= work * 500 * 100, "{work:?}: {attempts} attempts in {time:?}");
+    }
+}
+
+#[test]
+fn slow_server_with_many_workers_gets_all_requests() {
+    let mut world = World::adaptive(32);
+    world.write(0..1000);
+    world.serve(|_, now| now.after(TIMEOUT / 2), |world| world.unsettled.is_empty());
+    assert_eq!((world.queues.limit.current(), world.attempts), (32, 1000));
+}
+
+#[test]
+fn keys_that_hang_do_not_starve_the_others() {
+    let mut world = World::adaptive(64);
+    world.write(0..12);
+    world.write((0..2000).map(|number| 12 + number % 100));
+    let server = |key, now: Moment| if key < 12 { now.after(2 * TIMEOUT) } else { now.after(10 * TICK) };
+    world.serve(server, |world| world.unsettled.len() == 12);
+    assert!(world.now.elapsed() < 4 * TIMEOUT, "{:?}", world.now);
+    assert_eq!(world.queues.limit.current(), 64);
+}
+
+#[test]
+fn throttling_lowers_the_limit_and_success_raises_it() {
+    let mut world = World::adaptive(16);
+    world.write(0..600);
+    world.run(10, |_| Some(ErrorKind::Throttled(Duration::ZERO)));
+    assert_eq!(world.queues.limit.current(), 1);
+    world.run(200, |_| None);
+    assert_eq!(world.queues.limit.current(), 16);
+}
+
+#[test]
+fn burst_of_hanging_keys_delays_a_new_one_by_at_most_two_timeouts() {
+    let mut world = World::adaptive(64);
+    world.write(0..200);
+    let server = |key, now: Moment| if key < 200 { now.after(2 * TIMEOUT) } else { now };
+    let written_at = 10 * TIMEOUT;
+    world.serve(server, |world| world.now.elapsed() >= written_at);
+    assert_eq!(world.queues.limit.current(), 1);
+    world.write([200]);
+    world.serve(server, |world| world.stored.contains(&200));
+    assert!(world.now.elapsed() <= written_at + 2 * TIMEOUT, "{:?}", world.now);
+}
+
+#[test]
+fn backlog_of_retries_raises_the_limit() {
+    let mut world = World::adaptive(64);
+    world.write(0..600);
+    world.run(100, |_| Some(ErrorKind::Temporary));
+    world.serve(|_, now| now.after(20 * TICK), |world| world.unsettled.is_empty());
+    assert!(world.queues.limit.current() > 32);
 }

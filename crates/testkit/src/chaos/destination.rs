@@ -27,11 +27,16 @@ faults! {
     NetworkCut = "network-cut", "reset all connections to the destination, again and again";
     NetworkStall = "network-stall", "pass no data to or from the destination";
     AnswersLost = "answers-lost", "discard the destination's answers, then reset its connections";
+    ConnectionsForgotten = "connections-forgotten", "discard all data on the open connections, as a NAT gateway does";
+    SlowReceiver = "slow-receiver", "let each connection to the destination carry only a few events a second";
+    PlannedFailover = "planned-failover", "move the destination's leader, or close a webhook's connections in order";
     Rejection = "rejection", "make the destination reject an event of a busy key, then replay its dead letter";
     PostgresKill = "postgres-kill", "kill -9 all PostgreSQL processes, then restart PostgreSQL";
 }
 
 const CUT_INTERVAL: Duration = Duration::from_millis(50);
+
+const SLOW_BYTES_PER_SECOND: u32 = 2000;
 
 /// A run in progress. The fields are declared in the order in which they must be dropped.
 struct Run {
@@ -77,7 +82,7 @@ impl Run {
         let network = network.map_err(Error::io("start a proxy"))?;
         let ports: Vec<u16> = network.iter().map(Proxy::port).collect();
         let postgres = Postgres::builder().start()?;
-        let shops = ["wal", "poll"].map(|mode| Shop::open(program, mode, &postgres, &*server, &ports));
+        let shops = ["wal", "poll"].map(|mode| Shop::open(program, sink, mode, &postgres, &*server, &ports));
         Ok(Self { shops: shops.into_iter().collect::<Result<_, _>>()?, network, server, postgres })
     }
 
@@ -99,6 +104,10 @@ impl Run {
             Fault::ServerKill => self.server.kill()?,
             Fault::NetworkStall => self.network.iter().for_each(Proxy::stall),
             Fault::AnswersLost => self.network.iter().for_each(Proxy::mute),
+            Fault::ConnectionsForgotten => self.network.iter().for_each(Proxy::half_open),
+            Fault::SlowReceiver => self.network.iter().for_each(|proxy| proxy.slow(SLOW_BYTES_PER_SECOND)),
+            Fault::PlannedFailover if self.network.len() == 1 => self.network[0].cut(Cut::Close),
+            Fault::PlannedFailover => self.server.hand_over()?,
             Fault::PostgresKill => self.postgres.kill9()?,
         }
         let since = Instant::now();

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
 use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
@@ -31,6 +32,8 @@ pub enum Reply {
     Status(u16),
     /// With 429, and this many seconds in `Retry-After`.
     RetryAfter(u32),
+    /// With 204, at this time.
+    At(Instant),
     /// Not at all.
     Never,
 }
@@ -50,6 +53,24 @@ impl HttpServer {
     /// Fails if it cannot listen.
     pub fn start(handler: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Result<Self, Error> {
         Self::serve(Arc::new(move |request| Box::pin(response(handler(&request)))))
+    }
+
+    /// Starts a server whose handler builds the whole response.
+    ///
+    /// # Errors
+    ///
+    /// Fails if it cannot listen.
+    pub fn answering<F>(handler: impl Fn(Request) -> F + Send + Sync + 'static) -> Result<Self, Error>
+    where
+        F: Future<Output = (u16, String)> + Send + 'static,
+    {
+        Self::serve(Arc::new(move |request| {
+            let answer = handler(request);
+            Box::pin(async {
+                let (status, body) = answer.await;
+                response(Reply::Status(status)).await.map(|_| body)
+            })
+        }))
     }
 
     pub(super) fn serve(handler: Handler) -> Result<Self, Error> {
@@ -127,6 +148,10 @@ async fn response(reply: Reply) -> Response<String> {
         Reply::RetryAfter(seconds) => {
             response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
             StatusCode::TOO_MANY_REQUESTS
+        }
+        Reply::At(time) => {
+            tokio::time::sleep_until(time.into()).await;
+            StatusCode::NO_CONTENT
         }
         Reply::Never => std::future::pending().await,
     };

@@ -169,6 +169,11 @@ impl Server for Nats {
         Ok(self.nodes[leader].kill()?)
     }
 
+    fn hand_over(&mut self) -> Result<(), Error> {
+        let topics: Vec<String> = lock(&self.topics).keys().cloned().collect();
+        topics.iter().try_for_each(|topic| self.manage("LEADER.STEPDOWN", topic, &json!({})).map(drop))
+    }
+
     fn start_again(&mut self) -> Result<(), Error> {
         Ok(self.nodes.iter_mut().try_for_each(Service::ensure_ready)?)
     }

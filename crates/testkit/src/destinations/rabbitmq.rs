@@ -196,7 +196,10 @@ impl Server for RabbitMq {
     }
 
     fn create_topic(&self, topic: &str) -> Result<(), Error> {
-        self.create_queue(topic, &json!({"x-queue-type": "quorum", "x-single-active-consumer": true}))
+        self.create_queue(
+            topic,
+            &json!({"x-queue-type": "quorum", "x-single-active-consumer": true, "x-delivery-limit": -1}),
+        )
     }
 
     fn load_divisor(&self) -> u32 {
@@ -233,6 +236,13 @@ impl Server for RabbitMq {
         self.control(&["eval", "[rpc:multicall(dets, sync, [Table]) || Table <- dets:all()]."])?;
         let leader = if self.nodes.len() == 1 { 0 } else { retry(|| self.leader())? };
         Ok(self.nodes[leader].kill()?)
+    }
+
+    fn hand_over(&mut self) -> Result<(), Error> {
+        let next = (retry(|| self.leader())? + 1) % self.nodes.len();
+        let script =
+            format!("[rabbit_quorum_queue:transfer_leadership(Q, r{next}@localhost) || Q <- rabbit_amqqueue:list()].");
+        self.control(&["eval", &script]).map(drop)
     }
 
     fn start_again(&mut self) -> Result<(), Error> {

@@ -75,16 +75,22 @@ impl Redis {
         (0..self.nodes.len()).try_for_each(|node| self.query(node, line))
     }
 
-    /// Returns a publisher.
+    /// Returns a publisher. With a replica, it waits for the disks of both servers before it sends the next entry.
     ///
     /// # Errors
     ///
     /// Fails if it cannot connect.
-    pub fn publisher(port: u16) -> Result<Publisher, Error> {
+    pub fn publisher(&self, port: u16) -> Result<Publisher, Error> {
         let mut connection = connect(port)?;
+        let has_replica = self.nodes.len() > 1;
         Ok(client::publisher(move |topic, payload| {
-            let command = redis::cmd("XADD").arg(topic).arg("*").arg("value").arg(payload).get_packed_command();
-            connection.send_packed_command(&command).map_err(failed)
+            let mut commands = redis::pipe();
+            commands.cmd("XADD").arg(topic).arg("*").arg("value").arg(payload);
+            if has_replica {
+                commands.cmd("WAIT").arg(&[1, 0]).cmd("WAITAOF").arg(&[1, 1, 0]);
+                return commands.exec(&mut connection).map_err(failed);
+            }
+            connection.send_packed_command(&commands.get_packed_pipeline()).map_err(failed)
         }))
     }
 }
@@ -151,6 +157,13 @@ impl Server for Redis {
             self.query::<()>(self.primary, "REPLICAOF NO ONE")?;
         }
         Ok(())
+    }
+
+    /// Like Sentinel, it promotes the replica while the former primary still takes writes.
+    fn hand_over(&mut self) -> Result<(), Error> {
+        *lock(&self.reader) = None;
+        self.primary = 1 - self.primary;
+        self.query(self.primary, "REPLICAOF NO ONE")
     }
 
     /// A former primary comes back as a second one for a moment, as it does with Sentinel.

@@ -77,6 +77,10 @@ impl Tool {
     pub const NATS: Self = Self::new(Source::Go { path: "github.com/nats-io/natscli/nats", version: "0.5.0" }, "nats");
     /// The Redis server. Debian's is too old for `WAITAOF`.
     pub const REDIS: Self = Self::new(Source::Conda("8.8.0"), "redis-server");
+    /// A web server, to stand before a webhook's receiver.
+    pub const NGINX: Self = Self { program: "../sbin/nginx", ..Self::new(Source::Conda("1.30.0"), "nginx") };
+    /// An HTTP proxy.
+    pub const TINYPROXY: Self = Self { program: "tinyproxy", ..Self::new(Source::Debian, "tinyproxy-bin") };
     /// The load tool of Redis.
     pub const REDIS_BENCHMARK: Self = Self { program: "redis-benchmark", ..Self::REDIS };
     /// A stand-in for SNS. Its extra `server` would also install what all other services of AWS need.

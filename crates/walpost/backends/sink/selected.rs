@@ -66,7 +66,10 @@ impl SelectedSink {
             SinkSettings::Null => Ok(Self::Null(Null::default())),
             SinkSettings::Destination(destination) => {
                 let built = destination.build().map_err(|error| Failure::new(Class::Configuration, error.reason))?;
-                let sink = KeyOrdered::new(built, destination.reload(), settings.name(), retries(settings));
+                let mut sink = KeyOrdered::new(built, destination.reload(), settings.name(), retries(settings));
+                // A record does not name its outbox, so one outbox decides for all.
+                let mut outboxes = settings.all_outboxes().iter();
+                sink.order_across_topics(outboxes.any(|outbox| outbox.router.extensions().orders_across_topics));
                 Ok(Self::Destination(Box::new(sink)))
             }
         }

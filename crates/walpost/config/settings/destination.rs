@@ -96,7 +96,14 @@ impl Destination {
             let after_scheme = after_login.rsplit("://").next().unwrap_or_default();
             parts.extend(after_scheme.split('?').next());
         }
+        parts.extend(self.values.text("subject"));
+        parts.extend(self.values.text("partitions").filter(|count| *count != "0"));
         parts.join(" ")
+    }
+
+    /// Returns why no server can accept the client certificate.
+    pub(crate) fn certificate_error(&self) -> Option<String> {
+        self.values.tls_files().expiry_error()
     }
 
     /// Returns a function that builds it again whenever a secret or TLS file has changed.

@@ -44,6 +44,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
 const PAIRED_KEYS: &[&[&str]] = &[
     &["certificate_file", "key_file"],
     &["username", "password"],
+    &["token_url", "client_id", "client_secret", "scope"],
     &["access_key_id", "secret_access_key", "session_token"],
 ];
 
@@ -62,12 +63,20 @@ fn sample(section: &Section, key: &Key, value: &str) -> String {
         || prerequisites(section.header, key.name).iter().any(|(section, _)| *section == "[sink]");
     if let Some(kind) = crate::destinations::kinds().find(|kind| kind.header == section.header) {
         add("[sink]", format!("type = {:?}", kind.name));
+        let has_partitions = key.name == "partitions" && value != "0";
         let is_needed = |other: &&walpost_sink::Key| {
             other.is_required
                 || PAIRED_KEYS.iter().any(|group| group.contains(&key.name) && group.contains(&other.name))
         };
         for other in kind.keys().filter(is_needed).filter(|other| other.name != key.name) {
-            add(section.header, format!("{} = {}", other.name, other.samples[0]));
+            let sample =
+                if has_partitions && kind.name == "webhook" { "'https://h/{partition}'" } else { other.samples[0] };
+            add(section.header, format!("{} = {sample}", other.name));
+        }
+        for address in
+            kind.keys().filter(|other| has_partitions && ["routing_key", "subject", "stream"].contains(&other.name))
+        {
+            add(section.header, format!("{} = '{{partition}}'", address.name));
         }
     } else if !names_sink {
         add("[sink]", "type = \"stdout\"".to_owned());

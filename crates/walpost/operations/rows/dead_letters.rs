@@ -34,10 +34,6 @@ impl DeadLetters {
         Self::read(admin, [&State::OPEN[..], &[State::Dropped]].concat(), recorded).await
     }
 
-    pub(crate) fn tables(&self) -> impl Iterator<Item = &TableName> {
-        self.0.keys()
-    }
-
     /// Returns those that [may belong](may_be_of) to an outbox.
     pub(crate) fn of_table(&self, settings: &Settings, table: &TableName) -> ById {
         let mut all = ById::new();

@@ -57,7 +57,7 @@ impl Maintenance {
     async fn check_dead_letters(&mut self, sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
         let tables = inspect::all_tables(sql).await?;
         if tables != self.tables || !self.renamed.is_empty() {
-            let renamed = orphaned_dlq::of_renamed_tables(settings, &tables).await?;
+            let renamed = orphaned_dlq::unparked_keys(settings, &tables).await?;
             renamed.iter().filter(|finding| !self.renamed.contains(finding)).for_each(events::finding);
             self.renamed = renamed;
             self.tables = tables;

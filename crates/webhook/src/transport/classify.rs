@@ -1,5 +1,7 @@
 //! Decides what a failed request means. No message quotes a response's body, which may repeat the payload.
 
+use std::time::Duration;
+
 use walpost_core::diagnostics::failure::chain;
 use walpost_http::{Error, Response};
 use walpost_sink::{ErrorKind, SendError};
@@ -10,15 +12,18 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
     let status = response.status.as_u16();
     let (kind, hint) = match (status, response.retry_after) {
         _ if options.reject_statuses.contains(&status) => {
-            (ErrorKind::Rejected, "see the receiver's log. Some receivers also answer so to a wrong signature")
+            (ErrorKind::Rejected, "see the receiver's log. Some receivers use this status for a wrong signature too")
         }
         (300..=399, _) => {
             (ErrorKind::RouteClosed, "walpost follows no redirect, so set sink.webhook.url to its target")
         }
         (404 | 405 | 410, _) => (ErrorKind::RouteClosed, "correct sink.webhook.url"),
-        (401 | 403 | 407, _) => (ErrorKind::Denied, "check the secret, the token and the clock"),
+        (407, _) => (ErrorKind::Denied, "check the user and the password in sink.webhook.proxy"),
+        (401 | 403, _) => (ErrorKind::Denied, "check the secret, the token and the clock"),
         (429 | 503, Some(pause)) => (ErrorKind::Throttled(pause), "all requests wait for its Retry-After"),
-        (429, None) => (ErrorKind::Temporary, "set limits.events_per_second to its rate limit"),
+        (429, None) => (ErrorKind::Throttled(Duration::ZERO), "set limits.events_per_second to its rate limit"),
+        (503, None) => (ErrorKind::Throttled(Duration::ZERO), "see the receiver's log"),
+        (504, _) => (ErrorKind::TimedOut, "see the receiver's log"),
         (408 | 425 | 501.., _) => (ErrorKind::Temporary, "see the receiver's log"),
         _ => (ErrorKind::Ambiguous, "see the receiver's log"),
     };
@@ -33,15 +38,29 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
         .hint(format!("{hint}. If this status concerns single events, set sink.webhook.reject_statuses = {statuses:?}"))
 }
 
+/// Returns an outage if the client certificate explains a 400. The phrases are from nginx's error pages.
+pub(super) fn certificate(options: &Options, body: &str) -> Option<SendError> {
+    let phrases = ["400 The SSL certificate error", "400 No required SSL certificate was sent"];
+    let is_refused = phrases.iter().any(|phrase| body.contains(phrase));
+    let refused = is_refused.then(|| "it needs a client certificate that it trusts".to_owned());
+    let cause = options.network.tls.expiry_error().or(refused)?;
+    let what = format!("{} answered 400: {cause}", options.url.origin());
+    Some(SendError::new(ErrorKind::Unreachable, what).hint("set or renew sink.webhook.certificate_file"))
+}
+
 pub(super) fn error(options: &Options, error: &Error) -> SendError {
     let (kind, hint) = match error {
         Error::TlsFile { .. } => (ErrorKind::Denied, "correct the file, which must be in PEM format"),
         Error::Untrusted { .. } => (ErrorKind::Denied, "check the host name, or set sink.webhook.ca_file"),
-        Error::Handshake { .. } => (ErrorKind::Unreachable, "check the scheme, the port and any client certificate"),
+        Error::Handshake { .. } => {
+            (ErrorKind::Unreachable, "check the scheme, the port, http2 and any client certificate")
+        }
         Error::Connect { .. } | Error::ConnectTimeout(_) => (ErrorKind::Unreachable, "check that the receiver runs"),
-        Error::ResponseTimeout(_) => (ErrorKind::Temporary, "make the receiver answer sooner, or raise timeout_ms"),
+        Error::ResponseTimeout(_) => (ErrorKind::TimedOut, "make the receiver answer sooner, or raise timeout_ms"),
         // A pooled connection can close just as it is reused, and a handler can crash on one event.
-        Error::Exchange(_) | Error::Request(_) => (ErrorKind::Ambiguous, "see the receiver's log"),
+        Error::Exchange(_) | Error::Request(_) => {
+            (ErrorKind::Ambiguous, "see the receiver's log, and check that sink.webhook.http2 matches its protocol")
+        }
     };
     SendError::new(kind, format!("cannot post to {}: {}", options.url.origin(), chain(error))).hint(hint)
 }

@@ -7,10 +7,11 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hmac::{Hmac, KeyInit as _};
 use sha2::Sha256;
 use walpost_core::util::options::OptionError;
-use walpost_http::TlsFiles;
+use walpost_http::Network;
 use walpost_http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use walpost_sink::{KEY_HEADER, TOMBSTONE_HEADER, TOPIC_HEADER, Values};
 
+use super::login::Login;
 use super::url::Url;
 
 const REJECT_STATUSES: [u16; 6] = [400, 413, 414, 415, 422, 431];
@@ -30,21 +31,29 @@ pub(super) struct Options {
     pub(super) concurrency: usize,
     pub(super) timeout: Duration,
     pub(super) reject_statuses: Vec<u16>,
-    pub(super) tls: TlsFiles,
+    pub(super) network: Network,
+    pub(super) login: Option<Login>,
 }
 
 impl Options {
     pub(super) fn new(values: &Values) -> Result<Self, OptionError> {
-        let url =
-            Url::parse(values.text("url").unwrap_or_default()).map_err(|reason| OptionError::new("url", reason))?;
-        values.check_tls(url.is_encrypted())?;
+        let url = Url::parse(values)?;
+        let network = values.network()?;
+        let login = Login::new(values, &network)?;
+        let token_scheme = login.as_ref().and_then(Login::endpoint).and_then(|endpoint| endpoint.url.scheme_str());
+        values.check_tls(url.is_encrypted() || token_scheme == Some("https"))?;
+        let headers = headers(values, &url)?;
+        if login.is_some() && headers.contains_key(AUTHORIZATION) {
+            return Err(OptionError::new("", "[config_conflict] several keys set the header authorization; keep one"));
+        }
         Ok(Self {
             signers: values.list("secret").unwrap_or_default().into_iter().map(signer).collect::<Result<_, _>>()?,
-            headers: headers(values, &url)?,
+            headers,
             concurrency: values.number("concurrency"),
             timeout: Duration::from_millis(values.number("timeout_ms")),
             reject_statuses: reject_statuses(values)?,
-            tls: values.tls_files(),
+            network,
+            login,
             url,
         })
     }
@@ -52,7 +61,7 @@ impl Options {
     /// Any configured header may be an API key.
     pub(super) fn is_authenticated(&self) -> bool {
         let has_header = self.headers.keys().any(|name| name != CONTENT_TYPE);
-        has_header || !self.signers.is_empty() || self.tls.certificate.is_some()
+        has_header || !self.signers.is_empty() || self.network.tls.certificate.is_some() || self.login.is_some()
     }
 }
 

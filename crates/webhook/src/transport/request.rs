@@ -60,7 +60,7 @@ pub(super) fn build(options: &Options, message: &Message, timestamp: u64) -> Res
     }
     let mut request = Request::new(body);
     *request.method_mut() = Method::POST;
-    *request.uri_mut() = options.url.target(record).map_err(SendError::unfit)?;
+    *request.uri_mut() = options.url.target(record)?;
     *request.headers_mut() = headers;
     Ok(request)
 }

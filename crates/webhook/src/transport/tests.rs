@@ -81,6 +81,8 @@ fn invalid_option_is_named_and_not_quoted() {
         ("url", "https://example.com/#hidden", "%23"),
         ("secret", "whsec_hidden", "base64"),
         ("token", "hidden", "authorization"),
+        ("proxy", "https://hidden:1", "http://HOST:PORT"),
+        ("url", "https://example.com/hidden/{partition}", "set partitions"),
         ("headers.a", "hidden\nvalue", "line break"),
         ("headers.Content-Length", "1", "itself"),
         ("reject_statuses", "400,200", "300 to 599"),

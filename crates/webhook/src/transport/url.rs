@@ -1,11 +1,10 @@
-//! The endpoint's URL, into whose path or query a record can put its topic and key.
+//! The endpoint's URL, into whose path or query a record can put its topic, key, type and partition.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use walpost_core::record::Record;
+use walpost_core::util::options::OptionError;
 use walpost_http::Uri;
-
-const TOPIC: &str = "{topic}";
-const KEY: &str = "{key}";
+use walpost_sink::{Placeholder, SendError, Template, Values};
 
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -16,35 +15,36 @@ pub(super) struct Url {
     /// `user:password`
     pub(super) credentials: Option<Vec<u8>>,
     /// The path and query. No message shows them, because many endpoints have their secret there.
-    template: String,
+    template: Template,
 }
 
 impl Url {
-    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub(super) fn parse(values: &Values) -> Result<Self, OptionError> {
+        let invalid = |reason| OptionError::new("url", reason);
+        let text = values.text("url").unwrap_or_default();
         let (scheme, rest) = text.trim().split_once("://").unwrap_or_default();
         let scheme = scheme.to_ascii_lowercase();
         if scheme != "http" && scheme != "https" {
-            return Err("the URL must start with https:// or http://");
+            return Err(invalid("the URL must start with https:// or http://"));
         }
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         if authority.contains(['{', '}']) {
-            return Err("a row must not choose the host; use {topic} and {key} only in the path or the query");
+            return Err(invalid("a row must not choose the host; use placeholders only in the path or the query"));
         }
         if rest.contains('#') {
-            return Err("the part after # would not be sent; remove it, or write # as %23");
+            return Err(invalid("the part after # would not be sent; remove it, or write # as %23"));
         }
         let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
         let server = format!("{scheme}://{host}").parse().ok().filter(has_host_and_port);
-        let server = server.ok_or("the host or the port is invalid; correct it, and percent-encode any password")?;
+        let server =
+            server.ok_or(invalid("the host or the port is invalid; correct it, and percent-encode any password"))?;
         let template = format!("/{}", path.strip_prefix('/').unwrap_or(path));
-        let sample = template.replace(TOPIC, "x").replace(KEY, "x");
-        if sample.contains(['{', '}']) {
-            return Err("the URL has an unknown placeholder; use {topic} or {key}");
-        }
+        let sample = template.replace(['{', '}'], "");
+        let template = Template::parse("url", &template, Placeholder::ALL, values)?;
         if !sample.is_ascii() || sample.parse::<Uri>().is_err() || has_dot_segment(&sample) {
-            return Err(
+            return Err(invalid(
                 "the path is invalid; percent-encode spaces and special characters, and remove any /./ or /../",
-            );
+            ));
         }
         let with_colon = |user: &str| if user.contains(':') { user.to_owned() } else { format!("{user}:") };
         let credentials = user.map(|user| percent_decode_str(&with_colon(user)).collect());
@@ -64,18 +64,15 @@ impl Url {
     }
 
     /// Returns the path and query for a record.
-    pub(super) fn target(&self, record: &Record) -> Result<Uri, &'static str> {
-        let mut target = self.template.clone();
-        for (placeholder, value) in [(TOPIC, Some(record.topic.as_bytes())), (KEY, record.key.as_deref())] {
-            if target.contains(placeholder) {
-                let value = value.filter(|value| !value.is_empty()).ok_or("the URL needs a key, but it is empty")?;
-                target = target.replace(placeholder, &percent_encode(value, ESCAPED).to_string());
-            }
+    pub(super) fn target(&self, record: &Record) -> Result<Uri, SendError> {
+        let target = self.template.fill(record, |value| match value {
+            [] => Err("is empty, but the URL needs it"),
+            value => Ok(percent_encode(value, ESCAPED).into()),
+        })?;
+        if self.template.fixed().is_none() && has_dot_segment(&target) {
+            return Err(SendError::unfit("it has \".\" or \"..\" as a path segment, which would select another path"));
         }
-        if has_dot_segment(&target) {
-            return Err("the key has \".\" or \"..\" as a path segment, which would select another path");
-        }
-        Uri::try_from(target).map_err(|_| "the key is too long for a URL")
+        Uri::try_from(target).map_err(|_| SendError::unfit("its key or its type is too long for a URL"))
     }
 }
 

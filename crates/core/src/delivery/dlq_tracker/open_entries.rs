@@ -77,7 +77,7 @@ impl OpenEntries {
         let Inventory { letters: count, parked, roots, parked_bytes } = inventory;
         let mut keys: BTreeMap<TableName, BTreeMap<KeyTexts, KeyEntries>> = BTreeMap::new();
         for Parked { key: ParkingKey { table, route, key }, letters: count, first } in parked {
-            let texts = (route, key);
+            let texts = (key, route);
             let entries = KeyEntries { count, ..entries_of(&table, &texts, first) };
             keys.entry(table).or_default().insert(texts, entries);
         }
@@ -90,7 +90,7 @@ impl OpenEntries {
         self.parked_bytes += footprint.parked_bytes;
         if let Some(ParkingKey { table, route, key }) = &footprint.key {
             let keys = self.keys.entry(table.clone()).or_default();
-            let entries = keys.entry((route.clone(), key.clone()));
+            let entries = keys.entry((key.clone(), route.clone()));
             let entries = entries.or_insert(KeyEntries::since(ticket));
             entries.count += 1;
             entries.since = entries.since.min(ticket);
@@ -99,14 +99,14 @@ impl OpenEntries {
     }
 
     pub(super) fn key_entries_mut(&mut self, ParkingKey { table, route, key }: &ParkingKey) -> Option<&mut KeyEntries> {
-        self.keys.get_mut(table)?.get_mut(&(route.clone(), key.clone()))
+        self.keys.get_mut(table)?.get_mut(&(key.clone(), route.clone()))
     }
 
     /// Removes a key that has no open dead letters left.
     pub(super) fn unpark(&mut self, key: Option<ParkingKey>) {
         let Some(ParkingKey { table, route, key }) = key else { return };
         if let Some(keys) = self.keys.get_mut(&table) {
-            keys.remove(&(route, key));
+            keys.remove(&(key, route));
         }
     }
 

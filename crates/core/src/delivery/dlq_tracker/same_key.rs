@@ -1,7 +1,7 @@
 //! Determines which rows and dead letters keep their order among each other.
 //!
-//! A store orders only the dead letters of one [`ParkingKey`]. So a row of a renamed table takes the key of the open
-//! dead letters that it must follow, with the table's former name.
+//! A store orders only the dead letters of one [`ParkingKey`]. So a row takes the key of the open dead letters that
+//! it must follow, even if they have another route or its table's former name.
 
 use std::iter::once;
 
@@ -23,12 +23,12 @@ impl DlqTracker {
 
     /// Returns the key for a row's dead letter.
     pub(super) fn parking_key(&self, row: &WalRow) -> Option<ParkingKey> {
-        if let Some((table, (route, key), _)) = self.open_key(row) {
+        if let Some((table, (key, route), _)) = self.open_key(row) {
             return Some(ParkingKey { table: table.clone(), route: route.clone(), key: key.clone() });
         }
         // Copy the key, because it stays in memory while parked and a slice would keep the whole row alive.
         let copy = |text: Bytes| Bytes::copy_from_slice(&text);
-        let (route, key) = self.fields.key_texts(row)?;
+        let (key, route) = self.fields.key_texts(row)?;
         Some(ParkingKey { table: row.head.table.clone(), route: route.map(copy), key: copy(key) })
     }
 
@@ -46,7 +46,12 @@ impl DlqTracker {
         let texts = self.fields.key_texts(row)?;
         once(&row.head.table).chain(self.former_names(row)).find_map(|name| {
             let (table, keys) = self.open.keys.get_key_value(name)?;
-            let (texts, entries) = keys.get_key_value(&texts)?;
+            let (key, route) = &texts;
+            let of_key = keys.range((key.clone(), None)..).take_while(|((other, _), _)| other == key);
+            let mut ordered =
+                of_key.filter(|((_, other), _)| self.fields.keeps_order(row, route.as_deref(), other.as_deref()));
+            // An earlier release may have parked several of these routes, each on its own.
+            let (texts, entries) = keys.get_key_value(&texts).or_else(|| ordered.next())?;
             Some((table, texts, entries))
         })
     }
@@ -71,12 +76,15 @@ impl DlqTracker {
             Origin::Letter(_) => None,
         };
         let last = row_of(end)?;
-        let texts = self.fields.key_texts(last)?;
+        let (key, route) = self.fields.key_texts(last)?;
         let is_same_table = |row: &WalRow| {
             let relation = row.head.relation_id();
             row.head.table == last.head.table || (relation != 0 && relation == last.head.relation_id())
         };
-        let has_same_key = |row: &WalRow| is_same_table(row) && self.fields.key_texts(row).as_ref() == Some(&texts);
+        let is_ordered = |(other_key, other_route): KeyTexts| {
+            other_key == key && self.fields.keeps_order(last, route.as_deref(), other_route.as_deref())
+        };
+        let has_same_key = |row: &WalRow| is_same_table(row) && self.fields.key_texts(row).is_some_and(is_ordered);
         let next = |Ticket(number): &Ticket| ledger.first_undecided(Some(Ticket(number + 1)), end);
         let mut undecided = std::iter::successors(ledger.first_undecided(from, end), next);
         undecided.find(|ticket| row_of(*ticket).is_some_and(has_same_key))

@@ -35,6 +35,7 @@ pub(super) struct Shop {
 impl Shop {
     pub(super) fn open(
         program: &Path,
+        sink: &str,
         mode: &'static str,
         postgres: &Postgres,
         server: &dyn Server,
@@ -51,6 +52,7 @@ impl Shop {
             .set("source", "wal_sender_timeout_ms", "4000")
             .set("poll", "lease_ms", "3000")
             .set("retry", "max_ms", "1000")
+            .set(&format!("sink.{sink}"), "timeout_ms", "5000")
             .outbox("public.outbox", &[])
             .outbox_key("layout", r#""walpost""#);
         let walpost = Walpost::new(program, &server.configure(config, ports))?;

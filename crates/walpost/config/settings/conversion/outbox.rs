@@ -154,6 +154,12 @@ impl Conversion<'_> {
         let usual_type = if layout == Layout::Walpost { "event_type" } else { "type" };
         extensions.type_column = self.column(&section.type_column).unwrap_or_else(|| usual_type.to_owned());
         let router = router?;
+        let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
+        let routes_by_type = router.options().route_by_field == extensions.type_column;
+        extensions.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);
+        let mut values = file.destinations.iter().flat_map(|options| &options.values);
+        extensions.has_type_header =
+            values.any(|(_, property)| walpost_sink::uses_type(&property.name, &property.value));
         extensions.filters = self.filters(file, section, &router.options().route_by_field, &extensions.type_column);
         let extended = router.with_extensions(extensions);
         extended.map_err(|error| self.error(&section.regex_router, error.to_string())).ok()

@@ -203,6 +203,7 @@ fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
             r#"redis rediss://h:7/3 (stream "{topic}")"#,
             "replicas = ",
         ),
+        ("redis", "address=rediss://h:7", r#"redis rediss://h:7 (stream "{topic}")"#, "url = "),
         ("sqs", "queue.url=https://h/1/q region=r credentials.profile=p", "sqs https://h/1/q", r#"profile = "p""#),
         ("sns", "topic.arn.prefix=arn:aws:sns:r:1: region=r", "sns arn:aws:sns:r:1:{topic}", "docs/aws.md"),
     ] {
@@ -214,6 +215,17 @@ fn broker_sinks_keep_their_addresses_and_lose_their_secrets() {
         let environment = secrets.iter().fold(environment(), |environment, name| environment.with_variable(name, "x"));
         let settings = config::parse_any(&imported.without_undecided(), false, &environment).unwrap().settings;
         assert_eq!(settings.sink_place(), place);
+    }
+}
+
+#[test]
+fn colons_of_a_redis_stream_move_from_the_topic_to_the_sink() {
+    for (replacement, stream) in [("shop:orders", "shop:{topic}"), ("a:b:$${routedByValue}:c", "a:b:{topic}:c")] {
+        let sink = "debezium.sink.type=redis\ndebezium.sink.redis.address=h:7";
+        let imported =
+            import(&format!("{}{sink}\ndebezium.transforms.o.route.topic.replacement={replacement}", server()));
+        let settings = config::parse_any(&imported.without_undecided(), false, &environment()).unwrap().settings;
+        assert_eq!(settings.sink_place(), format!("redis redis://h:7 (stream \"{stream}\")"));
     }
 }
 

@@ -9,15 +9,43 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use walpost_http::{Client, Error, Limits, Request, Response, Roots, StatusCode, TlsFiles, header};
 
-use super::FETCH_LIMIT;
-use crate::bearer::{MAX_BYTES, Token, TokenError};
-use crate::settings::token_source::{CA_LOCATION, CLIENT_ID, CLIENT_SECRET, Endpoint, SCOPE, URL};
+use super::{FETCH_LIMIT, MAX_BYTES, Token, TokenError};
+use crate::{Client, Error, Limits, Network, Request, Response, StatusCode, Uri, header, http};
 
 const MAX_QUOTED_CHARACTERS: usize = 200;
 
 const FORM_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'*').remove(b'-').remove(b'.').remove(b'_');
+
+/// A token endpoint, and the credentials for it.
+#[allow(missing_debug_implementations, reason = "it has a secret")]
+pub struct Endpoint {
+    /// The result of [`parse_url`](Self::parse_url).
+    pub url: Uri,
+    /// The client's ID.
+    pub client_id: String,
+    /// The client's secret.
+    pub client_secret: String,
+    /// Whether the ID and the secret are form-encoded.
+    pub encodes_credentials: bool,
+    /// Empty for no scope.
+    pub scope: String,
+    /// How to reach it.
+    pub network: Network,
+    /// The keys that a remedy names.
+    pub keys: KeyNames,
+}
+
+/// The keys of the configuration that describe an [`Endpoint`].
+#[derive(Debug, Clone, Copy, Default)]
+#[allow(missing_docs, reason = "the names of the fields say it all")]
+pub struct KeyNames {
+    pub url: &'static str,
+    pub client_id: &'static str,
+    pub client_secret: &'static str,
+    pub scope: &'static str,
+    pub ca_file: &'static str,
+}
 
 /// Omits the URL's query, which may hold a secret.
 impl fmt::Display for Endpoint {
@@ -27,13 +55,44 @@ impl fmt::Display for Endpoint {
 }
 
 impl Endpoint {
+    /// Parses an `http` or `https` URL that has a host, and no user name.
+    #[must_use]
+    pub fn parse_url(text: &str) -> Option<Uri> {
+        let url: Uri = text.trim().parse().ok()?;
+        let authority = url.authority()?.as_str();
+        // `Uri` ignores a port that is not a number.
+        let has_port = authority.rsplit(']').next()?.contains(':');
+        let is_plain = !authority.contains('@') && has_port == url.port_u16().is_some();
+        let is_valid = matches!(url.scheme_str()?, "http" | "https") && !url.host()?.is_empty() && is_plain;
+        is_valid.then_some(url)
+    }
+
+    /// Gets a token.
+    ///
+    /// # Errors
+    /// The endpoint is unreachable, or refuses.
+    pub async fn fetch(&self) -> Result<Token, TokenError> {
+        let Response { status, body, .. } = self.send().await.map_err(|error| self.failure(error))?;
+        let body = body.ok_or_else(|| self.unavailable("the response is incomplete or exceeds 64 KiB"))?;
+        let url = self.keys.url;
+        let body = String::from_utf8_lossy(&body);
+        if !status.is_success() {
+            return Err(self.rejection(status, &body));
+        }
+        if !body.trim_start().starts_with('{') {
+            return Err(TokenError::Refused(format!("{self} returned no JSON; correct {url}")));
+        }
+        Token::parse(&body).map_err(|what| TokenError::Refused(format!("{self} returned {what}; check {url}")))
+    }
+
     fn authority(&self) -> &str {
         self.url.authority().map_or("", |authority| authority.as_str())
     }
 
     fn unavailable(&self, error: impl fmt::Display) -> TokenError {
+        let url = self.keys.url;
         TokenError::Unavailable(format!(
-            "the request to {self} failed ({error}); check that it is reachable, and {URL}"
+            "the request to {self} failed ({error}); check that it is reachable, and {url}"
         ))
     }
 
@@ -43,7 +102,7 @@ impl Endpoint {
         if self.encodes_credentials { utf8_percent_encode(text, FORM_ENCODED).to_string() } else { text.to_owned() }
     }
 
-    fn request(&self) -> walpost_http::http::Result<Request<Bytes>> {
+    fn request(&self) -> http::Result<Request<Bytes>> {
         let login = format!("{}:{}", self.credential(&self.client_id), self.credential(&self.client_secret));
         let credentials = BASE64_STANDARD.encode(login);
         let body = match self.scope.as_str() {
@@ -58,28 +117,28 @@ impl Endpoint {
     }
 
     async fn send(&self) -> Result<Response, Error> {
-        // As in librdkafka, a CA file replaces the system's trust store.
-        let roots = if self.ca_file.is_empty() { Roots::System } else { Roots::Only(self.ca_file.clone()) };
-        let client = Client::new(&self.url, &TlsFiles { roots, ..TlsFiles::default() })?;
+        let client = Client::through(&self.url, &self.network)?;
         client.send(self.request()?, Limits { timeout: FETCH_LIMIT, max_bytes: MAX_BYTES }).await
     }
 
     fn failure(&self, error: Error) -> TokenError {
+        let ca_file = self.keys.ca_file;
         match error {
             Error::TlsFile { cause, .. } => {
-                TokenError::Refused(format!("cannot load the CA file ({cause}); correct {CA_LOCATION}"))
+                TokenError::Refused(format!("cannot load the CA file ({cause}); correct {ca_file}"))
             }
             Error::Untrusted { cause, .. } => TokenError::Refused(format!(
-                "cannot verify the certificate of {self} ({cause}); for a private CA, set {CA_LOCATION}"
+                "cannot verify the certificate of {self} ({cause}); for a private CA, set {ca_file}"
             )),
             Error::Connect { cause, .. } => self.unavailable(cause),
-            Error::ConnectTimeout(_) | Error::ResponseTimeout(_) => super::timed_out(&self.to_string()),
+            Error::ConnectTimeout(_) | Error::ResponseTimeout(_) => TokenError::timed_out(&self.to_string()),
             error => self.unavailable(error),
         }
     }
 
     /// Converts a response that has no token. Only the standard error fields are quoted (RFC 6749, section 5.2).
     fn rejection(&self, status: StatusCode, body: &str) -> TokenError {
+        let KeyNames { url, client_id, client_secret, scope, .. } = self.keys;
         let fields: Value = body.parse().unwrap_or_default();
         let texts: Vec<&str> = ["error", "error_description"].iter().filter_map(|name| fields[name].as_str()).collect();
         let text =
@@ -91,26 +150,13 @@ impl Endpoint {
             return TokenError::Unavailable(format!("{message}; check that service"));
         }
         TokenError::Refused(match status {
-            _ if fields["error"] == "invalid_scope" => format!("{message}; correct {SCOPE}"),
+            _ if fields["error"] == "invalid_scope" => format!("{message}; correct {scope}"),
             StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-                format!("{message}; check {CLIENT_ID}, {CLIENT_SECRET} and {SCOPE}")
+                format!("{message}; check {client_id}, {client_secret} and {scope}")
             }
-            _ => format!("{message}; correct {URL}"),
+            _ => format!("{message}; correct {url}"),
         })
     }
-}
-
-pub(super) async fn fetch(endpoint: &Endpoint) -> Result<Token, TokenError> {
-    let Response { status, body, .. } = endpoint.send().await.map_err(|error| endpoint.failure(error))?;
-    let body = body.ok_or_else(|| endpoint.unavailable("the response is incomplete or exceeds 64 KiB"))?;
-    let body = String::from_utf8_lossy(&body);
-    if !status.is_success() {
-        return Err(endpoint.rejection(status, &body));
-    }
-    if !body.trim_start().starts_with('{') {
-        return Err(TokenError::Refused(format!("{endpoint} returned no JSON; correct {URL}")));
-    }
-    Token::parse(&body).map_err(|what| TokenError::Refused(format!("{endpoint} returned {what}; check {URL}")))
 }
 
 #[cfg(test)]
@@ -126,7 +172,8 @@ mod tests {
                 client_secret: "a+b/c%41=".to_owned(),
                 encodes_credentials,
                 scope: String::new(),
-                ca_file: String::new(),
+                network: Network::default(),
+                keys: KeyNames::default(),
             };
             let request = endpoint.request().unwrap();
             assert_eq!(request.headers()[header::AUTHORIZATION], format!("Basic {}", BASE64_STANDARD.encode(expected)));

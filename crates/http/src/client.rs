@@ -1,0 +1,205 @@
+//! Sends requests to one server.
+
+use std::error::Error as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::header::{HeaderMap, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT};
+use hyper::http::uri::PathAndQuery;
+use hyper::{Request, StatusCode, Uri, http};
+use hyper_util::client::legacy::{self, connect::capture_connection};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::connector::Connector;
+use crate::{Error, Network, TlsFiles, causes, tls};
+
+const AGENT: &str = concat!("walpost/", env!("CARGO_PKG_VERSION"));
+
+/// Less than the time after which common load balancers and gateways close or forget an idle connection.
+const IDLE_LIMIT: Duration = Duration::from_secs(30);
+
+/// After this time, requests use new connections, so that they follow a name that has moved.
+const LIFETIME: Duration = Duration::from_mins(1);
+
+const MAX_RESPONSE_HEADERS: usize = 500;
+
+/// How long a server has to answer the first message of a TLS handshake that only tests its port.
+const TLS_TEST_LIMIT: Duration = Duration::from_secs(1);
+
+/// The bounds of one request.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// The time for connecting, sending and receiving together.
+    pub timeout: Duration,
+    /// The maximum size of the response's body.
+    pub max_bytes: usize,
+}
+
+/// A server's response.
+#[derive(Debug)]
+pub struct Response {
+    /// The status code.
+    pub status: StatusCode,
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The delay that `Retry-After` asks for.
+    pub retry_after: Option<Duration>,
+    /// `None` if the body is incomplete or too large.
+    pub body: Option<Bytes>,
+}
+
+/// A client for one server.
+#[derive(Debug)]
+pub struct Client {
+    server: Uri,
+    connector: Connector,
+    pool: Mutex<Option<Arc<Pool>>>,
+}
+
+/// Its connections close once it is replaced and their requests have ended.
+#[derive(Debug)]
+struct Pool {
+    client: legacy::Client<Connector, Full<Bytes>>,
+    expires_at: Instant,
+}
+
+impl Client {
+    /// Creates a client without connecting. Reads the TLS files if `server` is an `https` URL.
+    ///
+    /// # Errors
+    /// A TLS file is unusable.
+    pub fn new(server: &Uri, files: &TlsFiles) -> Result<Self, Error> {
+        Self::through(server, &Network { tls: files.clone(), ..Network::default() })
+    }
+
+    /// Like [`new`](Self::new), with further settings.
+    ///
+    /// # Errors
+    /// A TLS file is unusable.
+    pub fn through(server: &Uri, network: &Network) -> Result<Self, Error> {
+        Ok(Self { server: server.clone(), connector: Connector::new(server, network)?, pool: Mutex::default() })
+    }
+
+    /// Sends one request. Only the path and the query of its URI count.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or does not respond in time.
+    pub async fn send(&self, request: Request<Bytes>, limits: Limits) -> Result<Response, Error> {
+        self.send_for_status(request, limits, limits.timeout).await
+    }
+
+    /// Like [`send`](Self::send), but gives up on a body that takes longer than `body_wait`, and keeps the status.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or does not respond in time.
+    pub async fn send_for_status(
+        &self,
+        request: Request<Bytes>,
+        limits: Limits,
+        body_wait: Duration,
+    ) -> Result<Response, Error> {
+        let mut request = self.address(request)?;
+        let connection = capture_connection(&mut request);
+        let now = Instant::now();
+        let pool = self.pool(now);
+        let exchange = async {
+            let (head, body) = pool.client.request(request).await.map_err(|error| convert(&error))?.into_parts();
+            let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
+            let body = timeout(body_wait, Limited::new(body, limits.max_bytes).collect()).await;
+            let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
+            Ok(Response { status: head.status, headers: head.headers, retry_after, body })
+        };
+        let outcome = match timeout_at(now + limits.timeout, exchange).await {
+            Ok(outcome) => outcome,
+            Err(_) if connection.connection_metadata().is_some() => Err(Error::ResponseTimeout(limits.timeout)),
+            Err(_) => Err(Error::ConnectTimeout(limits.timeout)),
+        };
+        if outcome.is_err() {
+            // A gateway that has forgotten one connection has probably forgotten the idle ones too.
+            self.lock_pool().take_if(|current| Arc::ptr_eq(current, &pool));
+        }
+        outcome
+    }
+
+    /// Opens and closes a connection, without a request.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted.
+    pub async fn probe(&self, limit: Duration) -> Result<(), Error> {
+        timeout(limit, self.connector.connect(&self.server)).await.map_err(|_| Error::ConnectTimeout(limit))?.map(drop)
+    }
+
+    /// Returns whether the port of an `http` server speaks only TLS. It sends a request only if the port speaks TLS.
+    pub async fn needs_tls(&self, limits: Limits) -> bool {
+        let speaks_tls = async { tls::is_spoken_by(&self.server, self.connector.open(&self.server).await.ok()?).await };
+        if self.server.scheme_str() != Some("http") || timeout(TLS_TEST_LIMIT, speaks_tls).await != Ok(Some(true)) {
+            return false;
+        }
+        !self.options(limits).await.is_ok_and(|response| response.status != StatusCode::BAD_REQUEST)
+    }
+
+    /// Sends `OPTIONS /`, which changes nothing.
+    ///
+    /// # Errors
+    /// The server is unreachable or untrusted, or does not respond in time.
+    pub async fn options(&self, limits: Limits) -> Result<Response, Error> {
+        let mut request = Request::default();
+        *request.method_mut() = http::Method::OPTIONS;
+        self.send(request, limits).await
+    }
+
+    fn address(&self, mut request: Request<Bytes>) -> Result<Request<Full<Bytes>>, http::Error> {
+        let mut parts = self.server.clone().into_parts();
+        let path = std::mem::take(request.uri_mut()).into_parts().path_and_query;
+        parts.path_and_query = Some(path.unwrap_or(PathAndQuery::from_static("/")));
+        *request.uri_mut() = Uri::from_parts(parts)?;
+        let headers = request.headers_mut();
+        headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        if let Some(authorization) = self.connector.proxy_authorization() {
+            headers.insert(PROXY_AUTHORIZATION, authorization);
+        }
+        Ok(request.map(Full::new))
+    }
+
+    fn pool(&self, now: Instant) -> Arc<Pool> {
+        let mut pool = self.lock_pool();
+        pool.take_if(|pool| pool.expires_at <= now);
+        Arc::clone(pool.get_or_insert_with(|| {
+            let client = legacy::Client::builder(TokioExecutor::new())
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(IDLE_LIMIT)
+                .http2_only(self.connector.is_http2)
+                // An odd header must not make a successful request count as failed.
+                .http1_max_headers(MAX_RESPONSE_HEADERS)
+                .http1_allow_obsolete_multiline_headers_in_responses(true)
+                .http1_allow_spaces_after_header_name_in_responses(true)
+                .http1_ignore_invalid_headers_in_responses(true)
+                .build(self.connector.clone());
+            Arc::new(Pool { client, expires_at: now + LIFETIME })
+        }))
+    }
+
+    fn lock_pool(&self) -> MutexGuard<'_, Option<Arc<Pool>>> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn convert(error: &legacy::Error) -> Error {
+    let own = error.source().and_then(|cause| cause.downcast_ref::<Error>());
+    own.cloned().unwrap_or_else(|| Error::Exchange(causes(error)))
+}
+
+/// Reads a number of seconds or a date (RFC 9110, section 10.2.3).
+fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
+    let text = value.to_str().ok()?;
+    match text.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

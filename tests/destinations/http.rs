@@ -1,0 +1,163 @@
+//! Webhooks behind nginx, through a proxy, and with tokens.
+
+use std::fs;
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use walpost_testkit::destinations::{Front, HttpServer, PASSWORD, Reply, Server as _, USER, Webhook};
+use walpost_testkit::servers::Certificates;
+use walpost_testkit::token_endpoint::TokenEndpoint;
+
+use super::Shop;
+use crate::rig::{LIMIT, eventually};
+
+const SECTION: &str = "sink.webhook";
+
+fn open() -> (Shop, Webhook, Certificates) {
+    let receiver = Webhook::start().unwrap();
+    let shop = Shop::open("wal", &receiver, receiver.port());
+    let certificates = Certificates::make(shop.rig.walpost.folder()).unwrap();
+    (shop, receiver, certificates)
+}
+
+/// Starts nginx with TLS and HTTP/2. It requires a client certificate.
+fn nginx(receiver: &Webhook, Certificates { authority, certificate, key }: &Certificates) -> Front {
+    let server = format!(
+        "listen 127.0.0.1:PORT ssl; http2 on; ssl_certificate {certificate:?}; ssl_certificate_key {key:?}; \
+         ssl_client_certificate {authority:?}; ssl_verify_client on; location / {{ proxy_pass http://127.0.0.1:{}; }}",
+        receiver.port()
+    );
+    Front::nginx(&server).unwrap()
+}
+
+fn set_url(shop: &mut Shop, scheme: &str, port: u16) {
+    shop.set(SECTION, "url", &format!("'{scheme}://127.0.0.1:{port}/{{topic}}'"));
+}
+
+#[test]
+#[ignore = "slow: installs nginx"]
+fn mistakes_in_tls_that_nginx_answers_with_400_are_outages() {
+    let (mut shop, receiver, certificates) = open();
+    let nginx = nginx(&receiver, &certificates);
+    shop.write(40, "n");
+    let assert_outage = |shop: &Shop, cause: &str| {
+        shop.rig.start().wait_for_log(&format!("[destination_unreachable] … {cause}"), LIMIT).unwrap();
+        assert_eq!(shop.rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
+    };
+    set_url(&mut shop, "http", nginx.port());
+    shop.call("check").assert_said(5, &["expects TLS"]);
+    assert_outage(&shop, "expects TLS");
+
+    set_url(&mut shop, "https", nginx.port());
+    shop.set(SECTION, "ca_file", &format!("{:?}", certificates.authority));
+    assert_outage(&shop, "needs a client certificate");
+
+    shop.use_certificates(SECTION, &certificates);
+    let expire = "openssl x509 -req -in client-walpost.csr -CA ca.crt -CAkey ca.key -days 0 -out client-walpost.crt";
+    let mut openssl = Command::new("sh");
+    assert!(openssl.args(["-c", expire]).current_dir(shop.rig.walpost.folder()).output().unwrap().status.success());
+    eventually("the expiry", || shop.call("check").code() == Some(5));
+    shop.call("check").assert_said(5, &["[destination_denied] … expired on"]);
+    assert_outage(&shop, "expired on");
+
+    let _relay = shop.rig.start();
+    certificates.client(USER).unwrap();
+    shop.expect(&receiver, 40);
+}
+
+#[test]
+#[ignore = "slow: installs nginx and a proxy"]
+fn http2_and_a_proxy_are_used_only_on_request() {
+    let (mut shop, receiver, certificates) = open();
+    let nginx = nginx(&receiver, &certificates);
+    let proxy = Front::proxy().unwrap();
+    let address = format!("127.0.0.1:{}", proxy.port());
+    for variable in ["http_proxy", "HTTP_PROXY", "ALL_PROXY"] {
+        shop.rig.walpost.set_variable(variable, &format!("http://{address}"));
+    }
+    let mut total = 0;
+    let mut publish = |shop: &mut Shop| {
+        shop.write(30, "n % 10");
+        shop.catch_up().assert_success();
+        total += 30;
+        shop.expect(&receiver, total);
+    };
+    publish(&mut shop);
+    assert!(!proxy.log().contains("POST"));
+    shop.set(SECTION, "proxy", &format!("'http://{address}'"));
+    shop.call("check").assert_said(5, &["407"]);
+
+    shop.set(SECTION, "proxy", &format!("'http://{USER}:{PASSWORD}@{address}'"));
+    publish(&mut shop);
+    assert!(proxy.log().contains("POST http://127.0.0.1"), "{}", proxy.log());
+
+    set_url(&mut shop, "https", nginx.port());
+    shop.use_certificates(SECTION, &certificates);
+    publish(&mut shop);
+    assert!(proxy.log().contains("CONNECT 127.0.0.1") && !nginx.log().contains("HTTP/2"));
+
+    shop.set(SECTION, "http2", "true");
+    publish(&mut shop);
+    assert_eq!(nginx.log().matches("HTTP/2").count(), 30);
+
+    shop.set(SECTION, "proxy", &format!("'http://{USER}:wrong@{address}'"));
+    shop.call("check").assert_said(5, &["through the proxy"]);
+}
+
+#[test]
+fn token_comes_from_an_endpoint_or_a_command_and_is_renewed() {
+    let (mut shop, receiver, certificates) = open();
+    let endpoint = TokenEndpoint::start(&certificates, USER, PASSWORD, Duration::from_hours(1)).unwrap();
+    shop.set(SECTION, "token_url", &format!("'{}'", endpoint.url()));
+    shop.set(SECTION, "ca_file", &format!("{:?}", certificates.authority));
+    shop.set(SECTION, "client_id", &format!("'{USER}'"));
+    shop.set(SECTION, "client_secret", "'wrong'");
+    shop.call("check").assert_said(5, &["[destination_denied] … 401 … client_secret"]);
+    shop.set(SECTION, "client_secret", &format!("'{PASSWORD}'"));
+    shop.write(20, "n");
+    shop.catch_up().assert_success();
+    let issued: Vec<_> = endpoint.state().issued.iter().map(|(_, token)| format!("Bearer {token}")).collect();
+    let records = shop.expect(&receiver, 20);
+    assert!(
+        issued.len() <= 2
+            && records.iter().all(|record| issued.iter().any(|token| record.header("authorization") == Some(token)))
+    );
+
+    for key in ["token_url", "ca_file", "client_id", "client_secret"] {
+        shop.rig.configure(|config| config.unset(SECTION, key));
+    }
+    let file = shop.rig.walpost.folder().join("token");
+    fs::write(&file, "first\n").unwrap();
+    shop.set(SECTION, "token_command", &format!("'cat {}'", file.display()));
+    let _relay = shop.rig.start();
+    shop.write(1, "1");
+    assert_eq!(shop.expect(&receiver, 21)[0].header("authorization"), Some("Bearer first"));
+    fs::write(&file, "second\n").unwrap();
+    receiver.fail_keys(&[("1", Reply::Status(401))]);
+    shop.write(1, "1");
+    let mut total = 21;
+    eventually("the new token", || {
+        shop.write(1, "2");
+        total += 1;
+        shop.expect(&receiver, total)[0].header("authorization") == Some("Bearer second")
+    });
+}
+
+#[test]
+fn first_token_is_replaced_once_before_a_401_ends_the_relay() {
+    let (mut shop, ..) = open();
+    let first = OnceLock::new();
+    let receiver = HttpServer::start(move |request| {
+        let token = &request.headers()["authorization"];
+        Reply::Status(if token == first.get_or_init(|| token.clone()) || token == "Bearer wrong" { 401 } else { 204 })
+    });
+    let receiver = receiver.unwrap();
+    set_url(&mut shop, "http", receiver.port());
+    shop.set(SECTION, "token_command", "'date +%s%N'");
+    shop.write(1, "1");
+    shop.catch_up().assert_success();
+    shop.set(SECTION, "token_command", "'echo wrong'");
+    shop.write(1, "1");
+    shop.catch_up().assert_said(6, &["[destination_denied] … 401"]);
+}
