@@ -43,7 +43,7 @@ fn mistakes_in_tls_that_nginx_answers_with_400_are_outages() {
     shop.write(40, "n");
     let assert_outage = |shop: &Shop, cause: &str| {
         shop.rig.start().wait_for_log(&format!("[destination_unreachable] … {cause}"), LIMIT).unwrap();
-        assert_eq!(shop.rig.value("SELECT count(*) FROM walpost.dead_letter"), "0");
+        assert_eq!(shop.rig.value("SELECT count(*) FROM walpost.dead_letter"), "0", "{cause}");
     };
     set_url(&mut shop, "http", nginx.port());
     shop.call("check").assert_said(5, &["expects TLS"]);

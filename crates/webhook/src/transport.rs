@@ -26,6 +26,13 @@ use walpost_sink::{
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const BODY_WAIT: Duration = Duration::from_millis(250);
 
+/// What nginx, Go's server and Apache answer to plain HTTP on a TLS port.
+const PLAIN_HTTP_PAGES: [&str; 3] = [
+    "The plain HTTP request was sent to HTTPS port",
+    "Client sent an HTTP request to an HTTPS server",
+    "speaking plain HTTP to an SSL-enabled server port",
+];
+
 pub(crate) fn build(values: &Values) -> Result<Arc<dyn Destination>, OptionError> {
     Ok(Arc::new(Options::new(values)?))
 }
@@ -93,14 +100,16 @@ impl Pool {
         if self.options.url.is_encrypted() {
             return classify::certificate(&self.options, &body);
         }
+        // The test of the port can time out on a busy machine, so these pages need none.
+        if PLAIN_HTTP_PAGES.iter().any(|phrase| body.contains(phrase)) {
+            return Some(classify::scheme(&self.options));
+        }
         let mentions_tls = ["HTTPS", "SSL", "TLS"].iter().any(|word| body.contains(word));
         if mentions_tls || !self.has_delivered.load(Relaxed) { self.scheme_error().await } else { None }
     }
 
     async fn scheme_error(&self) -> Option<SendError> {
-        let what = format!("the port of {} expects TLS", self.options.url.origin());
-        let error = SendError::new(ErrorKind::Unreachable, what).hint("write https:// in sink.webhook.url");
-        self.client.needs_tls(self.limits()).await.then_some(error)
+        self.client.needs_tls(self.limits()).await.then(|| classify::scheme(&self.options))
     }
 }
 

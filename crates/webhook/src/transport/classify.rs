@@ -38,6 +38,12 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
         .hint(format!("{hint}. If this status concerns single events, set sink.webhook.reject_statuses = {statuses:?}"))
 }
 
+/// Returns the outage for plain HTTP on a TLS port.
+pub(super) fn scheme(options: &Options) -> SendError {
+    let what = format!("the port of {} expects TLS", options.url.origin());
+    SendError::new(ErrorKind::Unreachable, what).hint("write https:// in sink.webhook.url")
+}
+
 /// Returns an outage if the client certificate explains a 400. The phrases are from nginx's error pages.
 pub(super) fn certificate(options: &Options, body: &str) -> Option<SendError> {
     let phrases = ["400 The SSL certificate error", "400 No required SSL certificate was sent"];
