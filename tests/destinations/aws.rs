@@ -9,7 +9,7 @@ use walpost_testkit::destinations::{Aws, HttpServer, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
 use super::{Shop, TOPIC};
-use crate::rig::LIMIT;
+use crate::rig::{LIMIT, eventually};
 
 #[test]
 #[ignore = "slow: starts a JVM"]
@@ -43,6 +43,22 @@ fn request_may_take_as_long_as_the_timeout() {
     ended.assert_success();
     assert!(!ended.log.contains("destination_failed"), "{}", ended.log);
     shop.expect(&server, 1);
+}
+
+#[test]
+fn request_without_an_answer_ends_at_the_timeout() {
+    let silent = HttpServer::answering(|_| std::future::pending()).unwrap();
+    let mut shop = Shop::open("wal", &Webhook::start().unwrap(), 1);
+    shop.rig.configure(|config| config.sink("sqs"));
+    shop.set("sink.sqs", "queue_url", &format!("'http://127.0.0.1:{}/1/q.fifo'", silent.port()));
+    for key in ["region", "access_key_id", "secret_access_key"] {
+        shop.set("sink.sqs", key, "'test'");
+    }
+    shop.set("sink.sqs", "timeout_ms", "300");
+    shop.rig.sql("DELETE FROM walpost.destination");
+    shop.write(1, "n");
+    let relay = shop.rig.start();
+    eventually("a timeout", || relay.log().contains("no response within 300ms"));
 }
 
 #[test]

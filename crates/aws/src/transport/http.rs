@@ -23,12 +23,12 @@ pub(super) fn sdk_client(pool: Option<Arc<Client>>, options: &Options) -> Shared
     let timeout = options.timeout;
     let proxy = options.network.proxy.clone();
     http_client_fn(move |settings, _| {
-        // The SDK gives up quickly on a metadata service, which may not exist.
+        // The SDK gives up quickly on a metadata service, which may not exist. It would wait 15 minutes for SQS.
         let wanted = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);
         SharedHttpConnector::new(Connector {
             pool: pool.clone(),
             proxy: proxy.clone(),
-            timeout: wanted.unwrap_or(timeout),
+            timeout: wanted.map_or(timeout, |wanted| wanted.min(timeout)),
         })
     })
 }

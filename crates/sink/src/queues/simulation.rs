@@ -231,7 +231,10 @@ fn throttling_pauses_all_keys_for_a_bounded_time() {
 
 #[test]
 fn single_worker_gets_few_duplicates_and_stays_busy() {
-    for (work, is_limit_at_max) in [(10, false), (30, false), (100, false), (200, false), (10, true), (100, true)] {
+    // Duplicates take more of its time if it suddenly becomes slow, or if only one request fits into the timeout.
+    for (work, is_limit_at_max, percent) in
+        [(10, false, 95), (30, false, 95), (100, false, 95), (200, false, 80), (10, true, 85), (100, true, 80)]
+    {
         let work = TICK * work;
         let mut world = World::adaptive(64);
         if is_limit_at_max {
@@ -249,7 +252,7 @@ fn single_worker_gets_few_duplicates_and_stays_busy() {
         world.serve(worker, |world| world.unsettled.is_empty());
         let attempts = world.attempts - attempts_before;
         let time = world.now.since(started_at);
-        assert!(attempts <= 650 && time * 80 <= work * 500 * 100, "{work:?}: {attempts} attempts in {time:?}");
+        assert!(attempts <= 650 && time * percent <= work * 500 * 100, "{work:?}: {attempts} attempts in {time:?}");
     }
 }
 

@@ -52,10 +52,10 @@ impl Shop {
             .set("source", "wal_sender_timeout_ms", "4000")
             .set("poll", "lease_ms", "3000")
             .set("retry", "max_ms", "1000")
-            .set(&format!("sink.{sink}"), "timeout_ms", "5000")
             .outbox("public.outbox", &[])
             .outbox_key("layout", r#""walpost""#);
-        let walpost = Walpost::new(program, &server.configure(config, ports))?;
+        let config = server.configure(config, ports).set(&format!("sink.{sink}"), "timeout_ms", "5000");
+        let walpost = Walpost::new(program, &config)?;
         succeed(&walpost, "init --with-outbox --with-enqueue")?;
         postgres.psql(mode, WRITE)?;
         let writers = Some(Writers::start(&postgres.url(mode), 1, PAUSE * server.load_divisor()));
