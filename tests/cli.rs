@@ -51,10 +51,12 @@ fn help_lists_commands_and_examples() {
     let CommandOutput { code, output, errors } = walpost(&["--help"], &[]);
     assert_eq!((code, errors.as_str()), (0, ""));
     for part in
-        ["run", "init", "check", "checkpoint", "dlq", "config", "Examples:", "walpost init -c", "walpost config cli"]
+        ["Set up", "init", "check", "checkpoint", "dlq", "Examples:", "walpost config new", "walpost config cli"]
     {
         assert!(output.says(part), "{part}: {output}");
     }
+    assert!(!walpost(&["config", "--help"], &[]).output.contains("Markdown"));
+    assert!(walpost(&["run", "-c", "/no/such/file"], &[]).errors.contains("walpost config new"));
     let run = walpost(&["run", "--help"], &[]);
     assert!(run.output.contains("WALPOST_CONFIG"), "{}", run.output);
 }

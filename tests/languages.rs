@@ -5,8 +5,9 @@ use std::process::{Child, Command};
 
 use walpost_testkit::servers::{Example, Language, Program, Scratch, shared_kafka, spawn_dependent};
 
-use crate::documentation::{assert_valid, read};
+use crate::documentation::{assert_valid, read, root};
 use crate::rig::{LIMIT, Rig, eventually};
+use crate::shell::Shell;
 
 const ORDERS: usize = 5;
 
@@ -55,6 +56,34 @@ fn typescript_reserves_each_order_once() {
 }
 
 #[test]
+#[ignore = "slow: builds the examples"]
+fn application_tests_pass_and_notice_a_wrong_event() {
+    for language in [Language::Python, Language::TypeScript] {
+        let example = Example::install(language).unwrap();
+        let mut rig = Rig::empty("application_tests");
+        rig.walpost.configure_as(&read("examples/walpost.test.toml")).unwrap();
+        rig.walpost.set_variable("DATABASE_URL", &rig.database.url());
+        rig.sql(&read("examples/tables.sql"));
+        rig.call(&["init", "--with-outbox"]).assert_success();
+        let shell = Shell::new();
+        let run_tests = || {
+            let mut command = example.command(Program::Tests);
+            let own_path = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, path)| path);
+            let path = own_path.map_or_else(|| std::env::var("PATH").unwrap(), |path| path.display().to_string());
+            command.env("PATH", format!("{}:{path}", shell.directory().display()));
+            command
+                .env("DATABASE_URL", rig.database.url())
+                .env("WALPOST_CONFIG", root().join("examples/walpost.test.toml"));
+            Process::start(command)
+        };
+        let mut tests = run_tests();
+        assert!(tests.succeeds());
+        rig.sql("CREATE RULE wrong_key AS ON INSERT TO outbox DO ALSO UPDATE outbox SET aggregate_id = 'other'");
+        assert!(!run_tests().succeeds());
+    }
+}
+
+#[test]
 fn shared_configuration_is_valid() {
     let config = read("examples/walpost.toml")
         .replace("${DATABASE_URL}", "postgres://app@127.0.0.1:5432/app")
@@ -64,7 +93,9 @@ fn shared_configuration_is_valid() {
 
 #[test]
 fn npm_lock_file_names_no_registry() {
-    assert!(!read("examples/typescript/package-lock.json").contains(r#""resolved":"#));
+    for directory in ["examples/typescript", "tests/libraries/pg-outbox"] {
+        assert!(!read(format!("{directory}/package-lock.json")).contains(r#""resolved":"#));
+    }
 }
 
 fn assert_lints_pass(language: Language) {
@@ -179,25 +210,25 @@ struct Deliveries {
 }
 
 /// A running program. On drop, it is killed, and its output is printed if the test is failing.
-struct Process {
+pub(crate) struct Process {
     child: Child,
     directory: Scratch,
 }
 
 impl Process {
-    fn start(mut command: Command) -> Self {
+    pub(crate) fn start(mut command: Command) -> Self {
         let directory = Scratch::new("example").unwrap();
         let log = File::create(directory.path().join("log")).unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
         Self { child: spawn_dependent(command).unwrap(), directory }
     }
 
-    fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
     /// Waits for the program to exit, and returns whether it succeeded.
-    fn succeeds(&mut self) -> bool {
+    pub(crate) fn succeeds(&mut self) -> bool {
         eventually("the program to exit", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap().success()
     }

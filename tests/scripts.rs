@@ -17,6 +17,8 @@ fn scripts_pass_their_linters_and_type_checks() {
         ("deno.json", DENO_OPTIONS),
         ("receiver.py", include_str!("traces/receiver.py")),
         ("webhook_receiver.py", include_str!("../examples/webhook/receiver.py")),
+        ("shop.py", include_str!("libraries/django/shop.py")),
+        ("writer.js", include_str!("libraries/pg-outbox/writer.js")),
         ("tls_receiver.py", include_str!("destinations/tls_receiver.py")),
         ("registry_reader.py", include_str!("registry/reader.py")),
         ("cloudevents_reader.py", include_str!("cloudevents/reader.py")),
@@ -24,7 +26,7 @@ fn scripts_pass_their_linters_and_type_checks() {
     files.iter().for_each(|(name, text)| fs::write(scratch.path().join(name), text).unwrap());
     for (tool, arguments) in [
         (Tool::DENO, &["check", "--no-remote", "script.js"][..]),
-        (Tool::DENO, &["lint", "script.js"]),
+        (Tool::DENO, &["lint", "script.js", "writer.js"]),
         (Tool::WEBHOOK_PYTHON, &["-m", "mypy", "--strict", "webhook_receiver.py"]),
         (Tool::RUFF, &["check", "--select", "E4,E7,E9,F,B,ANN", "."]),
     ] {

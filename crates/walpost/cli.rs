@@ -10,6 +10,7 @@ mod contract;
 mod dlq;
 mod events;
 mod execute;
+mod help;
 mod import;
 mod leading_config;
 mod reference;
@@ -39,7 +40,7 @@ use crate::{commands, config, debezium, output, telemetry};
 const CONFIG_NEW_EXAMPLES: &str = "\
 Examples:
   walpost config new --url postgres://walpost@db/shop --brokers kafka:9092 > walpost.toml
-  walpost config new --url postgres://walpost@db/shop --sink rabbitmq > walpost.toml";
+  walpost config new --url postgres://walpost@db/shop --sink stdout > walpost.toml";
 
 const EXAMPLES: &str = "\
 Options:
@@ -47,22 +48,16 @@ Options:
   -V, --version  Print version
 
 Examples:
-  walpost config check -c walpost.toml     validate the configuration
-  walpost init -c walpost.toml --dry-run   print the SQL that prepares the database
-  walpost init -c walpost.toml             create the publication, tables, slot and checkpoint
-  walpost run -c walpost.toml              publish events until SIGTERM
+  walpost config new --url postgres://localhost/app --sink stdout > walpost.toml
+  walpost init --with-outbox
+  walpost run
 
 For exit codes and JSON fields, run: walpost config cli";
 
-/// clap's default layout without headings, options or blank lines, so that all commands fit on one screen.
-const HELP: &str = "\
-{about}
-{usage-heading} {usage} | --help | --version
-{subcommands}{after-help}";
-
 /// Publishes a PostgreSQL transactional outbox to Kafka, other brokers or webhooks, from the WAL or by polling.
 #[derive(Debug, Parser)]
-#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES, help_template = HELP)]
+#[command(name = "walpost", version, propagate_version = true, after_long_help = EXAMPLES)]
+#[command(help_template = help::template())]
 pub struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -161,7 +156,7 @@ enum Command {
     #[cfg(feature = "kafka")]
     #[command(after_long_help = "Example:\n  walpost shadow --duration 10m")]
     Shadow(compare::Shadow),
-    /// Generate or validate the configuration, or print a reference page
+    /// Generate or validate the configuration, or print SQL for a migration
     #[command(subcommand)]
     Config(Config),
     /// Convert a Debezium connector's configuration
@@ -174,7 +169,7 @@ enum Command {
         shell: clap_complete::Shell,
     },
     /// Write one man page for each command
-    #[command(after_help = "Example:\n  walpost man /usr/local/share/man/man1")]
+    #[command(hide = true, after_help = "Example:\n  walpost man /usr/local/share/man/man1")]
     Man {
         /// An existing directory for the pages
         #[arg(value_name = "DIR")]
@@ -238,16 +233,26 @@ struct Status {
 }
 
 #[derive(Debug, Args)]
-#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Init {
+    #[command(flatten)]
+    setup: Setup,
+    /// Partition the new outbox tables by day; the relay maintains the partitions
+    #[arg(long, requires = "with_outbox")]
+    partitioned: bool,
+    /// Print the SQL that is still needed, without running it
+    ///
+    /// For a migration, use `walpost config sql`.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+struct Setup {
     #[command(flatten)]
     config: ConfigFile,
     /// Also create the outbox tables, with the default columns
     #[arg(long)]
     with_outbox: bool,
-    /// Partition those tables by day; the relay maintains the partitions
-    #[arg(long, requires = "with_outbox")]
-    partitioned: bool,
     /// Prepare for `walpost prune`, even without [retention]
     ///
     /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
@@ -262,9 +267,13 @@ struct Init {
     /// Grant this existing role everything that the relay needs
     #[arg(long, value_name = "ROLE")]
     grant_to: Option<String>,
-    /// Print the SQL that is still needed, without running it
-    #[arg(long)]
-    dry_run: bool,
+}
+
+impl Setup {
+    fn extras(&self, is_partitioned: bool) -> Extras {
+        let Self { with_coverage, with_enqueue, .. } = *self;
+        Extras { is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
+    }
 }
 
 /// Parses a number with a unit, such as `90s`.
@@ -336,26 +345,38 @@ impl FromStr for Target {
 
 #[derive(Debug, Subcommand)]
 enum Config {
-    /// Inspect an outbox table and print a configuration for it
+    /// Print a configuration for an existing outbox, or for a new one
     ///
     /// Recognises the tables of common libraries, and otherwise guesses the columns from their names, types and
-    /// values. Writes a DECIDE comment for what it cannot guess, and tries the newest rows. Changes nothing.
+    /// values. Writes a DECIDE comment for what it cannot know, such as which rows are published, and tries the newest
+    /// rows. Changes nothing.
     #[command(after_long_help = CONFIG_NEW_EXAMPLES)]
     New(tables::NewConfig),
     /// Print every error in the configuration; connects to nothing
     Check(ConfigFile),
+    /// Print the SQL of `walpost init` as one migration; connects to nothing
+    ///
+    /// The SQL runs in one transaction, and can run twice. It leaves the slot, and the columns and indexes of an
+    /// existing table, to `walpost init`. See docs/migrations.md.
+    #[command(after_long_help = "Example:\n  walpost config sql --with-outbox --grant-to walpost > V2__walpost.sql")]
+    Sql(Setup),
     /// Print the configuration reference as Markdown
+    #[command(hide = true)]
     Reference,
     /// Print a JSON Schema of the configuration, for editors
     #[command(after_long_help = "Example:\n  walpost config schema > walpost.schema.json")]
     Schema,
     /// Print the command-line reference, with exit codes, as Markdown
+    #[command(hide = true)]
     Cli,
     /// Print the error and log codes as Markdown
+    #[command(hide = true)]
     Codes,
     /// Print the metrics reference as Markdown
+    #[command(hide = true)]
     Metrics,
     /// Print the table of supported Debezium options as Markdown
+    #[command(hide = true)]
     Debezium,
     /// Print the SQL that installs the inbox in a consumer's database
     #[command(after_long_help = "Example:\n  walpost config inbox | psql -v ON_ERROR_STOP=1 shipping")]
@@ -400,10 +421,9 @@ fn perform(command: Command) -> Exit {
             }
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
-        Command::Init(Init { config, with_outbox, partitioned, with_coverage, with_enqueue, grant_to, dry_run }) => {
-            let options = commands::Init { with_outbox, is_dry_run: dry_run };
-            let extras = Extras { is_partitioned: partitioned, with_coverage, with_enqueue, grant_to };
-            with_settings(&config, |settings| commands::init_with(settings, options, extras))
+        Command::Init(Init { setup, partitioned, dry_run }) => {
+            let options = commands::Init { with_outbox: setup.with_outbox, is_dry_run: dry_run };
+            with_settings(&setup.config, |settings| commands::init_with(settings, options, setup.extras(partitioned)))
         }
         Command::Check(config) => with_settings(&config, commands::check),
         Command::Checkpoint(action) => {
@@ -448,6 +468,9 @@ fn perform(command: Command) -> Exit {
             inspecting(&config, |settings| commands::erase(settings, options))
         }
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
+        Command::Config(Config::Sql(setup)) => without_database(&setup.config, async |settings| {
+            commands::config_sql(&settings, setup.with_outbox, setup.extras(false))
+        }),
         Command::Config(Config::Check(config)) => check_config(&config.path),
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Config(Config::Schema) => print(&config::schema::render()),

@@ -18,6 +18,7 @@ pub(crate) mod archive;
 mod check;
 mod checkpoint;
 mod config_new;
+mod config_sql;
 mod contract;
 mod dlq;
 mod explain;
@@ -40,7 +41,8 @@ mod wait;
 
 pub use check::check;
 pub use checkpoint::{Checkpoint, Target, checkpoint};
-pub(crate) use config_new::{NewConfig, config_new};
+pub(crate) use config_new::{NewConfig, NewSink, config_new};
+pub(crate) use config_sql::config_sql;
 pub(crate) use contract::check_contracts;
 pub(crate) use dlq::dlq_with;
 pub(crate) use dlq::erase::{Erase, erase};

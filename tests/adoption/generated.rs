@@ -2,6 +2,7 @@
 
 mod guesses;
 mod libraries;
+mod real_libraries;
 
 use std::process::Command;
 

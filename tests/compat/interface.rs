@@ -23,28 +23,27 @@ fn output_of(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Adds the flags of a command and, recursively, its subcommands.
+/// Adds the commands and their flags. The reference also lists those that `--help` hides.
+fn add_commands(names: &mut Names) {
+    let reference = output_of(&["config", "cli"]);
+    let (commands, _) = reference.split_once("\n## Exit codes").unwrap();
+    for heading in commands.lines().filter_map(|line| line.strip_prefix("### ")) {
+        let words: Vec<&str> = heading.trim_matches('`').split(' ').collect();
+        for length in 1..=words.len() {
+            add_command(names, &words[..length]);
+        }
+    }
+}
+
 fn add_command(names: &mut Names, command: &[&str]) {
-    let path = [&["walpost"], command].concat().join(" ");
-    names.insert(format!("command {path}"));
-    let help = output_of(&[command, &["--help"]].concat());
-    let mut section = "";
-    for line in help.lines().filter(|line| !line.is_empty()) {
-        let indent = line.len() - line.trim_start().len();
-        let mut words = line.split_whitespace();
-        match (indent, section) {
-            (0, _) => section = line,
-            // The first page lists its commands without a heading.
-            (2, _) if section == "Commands:" || section.starts_with("Usage: walpost <COMMAND>") => {
-                if let Some(subcommand) = words.next().filter(|word| *word != "help") {
-                    add_command(names, &[command, &[subcommand]].concat());
-                }
-            }
-            (2 | 6, _) => {
-                let flags = words.take_while(|word| word.starts_with('-'));
-                names.extend(flags.map(|flag| format!("flag {path} {}", flag.trim_end_matches(','))));
-            }
-            _ => {}
+    let path = command.join(" ");
+    if !names.insert(format!("command {path}")) {
+        return;
+    }
+    for line in output_of(&[&command[1..], &["--help"]].concat()).lines() {
+        if matches!(line.len() - line.trim_start().len(), 2 | 6) {
+            let flags = line.split_whitespace().take_while(|word| word.starts_with('-'));
+            names.extend(flags.map(|flag| format!("flag {path} {}", flag.trim_end_matches(','))));
         }
     }
 }
@@ -165,7 +164,7 @@ fn add_json_fields(names: &mut Names) {
 fn every_released_name_still_exists() {
     let mut names: Names = Exit::ALL.iter().map(|exit| format!("exit {} {exit:?}", exit.code())).collect();
     names.extend(crate::codes::documented().iter().map(|code| format!("code {code}")));
-    add_command(&mut names, &[]);
+    add_commands(&mut names);
     add_configuration_keys(&mut names);
     add_metrics(&mut names);
     add_json_fields(&mut names);

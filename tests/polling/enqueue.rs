@@ -128,3 +128,83 @@ fn takes_json_and_tombstones_and_rejects_what_could_not_be_published() {
         assert!(failure.contains(error), "{arguments}: {failure}");
     }
 }
+
+#[test]
+fn replaced_function_keeps_its_security_settings() {
+    let rig = Polling::ready("enqueue_definer");
+    for form in rig.sql("SELECT oid::regprocedure FROM pg_proc WHERE proname = 'enqueue'").concat() {
+        rig.sql(&format!("ALTER FUNCTION {form} SECURITY DEFINER SET search_path = pg_catalog, pg_temp"));
+        rig.sql(&format!("REVOKE ALL ON FUNCTION {form} FROM PUBLIC"));
+    }
+    let settings = "SELECT prosecdef, proconfig, proacl FROM pg_proc WHERE proname = 'enqueue' ORDER BY oid";
+    let before = rig.sql(settings);
+    rig.call(&["init", "--with-enqueue"]).assert_success();
+    assert_eq!(rig.sql(settings), before);
+    rig.sql(&rig.call(&["config", "sql", "--with-enqueue"]).output);
+    assert_eq!(rig.sql(settings), before);
+}
+
+/// Sets up an outbox in WAL mode whose function can number events.
+fn with_headers(label: &str) -> Rig {
+    let mut rig = Rig::empty(label);
+    rig.sql(&format!("{} ALTER TABLE outbox ADD headers jsonb", include_str!("../../migrations/0002_outbox.sql")));
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]).outbox_key("headers_column", "'headers'"));
+    rig.call(&["init", "--with-enqueue"]).assert_success();
+    rig
+}
+
+#[test]
+fn function_is_not_replaced_by_one_that_fills_fewer_columns() {
+    let rig = with_headers("enqueue_fewer");
+    rig.walpost.configure_as(&rig.config.to_string().replace("headers_column", "# headers_column")).unwrap();
+    rig.call(&["init", "--with-enqueue"]).assert_said(4, &["[enqueue_exists] … outbox.headers"]);
+    rig.sql("SELECT walpost.enqueue('order', '1', 'E', '{}', numbered => true)");
+    rig.sql("ALTER TABLE outbox DROP headers");
+    rig.call(&["init", "--with-enqueue"]).assert_success();
+}
+
+#[test]
+fn renamed_function_continues_the_numbers() {
+    let rig = with_headers("enqueue_renamed");
+    let write = |name: &str, cast: &str| {
+        rig.sql(&format!("SELECT walpost.{name}('order', '1', 'E', '1'::{cast}, numbered => true)"))
+    };
+    let rename = |name: &str| {
+        rig.walpost.configure(&rig.config.clone().outbox_key("enqueue_function", &toml_string(name))).unwrap();
+        rig.call(&["init", "--with-enqueue"])
+    };
+    let drop_functions = |name: &str| {
+        let forms = rig
+            .value(&format!("SELECT string_agg(oid::regprocedure::text, ',') FROM pg_proc WHERE proname = '{name}'"));
+        rig.sql(&format!("DROP FUNCTION {forms}"));
+    };
+    write("enqueue", "jsonb");
+    rename("enqueue_order").assert_success();
+    write("enqueue_order", "json");
+    write("enqueue", "jsonb");
+    drop_functions("enqueue");
+    rename("enqueue_order").assert_success();
+    write("enqueue_order", "jsonb");
+    drop_functions("enqueue_order");
+    rename("enqueue_third").assert_said(4, &["[enqueue_exists] … walpost.enqueue"]);
+    rig.sql("UPDATE walpost.sequence SET function_name = 'walpost.enqueue_third'");
+    rename("enqueue_third").assert_success();
+    write("enqueue_third", "jsonb");
+    assert_eq!(rig.value("SELECT string_agg(headers->>'sequence', ' ' ORDER BY created_at) FROM outbox"), "1 2 3 4 5");
+}
+
+#[test]
+fn new_table_may_be_routed_by_its_type() {
+    let mut rig = Rig::empty("enqueue_by_type");
+    rig.configure(|config| {
+        config
+            .stdout()
+            .set("source", "mode", "'poll'")
+            .outbox("public.outbox", &[])
+            .outbox_key("route_column", "'event_type'")
+    });
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    rig.sql("SELECT walpost.enqueue('any text', '1', 'Placed', '{}')");
+    assert!(rig.database.psql("SELECT walpost.enqueue('order', '1', 'no topic', '{}')").is_err());
+    assert_eq!(rig.call(&["run", "--drain"]).records().unwrap()[0].topic, "outbox.event.Placed");
+}

@@ -137,13 +137,13 @@ fn config_new_writes_the_zone_and_the_due_column() {
     let rig = streaming_rig("new_local");
     set_database_zone(&rig, "CET");
     let generate = || {
-        let arguments = ["config", "new", "--url", &rig.database.url()];
+        let arguments = ["config", "new", "--poll", "--url", &rig.database.url()];
         let output = std::process::Command::new(rig.walpost.program()).args(arguments).output().unwrap();
         String::from_utf8(output.stdout).unwrap()
     };
     let file = generate();
     assert!(file.contains("time_zone = \"Europe/Brussels\"") && file.contains("due_column = \"due_at\""), "{file}");
-    rig.walpost.configure_as(&file).unwrap();
+    rig.walpost.configure_as(&file.replace("\"decide.", "# ")).unwrap();
     rig.call(&["config", "check"]).assert_success();
     rig.sql("ALTER TABLE outbox ALTER created_at SET DEFAULT now() AT TIME ZONE 'utc'");
     assert!(generate().contains("time_zone = \"UTC\""));

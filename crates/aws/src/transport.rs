@@ -121,16 +121,18 @@ impl Connection for Aws {
             let mut targets: BTreeSet<String> = topics.iter().map(|topic| options.target_of(topic)).collect();
             targets.extend(options.target.fixed().map(str::to_owned));
             for target in targets {
-                findings.extend(self.api.check(target).await.or_else(missing_target)?);
+                findings.extend(match self.api.check(target.clone()).await {
+                    Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
+                        let remedy =
+                            format!("correct its name and region, or run: {}", options.create_command(&target));
+                        Some(closed_route("sink", &message.what, &remedy))
+                    }
+                    outcome => outcome?,
+                });
             }
             Ok(findings)
         })
     }
-}
-
-fn missing_target(error: SendError) -> Result<Option<Finding>, SendError> {
-    let SendError { kind: ErrorKind::RouteClosed, message } = error else { return Err(error) };
-    Ok(Some(closed_route("sink", &message.what, &message.hint.unwrap_or_default())))
 }
 
 /// Makes no request, because AWS bills each one.

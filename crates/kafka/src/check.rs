@@ -206,18 +206,19 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
             remedy,
         )
     })?;
+    let brokers = metadata.brokers().len();
     match metadata.topics().iter().find(|found| found.name() == topic) {
         Some(found) => match found.error() {
             None => Ok(check_replication(&subject, found).into_iter().collect()),
-            Some(error) => Err(topic_error(settings, &subject, topic, error)),
+            Some(error) => Err(topic_error(settings, &subject, topic, brokers, error)),
         },
-        None => Err(missing(settings, &subject, topic)),
+        None => Err(missing(settings, &subject, topic, brokers)),
     }
 }
 
-fn topic_error(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRespErr) -> Finding {
+fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, error: RDKafkaRespErr) -> Finding {
     match Code::from(error) {
-        Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic),
+        Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic, brokers),
         Code::TopicAuthorizationFailed => Finding::new(
             Severity::Error,
             subject,
@@ -239,7 +240,7 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, error: RDKafkaRe
     }
 }
 
-fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
+fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> Finding {
     let (severity, message) = if settings.topic_creation().is_some() {
         (Severity::Note, "[topic_missing] the topic does not exist, but walpost creates it for the first record")
     } else if settings.creates_topics() {
@@ -256,8 +257,9 @@ fn missing(settings: &Settings, subject: &str, topic: &str) -> Finding {
         subject,
         message,
         format!(
-            "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions <n> --replication-factor 3",
-            settings.servers_argument()
+            "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions 3 --replication-factor {}",
+            settings.servers_argument(),
+            brokers.clamp(1, 3)
         ),
     )
 }

@@ -3,7 +3,9 @@
 pub(crate) mod discovery;
 pub mod failover;
 pub(crate) mod functions;
+pub(crate) mod grants;
 pub mod inspect;
+pub(crate) mod migration;
 pub mod patroni;
 pub mod preflight;
 mod publication_sql;

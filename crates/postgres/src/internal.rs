@@ -82,6 +82,11 @@ pub mod json_fields {
     pub use crate::json_fields::{column_path, filter_condition, has_functions, needs_functions};
 }
 
+/// The setup as one migration.
+pub mod migration {
+    pub use crate::admin::migration::Migration;
+}
+
 /// The newest rows of a table.
 pub mod sample {
     pub use crate::sample::*;

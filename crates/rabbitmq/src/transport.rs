@@ -5,6 +5,7 @@
 
 mod channels;
 mod check;
+mod declare;
 mod frames;
 mod link;
 mod login;

@@ -58,9 +58,9 @@ pub use debezium_server::debezium_server;
 pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;
-pub use examples::{Example, Language, Program};
+pub use examples::{Example, Language, Library, Program};
 pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool, namastack_class_path};
-pub use jars::{elasticmq_class_path, perf_test_class_path, services_folder};
+pub use jars::{elasticmq_class_path, flyway_class_path, perf_test_class_path, services_folder};
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};

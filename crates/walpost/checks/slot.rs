@@ -3,11 +3,13 @@
 use indicatif::HumanBytes;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::wal::startup::StartState;
+use walpost_postgres::admin::inspect::Role;
 use walpost_postgres::admin::preflight;
 use walpost_postgres::internal::checks::two_phase_finding;
 
 use super::{Checked, Context};
 use crate::config::settings::Store;
+use crate::operations::support;
 use crate::telemetry::guard::Assessment;
 
 /// The slot is near its limit when less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains.
@@ -24,7 +26,7 @@ pub(super) async fn start(context: &Context) -> Checked {
         match &inspection.checkpoint_table {
             // The preflight reports this.
             Some(table) if !table.is_reachable || !table.is_writable => return Ok(Vec::new()),
-            None if has_own_slot && !source.may_create() => return Ok(vec![missing_table()]),
+            None if has_own_slot && !source.may_create() => return Ok(missing_table(&inspection.role)),
             _ => {}
         }
     }
@@ -45,10 +47,20 @@ pub(super) async fn start(context: &Context) -> Checked {
     Ok(vec![Finding::error("source.slot", state.message(), remedy)])
 }
 
-fn missing_table() -> Finding {
+fn missing_table(role: &Role) -> Vec<Finding> {
     let remedy = "run: walpost init, which starts at the slot's position. If you are replacing another relay, first \
                   import its position: walpost import debezium with --offsets or --checkpoint";
-    Finding::error("walpost.checkpoint", "[checkpoint_table_missing] the table does not exist", remedy)
+    let message = "[checkpoint_table_missing] the table does not exist";
+    let mut findings = vec![Finding::error("walpost.checkpoint", message, remedy)];
+    if !role.may_create {
+        let message = "[role_lacks_create] the role cannot create walpost's tables";
+        let remedy = format!(
+            "before you stop another relay, let the outbox's owner run the SQL from: walpost config sql --grant-to {}",
+            support::role_argument(&role.name)
+        );
+        findings.push(Finding::error("source.url", message, remedy));
+    }
+    findings
 }
 
 /// Reports a slot that retains too much WAL or is still being created, and a checkpoint that may be stale.

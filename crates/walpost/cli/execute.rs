@@ -135,7 +135,11 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
     match config::load_for(purpose, path, &Process) {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
-            let message = format!("{:#}; choose another file with -c or WALPOST_CONFIG", anyhow::Error::from(error));
+            let message = format!(
+                "{:#}; choose another file with -c or WALPOST_CONFIG, or write one with: walpost config new --url URL \
+                 > walpost.toml",
+                anyhow::Error::from(error)
+            );
             output::error_line(&output::labelled("error", &message));
             None
         }

@@ -8,6 +8,7 @@ use clap::builder::PossibleValuesParser;
 
 use super::ConfigFile;
 use super::events::Note;
+use crate::commands::NewSink;
 use crate::config::settings::Retention;
 use crate::{commands, destinations};
 
@@ -24,9 +25,9 @@ pub(super) struct NewConfig {
     /// Kafka's bootstrap servers
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     brokers: String,
-    /// Publish to this type of destination instead of Kafka
+    /// Publish to this type of destination instead of Kafka; stdout needs no broker
     #[arg(long, value_name = "TYPE", conflicts_with = "brokers")]
-    #[arg(value_parser = PossibleValuesParser::new(destinations::kinds().map(|kind| kind.name)))]
+    #[arg(value_parser = PossibleValuesParser::new(destinations::kinds().map(|kind| kind.name).chain(["stdout"])))]
     sink: Option<String>,
     /// Also publish the rows that the table already holds
     #[arg(long)]
@@ -40,7 +41,12 @@ impl NewConfig {
     pub(super) fn into_options(self) -> commands::NewConfig {
         let Self { url, table, brokers, sink, backfill, poll } = self;
         let destination = destinations::kinds().find(|kind| sink.as_deref() == Some(kind.name));
-        commands::NewConfig { url, table, brokers, destination, with_backfill: backfill, is_polling: poll }
+        let sink = match destination {
+            Some(kind) => NewSink::Other(kind),
+            None if sink.as_deref() == Some("stdout") => NewSink::Stdout,
+            None => NewSink::Kafka(brokers),
+        };
+        commands::NewConfig { url, table, sink, with_backfill: backfill, is_polling: poll }
     }
 }
 

@@ -1,13 +1,15 @@
 //! `walpost config new`: inspects an outbox table, and prints a configuration that fits it.
 //!
 //! [`choice`] finds the table, and [`facts`] reads its columns and a sample of its rows. A known [`library`] supplies
-//! the [`mapping`] of the columns; otherwise [`guess`] does. [`file`] then writes the sections.
+//! the [`mapping`] of the columns; otherwise [`guess`] does. [`existing_rows`] asks which rows are published, and
+//! [`file`] writes the sections.
 
 mod backfill;
-mod candidates;
+
 mod choice;
-mod conventions;
+
 mod draft;
+mod existing_rows;
 mod facts;
 mod file;
 mod guess;
@@ -26,7 +28,7 @@ use walpost_postgres::internal::discovery;
 
 use self::draft::Draft;
 use self::facts::Facts;
-use self::file::Request;
+use self::file::{Outbox, Request};
 use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
@@ -40,10 +42,18 @@ use crate::output;
 pub(crate) struct NewConfig {
     pub(crate) url: String,
     pub(crate) table: Option<String>,
-    pub(crate) brokers: String,
-    pub(crate) destination: Option<&'static walpost_sink::Kind>,
+    pub(crate) sink: NewSink,
     pub(crate) with_backfill: bool,
     pub(crate) is_polling: bool,
+}
+
+/// The sink of a new file.
+#[derive(Debug)]
+pub(crate) enum NewSink {
+    /// With these bootstrap servers.
+    Kafka(String),
+    Stdout,
+    Other(&'static walpost_sink::Kind),
 }
 
 /// Prints the configuration to standard output, and the findings and the next step to standard error.
@@ -62,35 +72,36 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let url = url.ok_or_else(|| usage("cannot remove the password from --url; pass it in PGPASSWORD".to_owned()))?;
     let name = options.table.as_deref().map(choice::parse).transpose()?;
     let sql = sql::Session::connect(&connection, STATEMENT_TIMEOUT).await?;
-    let (name, table) = choice::find(&sql, name).await?;
-    let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
-    if let Some(Library { name: library, refusal: Some(reason), .. }) = library {
-        let message = format!(
-            "[outbox_not_publishable] {name} belongs to {library} and holds no events that walpost can publish: \
-             {reason}; write your events to a separate outbox table, as docs/tutorial.md shows"
-        );
-        return Err(usage(message).into());
-    }
-    let facts = Facts::read(&sql, &connection, name, table).await?;
+    let found = choice::find(&sql, name).await?;
     let request = Request {
         has_password: url != options.url,
         url: &url,
         with_backfill: options.with_backfill,
         is_polling: options.is_polling || needs_polling(&sql).await?,
     };
-    let mut draft = file::write(&request, &facts, library);
-    let mut tried = draft.decided_text();
-    match options.destination {
-        Some(kind) => {
-            file::destination(&mut draft, kind);
-            // The destination's variables need not be set yet.
-            tried += "\n[sink]\ntype = \"null\"\n";
-        }
-        None => {
-            file::kafka(&mut draft, &options.brokers);
-            tried = draft.decided_text();
-        }
+    let Some((name, table)) = found else {
+        let mut draft = file::starter(&request);
+        file::sink(&mut draft, &options.sink, true);
+        output::bytes(draft.text().as_bytes());
+        complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
+        complain!("save the output as walpost.toml, and run: walpost init --with-outbox");
+        return Ok(());
+    };
+    let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
+    if let Some(refusal) = library.and_then(|library| refusal(library, request.is_polling)) {
+        return Err(usage(format!("[outbox_not_publishable] {name} {refusal}")).into());
     }
+    let facts = Facts::read(&sql, &connection, name, table).await?;
+    let outbox = Outbox::new(&facts, library, request.is_polling);
+    let question = existing_rows::question(&sql, &outbox, &request).await?;
+    let mut draft = file::write(&request, &outbox, question.as_deref());
+    let without_sink = draft.decided_text();
+    file::sink(&mut draft, &options.sink, false);
+    let tried = match options.sink {
+        NewSink::Kafka(_) => draft.decided_text(),
+        // The destination's variables need not be set yet.
+        _ => without_sink + "\n[sink]\ntype = \"null\"\n",
+    };
     output::bytes(draft.text().as_bytes());
     if let Some(library) = library {
         complain!("note: {} is the outbox of {}; see docs/libraries.md", facts.name, library.name);
@@ -105,6 +116,22 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     }
     print_next_step(&draft);
     Ok(())
+}
+
+/// Returns why walpost cannot publish a library's table.
+fn refusal(library: &Library, is_polling: bool) -> Option<String> {
+    let name = &library.name;
+    if let Some(reason) = &library.refusal {
+        return Some(format!(
+            "belongs to {name} and holds no events that walpost can publish: {reason}; write your events to a separate \
+             outbox table, as docs/tutorial.md shows"
+        ));
+    }
+    let reason = library.poll_refusal.as_ref().filter(|_| is_polling)?;
+    Some(format!(
+        "belongs to {name} and cannot be polled safely: {reason}; use WAL mode, which needs wal_level = logical, and \
+         omit --poll"
+    ))
 }
 
 /// Returns whether the server allows only poll mode, and says so.

@@ -224,8 +224,7 @@ section! {
         /// Exactly one of `table`, `table_pattern` and `message_prefix` is required.
         table: Option<Text> = None, "\"public.outbox\"" | "'\"Order\".\"Outbox\"'";
         /// A table name in which `*` stands for any text. Use it for a schema per tenant. New tables need no restart,
-        /// and the publication must be `FOR ALL TABLES`. `${schema}` in `route.topic.replacement` is the table's
-        /// schema.
+        /// and the publication must be `FOR ALL TABLES`.
         table_pattern: Option<Text> = None, "\"tenant_*.outbox\"" | "\"*.outbox\"";
         /// The prefix of the transactional `pg_logical_emit_message` calls to publish. A message's content is a JSON
         /// object whose members take the place of columns. By default, any role may emit messages.
@@ -239,6 +238,20 @@ section! {
         ///   `table.fields.additional.placement`, the columns `event_type`, `schema_version`, `correlation_id` and
         ///   `causation_id` become headers if they exist.
         layout: Option<Layout> = None, "\"walpost\"" | "\"debezium\"";
+        /// The topic of the events, by default `outbox.event.{route}`. `{route}` stands for the value in
+        /// `route_column`, and `{schema}` for the table's schema. The router calls it `route.topic.replacement`.
+        topic: Option<Text> = None, "\"orders\"" | "\"shop.{route}\"";
+        /// The column for the `id` header, by which consumers detect duplicates. Defaults to `id`, or to `message_id`
+        /// with the layout `walpost`. The router calls it `table.field.event.id`.
+        id_column: Option<Text> = None, "\"event_id\"" | "\"uuid\"";
+        /// The column for the key. Events with the same key stay in order. Defaults to `aggregateid`, or to
+        /// `aggregate_id` with the layout `walpost`. The router calls it `table.field.event.key`.
+        key_column: Option<Text> = None, "\"order_id\"" | "\"customer\"";
+        /// The column for the value, by default `payload`. The router calls it `table.field.event.payload`.
+        payload_column: Option<Text> = None, "\"body\"" | "\"document\"";
+        /// The column for `{route}` in `topic`. Defaults to `aggregatetype`, or to `aggregate_type` with the layout
+        /// `walpost`. The router calls it `route.by.field`.
+        route_column: Option<Text> = None, "\"destination\"" | "\"entity\"";
         /// A `json`, `jsonb` or `text` column that holds an object. Each member becomes a header: a string as it is,
         /// `null` as a null header, and any other value as JSON. A member named `id` is ignored. SQL NULL, `null`,
         /// `[]` and empty text add no headers, and any other value that is not an object makes a dead letter.
@@ -262,7 +275,10 @@ section! {
         /// The column that holds an event's type, for filters, contracts, registry subjects and CloudEvents. Defaults
         /// to `type`, or to `event_type` with the layout `walpost`.
         type_column: Option<Text> = None, "\"event_name\"" | "\"kind\"";
-        /// In WAL mode, publishes only the rows with one of these values in the router's `route.by.field` column.
+        /// The name of a header that holds the value in `type_column`. Without it, only the layout `walpost` publishes
+        /// the type.
+        type_header: Option<Text> = None, "\"eventType\"" | "\"type\"";
+        /// In WAL mode, publishes only the rows with one of these values in `route_column`.
         /// Other rows are counted, and this relay never prunes them. See `docs/outboxes.md`.
         include_routes: Option<Names> = None, "[\"order\", \"invoice\"]" | "\"order\"";
         /// Like `include_routes`, but publishes all rows except these.
@@ -274,7 +290,7 @@ section! {
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
         /// Whether the events of a key keep their order, and are parked together, even if they go to different topics.
-        /// Defaults to `true` if the sink is not Kafka and `route.by.field` is `type_column`. Kafka has no order across
+        /// Defaults to `true` if the sink is not Kafka and `route_column` is `type_column`. Kafka has no order across
         /// topics, so there it only parks the events that are not sent yet.
         order_across_topics: Option<bool> = None, "true" | "false";
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
@@ -294,8 +310,8 @@ section! {
         /// Renames each routed topic that matches `regex`, like Kafka Connect's `RegexRouter`.
         regex_router: Properties<false> = Properties::default(),
             "{ regex = \"outbox.event.(.*)\", replacement = \"$1-events\" }" | "{ regex = \"(.*)\", replacement = \"$1\" }";
-        /// Options of Debezium's Outbox Event Router, under their Debezium names. Set them to change the topic names,
-        /// or the columns that supply the key, payload and headers. Values may be strings or native TOML values,
+        /// Options of Debezium's Outbox Event Router, under their Debezium names. Five of them also have a plain key
+        /// above; set only one of the two. Values may be strings or native TOML values,
         /// including lists. Write an environment variable as `${env:NAME}` here, because `${name}` refers to a regex
         /// group.
         router: Properties<false> = Properties::default(),

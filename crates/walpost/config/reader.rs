@@ -97,6 +97,9 @@ impl<'a> TomlReader<'a> {
     /// Builds the error for an unknown key. The hint gives the correct spelling, the correct section, or the valid
     /// keys.
     fn unknown_key(&mut self, name: &str, section: &str, names: &[&'static str]) -> String {
+        if let Some(option) = name.strip_prefix(DECIDE_PREFIX) {
+            return super::settings::undecided(option);
+        }
         if let Some(hint) = misplaced_key_hint(name, section) {
             return format!("[config_unknown_key] unknown key; {hint}");
         }
@@ -150,6 +153,7 @@ fn last_part(name: &str) -> &str {
 /// Returns a hint for a key that users often put in the wrong place.
 fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
     match (section, name) {
+        (_, "topic") => Some("to name the topic of the events, move it under [[outbox]]"),
         ("", _) => match name {
             "router" => Some("use [outbox.router] below its [[outbox]]"),
             "connect" => Some("use [outbox.connect] below its [[outbox]]"),
@@ -162,7 +166,7 @@ fn misplaced_key_hint(name: &str, section: &str) -> Option<&'static str> {
         },
         ("sink", "url" | "token") => Some("move it under the section of the sink's type, such as [sink.webhook]"),
         ("sink.sns", "region") => Some("remove it, because `topic_arn` has the region"),
-        _ if name.starts_with(DECIDE_PREFIX) => Some("resolve the DECIDE comment above it, and delete this line"),
+
         (_, "name") => Some("move `name` to the top of the file, before the first section"),
         ("source", "host" | "hostname" | "port" | "user" | "username" | "database" | "dbname") => {
             Some("set it in `url`, as in url = \"postgres://user@host:port/database\"")

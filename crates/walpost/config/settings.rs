@@ -15,6 +15,7 @@ mod rotation;
 mod router_checks;
 mod session;
 
+pub(super) use self::adapters::undecided;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -109,21 +109,16 @@ impl<'a> Polled<'a> {
             tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
             step.apply(sql).await?;
         }
-        for step in self.support_steps(sql, None).await? {
+        for step in self.support(None).steps(sql, false).await? {
             tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
             support::apply(sql, &step).await?;
         }
         Ok(())
     }
 
-    /// Plans the tables that a relay can run without.
-    pub(crate) async fn support_steps(
-        self,
-        sql: &sql::Session,
-        grant_to: Option<String>,
-    ) -> Result<Vec<walpost_postgres::admin::setup::Step>, PostgresError> {
-        let tables = super::support::tables(self.settings, false);
-        Wanted { tables, grant_to, ..Wanted::default() }.steps(sql).await
+    /// Returns the tables that protect the relay's events.
+    pub(crate) fn support(self, grant_to: Option<String>) -> Wanted {
+        Wanted { tables: super::support::tables(self.settings, false), grant_to, ..Wanted::default() }
     }
 
     /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.

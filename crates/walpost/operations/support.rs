@@ -72,8 +72,12 @@ pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding
 
 /// Returns the next step for a table that the role cannot use.
 pub(crate) async fn remedy(sql: &sql::Session) -> Result<String, PostgresError> {
-    let role = inspect::role(sql).await?.name;
-    let is_plain = role.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
-    let role = if is_plain { role } else { quote_identifier(&role) };
+    let role = role_argument(&inspect::role(sql).await?.name);
     Ok(format!("run: walpost init --grant-to {role}, with the owner's URL in WALPOST_SOURCE__URL"))
+}
+
+/// Returns a role's name as the value of `--grant-to` in a shell.
+pub(crate) fn role_argument(name: &str) -> String {
+    let is_plain = name.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+    if is_plain { name.to_owned() } else { quote_identifier(name) }
 }

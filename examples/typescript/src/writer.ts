@@ -2,22 +2,8 @@
 
 import { Client } from "pg";
 
-import { type Order, requiredEnv, transaction } from "./shared.js";
-
-const INSERT = "INSERT INTO orders (id, sku, quantity) VALUES ($1, $2, $3)";
-const ENQUEUE = `
-  SELECT walpost.enqueue(
-    aggregate_type => 'order',
-    aggregate_id   => $1,
-    event_type     => 'OrderPlaced',
-    payload        => $2::jsonb)`;
-
-async function place(database: Client, order: Order): Promise<void> {
-  await transaction(database, async () => {
-    await database.query(INSERT, [order.order_id, order.sku, order.quantity]);
-    await database.query(ENQUEUE, [order.order_id, JSON.stringify(order)]);
-  });
-}
+import { place } from "./orders.js";
+import { requiredEnv, transaction } from "./shared.js";
 
 const [orderId, sku, quantity] = process.argv.slice(2);
 if (!orderId || !sku || !quantity) {
@@ -27,7 +13,8 @@ if (!orderId || !sku || !quantity) {
 const database = new Client(requiredEnv("DATABASE_URL"));
 await database.connect();
 try {
-  await place(database, { order_id: orderId, sku, quantity: Number(quantity) });
+  const order = { order_id: orderId, sku, quantity: Number(quantity) };
+  await transaction(database, () => place(database, order));
 } finally {
   await database.end();
 }

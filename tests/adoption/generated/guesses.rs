@@ -1,5 +1,6 @@
 //! Tables that no library defines.
 
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{generate, polled, streamed, values};
@@ -17,26 +18,23 @@ fn create(rig: &Rig, columns: &str, rows: &[&str]) {
 }
 
 #[test]
-fn backfill_selects_the_unpublished_rows_of_each_kind_of_status() {
+fn backfill_proposes_the_unpublished_rows_of_each_kind_of_status() {
     let rig = Rig::empty("new_where");
     rig.sql("CREATE TYPE phase AS ENUM ('New', 'Done', 'Failed')");
     for (columns, rows, expected) in [
         ("status text NOT NULL DEFAULT 'PENDING'", &["'PUBLISHED'", "'PENDING'", "'FAILED'"][..], "2 3"),
         ("status char(10)", &["'sent'", "NULL", "'new'", "'cancelled'"], "2 3"),
-        ("status text", &["'PENDING'"], "1"),
         ("state phase", &["'Done'", "'New'"], "2"),
         ("is_processed boolean", &["true", "false", "NULL"], "2 3"),
-        ("pending boolean", &["false", "true"], "2"),
         ("published smallint DEFAULT 0", &["1", "0"], "2"),
         ("processed char(1)", &["'Y'", "'N'"], "2"),
         (r#""ProcessedOnUtc" timestamptz"#, &["now()", "NULL"], "2"),
-        ("published_at bigint", &["1700000000000", "NULL", "0"], "2 3"),
         ("status int, processed_at timestamptz", &["2, now()", "1, NULL"], "2"),
         ("sent_at timestamptz DEFAULT now(), dispatched boolean", &["now(), true", "now(), false"], "2"),
     ] {
         create(&rig, columns, rows);
         let generated = generate(&rig, &["--backfill"]);
-        generated.assert_decisions(&rig, &[]);
+        generated.assert_decisions(&rig, &["where"]);
         let condition = generated.file.lines().find_map(|line| line.strip_prefix("where = ")).expect(columns);
         let condition = condition[1..condition.len() - 1].replace("\\\"", "\"");
         let query = format!("SELECT string_agg(payload, ' ' ORDER BY id) FROM outbox WHERE {condition}");
@@ -45,23 +43,74 @@ fn backfill_selects_the_unpublished_rows_of_each_kind_of_status() {
 }
 
 #[test]
-fn an_unclear_status_needs_a_decision() {
-    let rig = Rig::empty("new_unclear");
-    for (columns, rows, in_poll_mode) in [
-        ("status int", &["1", "2"][..], "statuses"),
-        ("status text", &["'SENT'", "'X'"], "statuses"),
-        ("status text", &[], "statuses"),
-        ("in_kafka boolean", &["true"], "status"),
+fn existing_rows_always_need_a_decision_with_its_consequences() {
+    let rig = Rig::empty("new_consequences");
+    let old = "'2020-01-02 12:00'";
+    for (columns, rows, going_out, published) in [
+        // The application sets the time itself.
+        ("published_at timestamptz", &["now()", "now()"][..], "0 of 2", 2),
+        ("published_at timestamptz", &[], "0 of 0", 0),
+        (
+            "created_at timestamp, processed_at timestamptz, attempts int",
+            &[&format!("{old}, NULL, 10"), "now(), now(), 1", "now(), NULL, 0"],
+            r#"2 of 3, the oldest with "created_at" = 2020-01-02 12:00:00"#,
+            1,
+        ),
+        ("status text", &["'NEW'", "'DONE'", "'DONE'"], r#"1 of 3, the oldest with "id" = 1"#, 2),
+        ("status text, published boolean", &["'COMPLETED', false", "'PENDING', true"], "1 of 2", 1),
+        ("in_kafka boolean", &["true", "false"], "2 of 2", 0),
     ] {
         create(&rig, columns, rows);
-        generate(&rig, &["--backfill"]).assert_decisions(&rig, &["where"]);
-        generate(&rig, &["--poll"]).assert_decisions(&rig, &[in_poll_mode]);
+        for (option, subject, fate) in
+            [("--poll", "status", "could be pruned"), ("--backfill", "where", "are never sent")]
+        {
+            let generated = generate(&rig, &[option]);
+            generated.assert_decisions(&rig, &[subject]);
+            let is_counted = generated.log.says(&format!("go out now: {going_out} … {fate}: {published}."));
+            assert!(is_counted, "{columns}: {}", generated.log);
+        }
         generate(&rig, &[]).assert_decisions(&rig, &[]);
     }
-    create(&rig, "status text", &["'SENT'"]);
-    generate(&rig, &["--poll"]).assert_decisions(&rig, &["statuses"]);
+    create(
+        &rig,
+        "status text, next_attempt_at timestamptz",
+        &["'NEW', now() + '1 day'", "'FAILED', NULL", "'X', NULL"],
+    );
+    let log = generate(&rig, &["--poll"]).log;
+    assert!(log.says("0 of 3 … block their keys: 1 … never sent: 2."), "{log}");
     create(&rig, "status text CHECK (status IN ('NEW', 'SENT'))", &[]);
-    generate(&rig, &["--poll"]).assert_decisions(&rig, &["statuses"]);
+    generate(&rig, &["--poll"]).assert_decisions(&rig, &["status", "statuses"]);
+}
+
+#[test]
+fn every_unused_column_is_listed() {
+    let rig = Rig::empty("new_unused");
+    let names: Vec<String> = (0..30).map(|number| format!("\"extra_{number}\"")).collect();
+    create(&rig, &(names.join(" int, ") + " int"), &[]);
+    let generated = generate(&rig, &[]);
+    generated.assert_has(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    assert!(!generated.file.contains("[poll") && !generated.file.contains("[outbox.router]"), "{}", generated.file);
+    generate(&rig, &["--sink", "stdout"]).assert_decisions(&rig, &["sink"]);
+}
+
+#[test]
+fn walposts_own_table_needs_no_decision_and_keeps_its_headers() {
+    for option in ["--poll", "--backfill"] {
+        let rig = Rig::empty("new_own");
+        rig.sql(include_str!("../../../migrations/0009_polling_outbox.sql"));
+        rig.sql(
+            "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload, correlation_id, causation_id, status)
+             VALUES ('order', '7', 'Placed', '1', 'a', 'b', 'sent'), ('order', '7', 'Paid', '2', 'c', 'd', 'pending')",
+        );
+        let generated = generate(&rig, &[option]);
+        generated.assert_decisions(&rig, &[]);
+        generated.init(&rig);
+        let records = rig.call(&["run", "--drain"]).records().unwrap();
+        assert_eq!(values(&records), ["2"]);
+        let headers =
+            ["event_type", "schema_version", "correlation_id", "causation_id"].map(|name| records[0].header(name));
+        assert_eq!(headers, ["Paid", "1", "c", "d"].map(Some));
+    }
 }
 
 #[test]
@@ -74,7 +123,7 @@ fn poll_mode_publishes_only_the_unsent_rows() {
         let rig = Rig::empty("new_poll");
         create(&rig, columns, &rows);
         let generated = generate(&rig, &["--poll"]);
-        generated.assert_decisions(&rig, &[]);
+        generated.assert_decisions(&rig, &["status"]);
         generated.init(&rig);
         assert_eq!(values(&polled(&rig, 1)), ["2"], "{columns}");
     }
@@ -92,8 +141,8 @@ fn types_and_values_correct_the_names() {
            FROM generate_series(1, 2) AS n"#,
     );
     let generated = generate(&rig, &["--backfill"]);
-    generated.assert_decisions(&rig, &[]);
-    generated.assert_has(&[r#""table.field.event.id" = "id""#, r#"order_by = "OccurredOnUtc""#]);
+    generated.assert_decisions(&rig, &["where"]);
+    generated.assert_has(&[r#"id_column = "id""#, r#"order_by = "OccurredOnUtc""#]);
     assert!(generated.log.contains("orders.v1"), "{}", generated.log);
     assert!(!format!("{generated:?}").contains("secret"));
     generated.init(&rig);
@@ -113,7 +162,7 @@ fn a_failed_guess_still_gives_a_file() {
         ("id int, payload oid", "1, 1", &["payload"]),
         ("id int, payload text, aggregate_type text", "1, 'p', 'Shop::Order'", &["topic"]),
         ("id int, payload text, topic text", r"1, 'p', E'a\n[sink]\u001b\u202e'", &["topic"]),
-        ("id int, \"${env:HOME}\" jsonb", "1, '{}'", &["payload"]),
+        ("id int, \"${env:HOME}\" jsonb", "1, '{}'", &[]),
         ("id int, \"do\"\"c\n\u{202e}\" jsonb", "1, '{}'", &[]),
     ] {
         rig.sql(&format!(
@@ -137,53 +186,9 @@ fn poll_mode_is_chosen_without_logical_wal() {
     }
     let generated = generate(&rig, &["--backfill"]);
     assert!(generated.log.contains("[poll_mode_chosen]"), "{}", generated.log);
-    generated.assert_decisions(&rig, &[]);
+    generated.assert_decisions(&rig, &["status"]);
     generated.init(&rig);
     assert_eq!(values(&polled(&rig, 1)), ["2"]);
-}
-
-#[test]
-fn columns_that_disagree_about_the_published_rows_need_a_decision() {
-    let rig = Rig::empty("new_rivals");
-    for (columns, rows, proposed) in [
-        ("status text, published boolean", &["'COMPLETED', false", "'PENDING', true"][..], "published"),
-        ("status text, published boolean", &["'COMPLETED', true", "'PENDING', false"], "published"),
-        ("status text CHECK (status IN ('NEW', 'DONE', 'FAILED')), published boolean", &[], "published"),
-        ("status text, published_at timestamptz", &["'DELIVERED', NULL", "'NEW', now()"], "published_at"),
-        ("status text, sent_at timestamptz", &["'CANCELLED', NULL", "'PENDING', NULL"], "status"),
-        ("status text, sent_at timestamptz", &["'COMPLETED', NULL", "'PENDING', NULL"], "status"),
-        ("completed boolean, published_at timestamptz", &["true, NULL"], "completed"),
-    ] {
-        create(&rig, columns, rows);
-        let generated = generate(&rig, &["--poll"]);
-        generated.assert_decisions(&rig, &["status"]);
-        generated.assert_has(&[&format!("status = \"{proposed}\"")]);
-        generate(&rig, &["--backfill"]).assert_decisions(&rig, &["where"]);
-    }
-    for (columns, rows) in [
-        ("status text, sent_at timestamptz", ["'SENT', now()", "'PENDING', NULL"]),
-        ("published boolean, published_at timestamptz", ["true, now()", "false, NULL"]),
-    ] {
-        create(&rig, columns, &rows);
-        generate(&rig, &["--poll"]).assert_decisions(&rig, &[]);
-    }
-}
-
-#[test]
-fn scheduled_cancelled_and_falsely_marked_rows_need_a_decision() {
-    let rig = Rig::empty("new_conventions");
-    for (column, row, decisions) in [
-        ("available_at", "NULL, now() + '1 hour'", &["rows"][..]),
-        ("available_at", "NULL, now() - interval '1 hour'", &[]),
-        ("next_attempt_at", "NULL, now() + '1 hour'", &["rows"]),
-        ("cancelled_at", "NULL, now()", &["rows"]),
-        ("cancelled_at", "NULL, NULL", &[]),
-        ("created_at", "'0001-01-01', now()", &["rows"]),
-        ("created_at", "now(), now()", &["rows"]),
-    ] {
-        create(&rig, &format!("processed_at timestamptz, {column} timestamptz"), &[row]);
-        generate(&rig, &["--poll"]).assert_decisions(&rig, decisions);
-    }
 }
 
 #[test]

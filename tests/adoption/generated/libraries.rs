@@ -17,18 +17,30 @@ struct Case {
     key: Option<&'static str>,
     value: &'static str,
     headers: &'static [(&'static str, &'static str)],
-    /// Whether the file has a DECIDE line with `--backfill`, and with `--poll`.
-    needs_edit: (bool, bool),
+    /// The file with `--backfill`, and with `--poll`.
+    files: (File, File),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum File {
+    Ready,
+    /// It has a DECIDE line.
+    Undecided,
+    Refused,
 }
 
 impl Case {
     fn run(&self) {
-        for (option, needs_edit) in [("--backfill", self.needs_edit.0), ("--poll", self.needs_edit.1)] {
+        for (option, file) in [("--backfill", self.files.0), ("--poll", self.files.1)] {
             let rig = Rig::empty("library");
             rig.sql(&self.sql.replace("$ID", ID).replace("$TRACE", TRACE));
             let generated = generate(&rig, &[option]);
+            if file == File::Refused {
+                assert!(generated.code == Some(2) && generated.log.contains("cannot be polled"), "{generated:?}");
+                continue;
+            }
             generated.assert_has(&["docs/libraries.md"]);
-            assert_eq!(generated.decisions().len(), usize::from(needs_edit), "{}", generated.file);
+            assert_eq!(generated.decisions().len(), usize::from(file == File::Undecided), "{}", generated.file);
             assert!(generated.log.contains(self.topic), "{}", generated.log);
             generated.init(&rig);
             let records = if option == "--poll" { polled(&rig, 1) } else { streamed(&rig) };
@@ -60,7 +72,7 @@ fn quarkus() {
         key: Some("7"),
         value: r#"{"n":2}"#,
         headers: &[("eventType", "Placed"), ("traceparent", TRACE)],
-        needs_edit: (false, true),
+        files: (File::Ready, File::Undecided),
     };
     case.run();
 }
@@ -81,7 +93,7 @@ fn eventuate() {
         key: Some("7"),
         value: r#"{"n":2}"#,
         headers: &[("ID", "m2"), ("PARTITION_ID", "7")],
-        needs_edit: (true, true),
+        files: (File::Undecided, File::Undecided),
     };
     case.run();
 }
@@ -106,7 +118,7 @@ fn masstransit() {
         key: None,
         value: r#"{"message":{"n":2}}"#,
         headers: &[("MessageId", ID), ("Content-Type", "application/vnd.masstransit+json"), ("tenant", "a")],
-        needs_edit: (true, true),
+        files: (File::Undecided, File::Undecided),
     };
     case.run();
 }
@@ -128,7 +140,7 @@ fn cap() {
         key: Some("7"),
         value: r#"{"n":2}"#,
         headers: &[("cap-msg-id", "2"), ("cap-kafka-key", "7")],
-        needs_edit: (false, true),
+        files: (File::Ready, File::Undecided),
     };
     case.run();
 }
@@ -147,7 +159,7 @@ fn spring_modulith() {
         key: None,
         value: r#"{"n":2}"#,
         headers: &[("eventType", "com.acme.order.Order$Placed")],
-        needs_edit: (true, true),
+        files: (File::Undecided, File::Refused),
     };
     case.run();
 }
@@ -170,7 +182,7 @@ fn namastack() {
         key: Some("7"),
         value: r#"{"n":2}"#,
         headers: &[("__TypeId__", "shop.Placed")],
-        needs_edit: (true, true),
+        files: (File::Undecided, File::Refused),
     };
     case.run();
 }
@@ -189,7 +201,7 @@ fn watermill() {
         key: None,
         value: r#"{"n":2}"#,
         headers: &[("_watermill_message_uuid", ID), ("name", "Placed")],
-        needs_edit: (true, true),
+        files: (File::Undecided, File::Undecided),
     };
     case.run();
 }
@@ -209,7 +221,7 @@ fn symfony_messenger() {
         key: None,
         value: r#"{"n":2}"#,
         headers: &[("type", r"App\Placed")],
-        needs_edit: (false, false),
+        files: (File::Ready, File::Refused),
     };
     case.run();
 }
@@ -228,7 +240,7 @@ fn django_outbox_pattern() {
         key: None,
         value: r#"{"n": 2}"#,
         headers: &[("dop-msg-id", ID)],
-        needs_edit: (false, false),
+        files: (File::Ready, File::Ready),
     };
     case.run();
 }
@@ -251,9 +263,14 @@ fn pg_transactional_outbox() {
         key: Some("7"),
         value: r#"{"n": 2}"#,
         headers: &[("eventType", "paid"), ("tenant", "a")],
-        needs_edit: (false, false),
+        files: (File::Ready, File::Ready),
     };
     case.run();
+
+    let rig = Rig::empty("library_abandoned");
+    rig.sql(&format!("{}; UPDATE outbox SET abandoned_at = now()", case.sql.replace("$ID", ID)));
+    generate(&rig, &["--poll"]).assert_decisions(&rig, &["status"]);
+    generate(&rig, &["--backfill"]).assert_decisions(&rig, &[]);
 }
 
 #[test]
@@ -272,6 +289,10 @@ fn the_rows_show_how_a_library_is_used() {
     watermill().assert_has(&[r#""acked" IS NOT TRUE"#]);
     rig.sql(r#"INSERT INTO watermill_queue VALUES (1, 'u', '{"destination_topic":"orders","payload":"e30="}')"#);
     watermill().assert_decisions(&rig, &["library"]);
+    rig.sql(
+        r#"UPDATE watermill_queue SET payload = '', metadata = '{"_watermill_delayed_until": "2099-01-01T00:00:00Z"}'"#,
+    );
+    watermill().assert_decisions(&rig, &["library"]);
 
     rig.sql(
         r#"CREATE TABLE published (id bigint PRIMARY KEY, version text, name text, content text, retries int,
@@ -280,7 +301,7 @@ fn the_rows_show_how_a_library_is_used() {
     );
     let cap = generate(&rig, &["--table", "published"]);
     cap.assert_decisions(&rig, &[]);
-    cap.assert_has(&[r#"cap_value = "content:$.value""#, r#""table.field.event.key" = "id""#]);
+    cap.assert_has(&[r#"cap_value = "content:$.value""#, r#"key_column = "id""#]);
 }
 
 #[test]

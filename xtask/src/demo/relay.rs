@@ -70,8 +70,7 @@ url = "{url}"
 
 [[outbox]]
 table = "public.outbox"
-[outbox.router]
-"route.topic.replacement" = "outbox.event.${{routedByValue}}"
+topic = "outbox.event.{{route}}"
 
 [http]
 listen = "127.0.0.1:0"

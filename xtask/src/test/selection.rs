@@ -15,7 +15,7 @@ pub(super) const SOAK: &str = "five_million_rows";
 const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Memory, &["memory::", "registry::memory::", "exactly_once::large_topics::standby_reads_the_dlq"]),
     (Suite::Chaos, &["chaos::", "*::survives_chaos"]),
-    (Suite::Destinations, &["destinations::", "compat::messages::", "health::quiet::"]),
+    (Suite::Destinations, &["destinations::", "compat::messages::", "first_event::", "health::quiet::"]),
     (Suite::Versions, &["repair::standby::", "server_settings::timeouts::", "server_settings::upgrade::"]),
     (
         Suite::Outages,
@@ -37,15 +37,18 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
         ],
     ),
     (Suite::DeadLetters, &["dead_letters::", "exactly_once::", "parking::", "takeover::"]),
+    (Suite::Records, &["adoption::generated::real_libraries::"]),
     (Suite::Commands, &["adoption::", "cli::", "compat::", "health::", "polling::", "protection::", "repair::"]),
     (
         Suite::Records,
         &[
             "cloudevents::",
             "delivery::",
+            "handover::",
             "languages::",
             "latency::",
             "limits::",
+            "migrations::",
             "parity::",
             "redaction::",
             "registry::",
@@ -76,6 +79,8 @@ const VERSION_DEPENDENT: &[&str] = &[
     "describing::catalog_",
     "describing::renames::",
     "health::wait::",
+    "migrations::sql_",
+    "polling::enqueue::",
     "polling::hazards::",
     "polling::locks::",
     "polling::monitoring::",

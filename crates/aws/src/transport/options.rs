@@ -77,6 +77,23 @@ impl Options {
         })
     }
 
+    /// Returns the shell command that creates a queue or a topic.
+    pub(super) fn create_command(&self, target: &str) -> String {
+        let (create, fifo) = match self.service {
+            Service::Sqs => ("sqs create-queue --queue-name", "FifoQueue"),
+            Service::Sns => ("sns create-topic --name", "FifoTopic"),
+        };
+        let name = target.rsplit(['/', ':']).next().unwrap_or_default();
+        let mut command = format!("aws {create} {name} --region {}", self.region);
+        if self.is_fifo {
+            command += &format!(" --attributes {fifo}=true");
+        }
+        if let Some(endpoint) = &self.endpoint {
+            command += &format!(" --endpoint-url {endpoint}");
+        }
+        command
+    }
+
     /// Of the characters in a topic, AWS forbids only the dot.
     pub(super) fn target_of(&self, topic: &str) -> String {
         self.target.for_topic(&topic.replace('.', "-"))

@@ -70,9 +70,9 @@ section! {
     READ_STALLED = "read_stalled":
         "walpost ended a read of the outbox, because the sink accepts nothing. A backfill resumes by itself.";
     COLUMN_NOT_GUESSED = "column_not_guessed":
-        "`config new` cannot guess a column, a topic or a status value. Follow the `DECIDE` comment in its output.";
+        "`config new` cannot know a column, a topic, or which rows are published. Follow the `DECIDE` comment in its output.";
     OUTBOX_NOT_PUBLISHABLE = "outbox_not_publishable":
-        "The table belongs to a library that keeps no plain events in it. Write events to a separate outbox.";
+        "The table's library keeps no plain events in it, or cannot be polled. See [libraries.md](libraries.md).";
     POLL_MODE_CHOSEN = "poll_mode_chosen":
         "`config new` wrote a file for poll mode, because `wal_level` is not `logical`.";
     TIME_COLUMN_NEEDED = "time_column_needed":

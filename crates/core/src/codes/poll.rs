@@ -91,7 +91,7 @@ section! {
     ENQUEUE_AMBIGUOUS = "enqueue_ambiguous":
         "The function has forms of two releases, so calls fail. Run `walpost init --with-enqueue`.";
     ENQUEUE_EXISTS = "enqueue_exists":
-        "The function already inserts into another table. Set `outbox.enqueue_function`.";
+        "Replacing the function would redirect or break its callers, or restart their numbers. Follow the message.";
     ENQUEUE_UNSUPPORTED = "enqueue_unsupported":
         "The table lacks a column that `walpost.enqueue` needs. Insert into it directly.";
     ENQUEUE_TIME_ZONE = "enqueue_time_zone":

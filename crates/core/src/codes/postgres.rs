@@ -120,6 +120,6 @@ section! {
     STANDBY_LAGGING = "standby_lagging": "A standby in `synchronized_standby_slots` lags. Restore or remove it.",
         Advice::cause(Severity::Error, "A standby lags", "delivery-is-held",
             "Restore the standby, or remove it from `synchronized_standby_slots`.");
-    GRANT_NEEDS_OWNER = "grant_needs_owner": "`--grant-to` must run as the owner of the outboxes.";
+    GRANT_NEEDS_OWNER = "grant_needs_owner": "Only the owner of a table, a schema or the database can grant privileges on it.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";
 }

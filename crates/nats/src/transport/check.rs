@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
+use walpost_sink::{
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, blocked, closed_route, unsafe_setting, untested,
+};
 
 use super::JetStream;
 use super::subjects::is_subject;
 
 use super::options::TLS;
-use super::session::Session;
 
 pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let mut findings = Vec::from_iter(jetstream.options.servers.exposure(TLS));
@@ -20,7 +21,7 @@ pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result
     findings.push(untested("sink.nats", &format!("only an event can test the permission to publish{types}"), ""));
     let subjects =
         topics.iter().filter(|topic| is_subject(topic)).flat_map(|topic| jetstream.options.subjects.all(topic));
-    check_subjects(&jetstream.session, subjects.collect(), findings).await
+    check_subjects(jetstream, subjects.collect(), findings).await
 }
 
 /// Checks the streams that may take the topics with these prefixes.
@@ -28,15 +29,15 @@ pub(super) async fn of_prefixes(jetstream: &JetStream, prefixes: &[String]) -> R
     let filters = prefixes.iter().flat_map(|prefix| jetstream.options.subjects.all(&format!("{prefix}{{")));
     // Most of the streams that `>` matches may be those of others.
     let filters: BTreeSet<String> = filters.filter(|filter| filter != ">" && is_subject(filter)).collect();
-    if filters.is_empty() { Ok(Vec::new()) } else { check_subjects(&jetstream.session, filters, Vec::new()).await }
+    if filters.is_empty() { Ok(Vec::new()) } else { check_subjects(jetstream, filters, Vec::new()).await }
 }
 
 async fn check_subjects(
-    session: &Session,
+    jetstream: &JetStream,
     subjects: BTreeSet<String>,
     mut findings: Vec<Finding>,
 ) -> Result<Vec<Finding>, SendError> {
-    match check_streams(session, &subjects, &mut findings).await {
+    match check_streams(jetstream, &subjects, &mut findings).await {
         Err(error) if error.kind == ErrorKind::RouteClosed => {
             let remedy = "allow it to publish to $JS.API.STREAM.NAMES and $JS.API.STREAM.INFO.*";
             findings.push(unsafe_setting("sink.nats", "the user may not check the streams", remedy));
@@ -47,10 +48,11 @@ async fn check_subjects(
 }
 
 async fn check_streams(
-    session: &Session,
+    jetstream: &JetStream,
     subjects: &BTreeSet<String>,
     findings: &mut Vec<Finding>,
 ) -> Result<(), SendError> {
+    let session = &jetstream.session;
     if session.streams_of(">").await?.is_empty() && subjects.is_empty() {
         findings.push(closed_route("sink.nats", "the account has no stream", "create one for the outbox's topics"));
     }
@@ -58,8 +60,8 @@ async fn check_streams(
     for subject in subjects {
         let streams = session.streams_of(subject).await?;
         if streams.is_empty() {
-            let remedy = "create a stream for it, or add the subject to one";
-            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", remedy));
+            let remedy = format!("add it to a stream, or run: {}", create_command(&jetstream.options.servers, subject));
+            findings.push(closed_route(&format!("subject {subject}"), "no stream has it", &remedy));
         }
         for stream in streams {
             topics_by_stream.entry(stream).or_default().push(subject);
@@ -91,6 +93,18 @@ async fn check_streams(
         findings.extend(risks(config).into_iter().map(|(warning, remedy)| unsafe_setting(&subject, warning, remedy)));
     }
     Ok(())
+}
+
+/// Returns the shell command that creates a stream for one subject.
+fn create_command(servers: &Servers, subject: &str) -> String {
+    let name = subject.trim_end_matches(['.', '>']).replace(|character: char| !character.is_ascii_alphanumeric(), "_");
+    format!(
+        "nats --server {} stream add {} --subjects '{}' --replicas {} --discard new --defaults",
+        servers.nodes[0],
+        name.to_uppercase(),
+        subject.replace('\'', r"'\''"),
+        servers.nodes.len().min(3)
+    )
 }
 
 /// Returns whether another message of the average size would exceed a limit.

@@ -59,6 +59,67 @@ pub struct Values {
     pub constraints: Vec<String>,
 }
 
+/// The SQL conditions for the rows in each state.
+#[derive(Debug, Clone)]
+pub struct Conditions {
+    /// The rows that would be published now.
+    pub pending: String,
+    /// The rows that count as published.
+    pub sent: String,
+    /// The rows that block their keys.
+    pub dead: String,
+}
+
+/// The numbers of rows that match [`Conditions`].
+#[derive(Debug, Clone)]
+pub struct Counts {
+    /// All rows.
+    pub all: i64,
+    /// The pending rows.
+    pub pending: i64,
+    /// The published rows.
+    pub sent: i64,
+    /// The dead rows.
+    pub dead: i64,
+    /// The lowest value of the ordering column among the pending rows.
+    pub oldest: Option<String>,
+}
+
+/// Counts a table's rows in one scan. `order` is a timestamp or an integer column. Returns `None` if the server refuses
+/// the read, or it takes too long.
+///
+/// # Errors
+/// The session has ended.
+pub async fn count(
+    session: &Session,
+    table: &TableName,
+    conditions: &Conditions,
+    order: Option<&str>,
+) -> Result<Option<Counts>, Error> {
+    let Conditions { pending, sent, dead } = conditions;
+    let query = format!(
+        "SELECT count(*) AS total,
+                count(*) FILTER (WHERE {pending}) AS pending,
+                count(*) FILTER (WHERE {sent}) AS sent,
+                count(*) FILTER (WHERE {dead}) AS dead,
+                (min({}) FILTER (WHERE {pending}))::text AS oldest
+         FROM {}",
+        order.map_or_else(|| "NULL".to_owned(), quote_identifier),
+        quote_table(table)
+    );
+    let row = match session.query_one(&query, &[]).await {
+        Err(error) if error.sqlstate().is_some() && !session.is_closed() => return Ok(None),
+        outcome => outcome?,
+    };
+    Ok(Some(Counts {
+        all: field(&row, "total")?,
+        pending: field(&row, "pending")?,
+        sent: field(&row, "sent")?,
+        dead: field(&row, "dead")?,
+        oldest: field(&row, "oldest")?,
+    }))
+}
+
 /// Returns the users' tables, without partitions and temporary tables.
 ///
 /// # Errors

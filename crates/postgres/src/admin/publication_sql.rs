@@ -13,6 +13,13 @@ pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
     )
 }
 
+pub(super) fn create_for_all_tables(name: &str) -> String {
+    format!(
+        "CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)",
+        quote_identifier(name)
+    )
+}
+
 /// Returns the statements that recreate a publication for only these tables. They run in one transaction, because a
 /// slot cannot decode WAL that was written while its publication did not exist.
 pub(super) fn recreate(name: &str, tables: &[&TableName]) -> String {

@@ -15,9 +15,9 @@ mod review;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub(crate) use additions::add_step;
 pub use additions::{Additions, Need};
-pub(crate) use plan::slot_sql;
+pub(crate) use additions::{BACKFILL_TABLE, COVERAGE_TABLE, add_step};
+pub(crate) use plan::{CHECKPOINT_TABLE, DEAD_LETTER_TABLE, LIMIT_LOCK_WAIT, slot_sql};
 pub use plan::{added_tables, plan, plan_for_database};
 pub use review::{reference_table, review};
 use walpost_core::diagnostics::code;
@@ -203,7 +203,7 @@ impl std::fmt::Display for Plan {
 }
 
 /// Continues an SQL comment after each line break, which a table name may contain.
-fn commented(text: &str) -> String {
+pub(crate) fn commented(text: &str) -> String {
     text.replace(['\n', '\r'], "\n-- ")
 }
 

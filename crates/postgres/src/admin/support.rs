@@ -1,5 +1,6 @@
 //! Plans the tables that protect a relay's events. A relay publishes without them, and warns.
 
+use crate::admin::grants::Grants;
 use crate::admin::inspect;
 use crate::admin::setup::{Plan, Step, StepKind, add_step};
 use crate::client::error::Error;
@@ -7,12 +8,13 @@ use crate::client::identifier::quote_identifier;
 use crate::client::sql::{Session, field};
 use crate::{json_fields, sequences};
 
-const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
+/// This statement needs the CREATE privilege on the database even if the schema exists.
+pub(crate) const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
 
 const PARTITION_DROP: &str = include_str!("../../../../migrations/0016_partition_drop.sql");
 
 /// Lets a relay advance a [sequence](crate::sequences) that a move has left behind.
-const GRANT_SEQUENCES: &str = "GRANT SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA walpost";
+const SEQUENCES: &str = "SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA walpost";
 
 const STATE: &str = "
 SELECT n.oid IS NOT NULL AS has_schema,
@@ -85,7 +87,7 @@ impl SupportTable {
         }
     }
 
-    fn sql(self) -> &'static str {
+    pub(super) fn sql(self) -> &'static str {
         match self {
             Self::Horizon => include_str!("../../../../migrations/0012_horizon.sql"),
             Self::CoverageRange => include_str!("../../../../migrations/0013_coverage_range.sql"),
@@ -123,18 +125,19 @@ pub struct Wanted {
 
 impl Wanted {
     /// Returns the steps for whatever is missing and the role may create. An upgrade needs no further grant, because
-    /// each role that writes walpost's other tables gets the same privileges on a new one.
+    /// each role that writes walpost's other tables gets the same privileges on a new one. `is_for_any_role` means that
+    /// another role may run them.
     ///
     /// # Errors
     /// The session has ended.
-    pub async fn steps(&self, session: &Session) -> Result<Vec<Step>, Error> {
+    pub async fn steps(&self, session: &Session, is_for_any_role: bool) -> Result<Vec<Step>, Error> {
         let state = session.query_one(STATE, &[]).await?;
-        let may_create: bool = field(&state, "may_create")?;
+        let may_create = is_for_any_role || field(&state, "may_create")?;
         let has_schema: bool = field(&state, "has_schema")?;
-        // CREATE SCHEMA needs a privilege on the database even if the schema exists.
+
         let migration = |sql: &str| if has_schema { sql.replace(CREATE_SCHEMA, "") } else { sql.to_owned() };
         let mut steps = Vec::new();
-        let mut grants = Vec::new();
+        let mut tables = Vec::new();
         let mut creates_origin = false;
         for table in &self.tables {
             let name = table.name();
@@ -146,11 +149,12 @@ impl Wanted {
                 let mut sql = migration(table.sql());
                 creates_origin |= *table == SupportTable::Origin;
                 for role in writers(session).await? {
-                    sql.push_str(&format!("{} TO {};\n", grant(name), quote_identifier(&role)));
+                    let role = quote_identifier(&role);
+                    sql += &format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.{name} TO {role};\n");
                 }
                 steps.push(step(sql, format!("creates walpost.{name}, to {}", table.purpose())));
             }
-            grants.push(grant(name));
+            tables.push(*table);
         }
         if creates_origin && has_schema {
             steps.extend(sequence_step(session).await?);
@@ -164,15 +168,14 @@ impl Wanted {
             steps
                 .push(step(migration(PARTITION_DROP), "creates the functions that drop expired partitions".to_owned()));
         }
-        if has_functions && (may_create || can_watch) {
-            grants.push("GRANT EXECUTE ON FUNCTION walpost.watch_partition, walpost.drop_watched_partition".to_owned());
-        }
-        if let Some(name) = self.grant_to.as_ref().filter(|_| !grants.is_empty()) {
-            grants.push("GRANT USAGE ON SCHEMA walpost".to_owned());
-            grants.push(GRANT_SEQUENCES.to_owned());
-            let role = quote_identifier(name);
-            let sql = grants.iter().map(|grant| format!("{grant} TO {role}")).collect::<Vec<_>>().join(";\n");
-            steps.push(step(sql, format!("lets the role \"{name}\" use walpost's other objects")));
+        if let Some(name) = self.grant_to.as_ref().filter(|_| !tables.is_empty()) {
+            let mut grants = Grants::to(name);
+            grants.schema("walpost");
+            add_grants(&mut grants, &tables);
+            if has_functions && (may_create || can_watch) {
+                grants.untested("EXECUTE ON FUNCTION walpost.watch_partition, walpost.drop_watched_partition");
+            }
+            steps.push(step(grants.sql(), format!("lets the role \"{name}\" use walpost's other objects")));
         }
         Ok(steps)
     }
@@ -182,11 +185,18 @@ impl Wanted {
     /// # Errors
     /// The session has ended.
     pub async fn extend(&self, session: &Session, plan: &mut Plan) -> Result<(), Error> {
-        for step in self.steps(session).await? {
+        for step in self.steps(session, !plan.lacks.is_empty()).await? {
             add_step(plan, step.sql, &step.reason);
         }
         Ok(())
     }
+}
+
+pub(super) fn add_grants(grants: &mut Grants<'_>, tables: &[SupportTable]) {
+    for table in tables {
+        grants.own_table(table.name());
+    }
+    grants.untested(SEQUENCES);
 }
 
 /// Runs a step in its own transaction.
@@ -201,10 +211,6 @@ fn step(sql: String, reason: String) -> Step {
     Step { kind: StepKind::Schema, sql, reason }
 }
 
-fn grant(table: &str) -> String {
-    format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.{table}")
-}
-
 /// Returns the other roles that run a relay.
 async fn writers(session: &Session) -> Result<Vec<String>, Error> {
     let tables = ["checkpoint", "dead_letter", "coverage", "backfill", "lease"].as_slice();
@@ -214,7 +220,7 @@ async fn writers(session: &Session) -> Result<Vec<String>, Error> {
 /// Returns the step that gives the roles of an earlier release the privileges on walpost's sequences.
 async fn sequence_step(session: &Session) -> Result<Option<Step>, Error> {
     let roles: Vec<String> = writers(session).await?.iter().map(|role| quote_identifier(role)).collect();
-    let sql = format!("{GRANT_SEQUENCES} TO {}", roles.join(", "));
+    let sql = format!("GRANT {SEQUENCES} TO {}", roles.join(", "));
     let is_needed = !roles.is_empty() && sequences::are_owned(session).await?;
     Ok(is_needed.then(|| step(sql, "lets the relays advance walpost's sequences after a move".to_owned())))
 }

@@ -2,7 +2,7 @@
 
 mod checks;
 mod columns;
-pub(super) mod enqueue;
+pub(crate) mod enqueue;
 mod indexes;
 mod locking;
 mod numbering;
@@ -10,6 +10,7 @@ mod table;
 
 pub use enqueue::{enqueue_step, has_enqueue};
 use locking::Lock;
+pub(crate) use table::mismatch;
 pub use table::{REFERENCE_COLUMNS, reference_table};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
@@ -18,17 +19,16 @@ use walpost_core::table::TableName;
 use super::Options;
 use super::join::records_settings;
 use super::sql::oid_of;
+use crate::admin::grants::Grants;
 use crate::admin::inspect::{self, OutboxSubject, Table};
+use crate::admin::support::CREATE_SCHEMA;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 use crate::json_fields;
 
-const LEASE_TABLES: &str = include_str!("../../../../migrations/0010_leases.sql");
-const POLLER_SETTINGS: &str = include_str!("../../../../migrations/0020_poller_settings.sql");
-
-/// This statement needs the CREATE privilege on the database even if the schema exists.
-const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
+pub(crate) const LEASE_TABLES: &str = include_str!("../../../../migrations/0010_leases.sql");
+pub(crate) const POLLER_SETTINGS: &str = include_str!("../../../../migrations/0020_poller_settings.sql");
 
 /// What a step changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl Plan {
             let remedy = "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL";
             self.error(outbox, "[grant_needs_owner] cannot grant privileges: the role does not own the table", remedy);
         }
-        let grants = [lease_grants(&role), table_grants(outbox, &role)].concat().join(";\n");
+        let grants = grants(outbox, name).sql();
         self.step(Target::Optional, &format!("grants the relay's privileges to the role \"{name}\""), grants);
         Ok(())
     }
@@ -173,6 +173,18 @@ impl Plan {
     fn error(&mut self, outbox: &Outbox, message: &str, remedy: &str) {
         self.findings.push(Finding::error(format!("outbox {}", outbox.table), message, remedy));
     }
+}
+
+/// Returns what a relay needs in poll mode.
+pub(crate) fn grants<'a>(outbox: &Outbox, role: &'a str) -> Grants<'a> {
+    let mut grants = Grants::to(role);
+    grants.connect();
+    grants.schema("walpost");
+    grants.own_table("lease");
+    grants.own_table("poller");
+    grants.schema(&outbox.table.schema);
+    grants.table("SELECT, UPDATE, DELETE", &quote_table(&outbox.table));
+    grants
 }
 
 fn lease_grants(role: &str) -> [String; 2] {

@@ -16,7 +16,7 @@ use super::frames::Encoded;
 use super::management::Management;
 use super::options::{AMQPS, Options};
 use super::queue::Queue;
-use super::{Broker, NOT_FOUND};
+use super::{Broker, NOT_FOUND, declare};
 
 const MANAGEMENT_KEY: &str = "sink.rabbitmq.management_url";
 
@@ -29,8 +29,10 @@ pub(super) async fn findings(broker: &Broker, topics: &[String]) -> Result<Vec<F
     let mut routes = routes(options, topics);
     for exchange in routes.iter().map(|(exchange, _)| exchange.clone()).collect::<BTreeSet<_>>() {
         if !exchange.is_empty() && is_missing(broker, &exchange).await? {
-            let remedy = "create it as a durable exchange, or correct sink.rabbitmq.exchange";
-            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", remedy));
+            let create = declare::exchange(options, &exchange);
+            let bind = declare::queue(options, &exchange, None);
+            let remedy = format!("correct sink.rabbitmq.exchange, or create it with a queue: {create} && {bind}");
+            findings.push(closed_route(&format!("exchange {exchange:?}"), "it does not exist", &remedy));
             routes.retain(|(other, _)| *other != exchange);
         }
     }
@@ -90,8 +92,9 @@ async fn check_routes(
         if reached.is_empty() {
             let key =
                 routing_key.as_ref().map_or("any routing key".to_owned(), |key| format!("the routing key {key:?}"));
-            let remedy = "bind a queue, or give the exchange an alternate exchange";
-            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), remedy));
+            let bind = declare::queue(options, exchange, routing_key.as_deref());
+            let remedy = format!("give the exchange an alternate exchange, or bind a queue: {bind}");
+            findings.push(closed_route(&format!("exchange {exchange:?}"), &format!("no queue takes {key}"), &remedy));
         }
         queues.extend(reached.into_iter().map(|queue| (queue, routing_key.clone())));
     }

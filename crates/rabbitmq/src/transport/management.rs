@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use walpost_http::header::AUTHORIZATION;
 use walpost_http::{Client, Limits, Request, StatusCode, Uri};
@@ -42,7 +42,7 @@ impl<'a> Management<'a> {
     /// Returns `/api/COLLECTION/VHOST/NAME`, followed by `suffix`. An object that does not exist is null.
     pub(super) async fn get(&self, collection: &str, name: &str, suffix: &str) -> Result<Value, String> {
         let servers = &self.options.servers;
-        let [host, name] = [virtual_host(servers), name].map(|part| utf8_percent_encode(part, NON_ALPHANUMERIC));
+        let [host, name] = [virtual_host(servers), name].map(escaped);
         match self.request(&format!("{collection}/{host}/{name}{suffix}")).await? {
             (StatusCode::OK, value) => value.ok_or_else(|| "its answer is too large, or is not JSON".to_owned()),
             (StatusCode::NOT_FOUND, Some(_)) => Ok(Value::Null),
@@ -61,4 +61,10 @@ impl<'a> Management<'a> {
         let response = self.client.send(request, limits).await.map_err(|error| error.to_string())?;
         Ok((response.status, serde_json::from_slice(&response.body.unwrap_or_default()).ok()))
     }
+}
+
+/// Escapes a name for a URL's path.
+pub(super) fn escaped(name: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+    utf8_percent_encode(name, ESCAPED).to_string()
 }

@@ -47,7 +47,9 @@ impl RabbitMq {
         let cookie = dir.path().join(".erlang.cookie");
         fs::write(&cookie, "test").map_err(failed)?;
         fs::set_permissions(cookie, fs::Permissions::from_mode(0o400)).map_err(failed)?;
-        fs::write(dir.path().join("plugins"), "[rabbitmq_management, rabbitmq_auth_mechanism_ssl].").map_err(failed)?;
+        let stomp = if settings.contains("stomp.") { ", rabbitmq_stomp" } else { "" };
+        let plugins = format!("[rabbitmq_management, rabbitmq_auth_mechanism_ssl{stomp}].");
+        fs::write(dir.path().join("plugins"), plugins).map_err(failed)?;
         let port = ports::free()?;
         let mut epmd = Command::new(Tool::RABBITMQ.path()?.with_file_name("epmd"));
         epmd.args(["-address", "127.0.0.1", "-port", &port.to_string()]);
@@ -159,6 +161,12 @@ impl RabbitMq {
     #[must_use]
     pub fn tls_port(&self) -> u16 {
         self.tls_port
+    }
+
+    /// Returns the port of the management API.
+    #[must_use]
+    pub fn management_port(&self) -> u16 {
+        self.management_ports[0]
     }
 
     /// Returns a publisher of persistent messages.

@@ -30,7 +30,6 @@ const READY: &str = "Kafka Connect started";
 /// A Kafka Connect worker with its own directory, port and log. Dropping it kills the worker and deletes its data.
 #[derive(Debug)]
 pub struct Debezium {
-    #[cfg_attr(not(feature = "clients"), allow(dead_code, reason = "only the REST client reads it"))]
     port: u16,
     layout: Layout,
     daemon: Daemon,
@@ -76,6 +75,12 @@ impl Debezium {
     #[must_use]
     pub fn builder(bootstrap: &str) -> DebeziumBuilder {
         DebeziumBuilder::new(bootstrap)
+    }
+
+    /// Returns the port of the REST API.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        self.port
     }
 
     /// Returns the path of the worker's configuration file.

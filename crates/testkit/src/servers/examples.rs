@@ -1,4 +1,4 @@
-//! Installs, lints and builds the examples in other languages.
+//! Installs, lints and builds the examples in other languages, and the programs that use outbox libraries.
 //!
 //! All work happens in a copy under [`services_folder`], because the release packages include the `examples` directory.
 
@@ -26,18 +26,34 @@ pub enum Language {
     TypeScript,
 }
 
-/// One of the two programs of an example.
+/// An outbox library with a program in `tests/libraries`.
+#[derive(Clone, Copy, Debug)]
+pub enum Library {
+    /// watermill-sql, with the Kafka subscriber.
+    Watermill,
+    /// django-outbox-pattern.
+    Django,
+    /// pg-transactional-outbox, which has no consumer for a broker.
+    PgOutbox,
+    /// Spring Modulith, without a consumer.
+    Modulith,
+}
+
+/// One of the programs of an example.
 #[derive(Clone, Copy, Debug)]
 pub enum Program {
     /// Writes one order and its event.
     Writer,
     /// Reserves stock until it fails or is killed.
     Consumer,
+    /// Tests the writer's events.
+    Tests,
 }
 
 /// The files and commands of one example. `install`, `lint` and `build` are shell commands.
 #[derive(Debug)]
 struct Recipe {
+    /// Relative to the workspace.
     directory: &'static str,
     /// The files that pin the dependencies.
     manifests: &'static [&'static str],
@@ -47,10 +63,11 @@ struct Recipe {
     build: &'static [&'static str],
     writer: &'static [&'static str],
     consumer: &'static [&'static str],
+    tests: &'static [&'static str],
 }
 
 const JAVA: Recipe = Recipe {
-    directory: "java",
+    directory: "examples/java",
     manifests: &["pom.xml"],
     sources: &["src"],
     install: &["rm -rf target", "mvn --batch-mode --quiet dependency:copy-dependencies"],
@@ -63,21 +80,23 @@ const JAVA: Recipe = Recipe {
     build: &["mvn --batch-mode --quiet compile"],
     writer: &["java", "-cp", "target/classes:target/dependency/*", "example.Writer"],
     consumer: &["java", "-cp", "target/classes:target/dependency/*", "example.Consumer"],
+    tests: &[],
 };
 
 const PYTHON: Recipe = Recipe {
-    directory: "python",
+    directory: "examples/python",
     manifests: &["requirements.txt", "requirements-dev.txt"],
-    sources: &["pyproject.toml", "writer.py", "consumer.py"],
+    sources: &["pyproject.toml", "writer.py", "consumer.py", "test_writer.py"],
     install: &["python3 -m venv --clear .venv", ".venv/bin/pip install --quiet --no-compile -r requirements-dev.txt"],
     lint: &["\"$RUFF\" check *.py", "\"$RUFF\" format --diff *.py", ".venv/bin/mypy *.py"],
     build: &[],
     writer: &[".venv/bin/python", "writer.py"],
     consumer: &[".venv/bin/python", "consumer.py"],
+    tests: &[".venv/bin/pytest"],
 };
 
 const GO: Recipe = Recipe {
-    directory: "go",
+    directory: "examples/go",
     manifests: &["go.mod", "go.sum"],
     sources: &["writer", "consumer"],
     install: &["go mod download"],
@@ -86,10 +105,11 @@ const GO: Recipe = Recipe {
     build: &["CGO_ENABLED=0 go build -gcflags='all=-N -l -dwarf=false' -buildvcs=false -o bin/ ./..."],
     writer: &["bin/writer"],
     consumer: &["bin/consumer"],
+    tests: &[],
 };
 
 const TYPESCRIPT: Recipe = Recipe {
-    directory: "typescript",
+    directory: "examples/typescript",
     manifests: &["package.json", "package-lock.json"],
     sources: &["tsconfig.json", "eslint.config.js", "src"],
     install: &["npm ci --ignore-scripts --no-audit"],
@@ -97,6 +117,50 @@ const TYPESCRIPT: Recipe = Recipe {
     build: &["npm run build"],
     writer: &["node", "dist/writer.js"],
     consumer: &["node", "dist/consumer.js"],
+    tests: &["npm", "test"],
+};
+
+/// Only its build downloads anything, so that the default tests can check the style.
+const WATERMILL: Recipe = Recipe {
+    directory: "tests/libraries/watermill",
+    sources: &["main.go"],
+    install: &[],
+    lint: &["gofmt -d ."],
+    build: &[GO.lint[1], GO.build[0]],
+    writer: &["bin/watermill", "write"],
+    consumer: &["bin/watermill", "consume"],
+    ..GO
+};
+
+/// Like [`WATERMILL`].
+const MODULITH: Recipe = Recipe {
+    directory: "tests/libraries/modulith",
+    install: &[],
+    lint: &[JAVA.lint[1]],
+    build: &["mvn --batch-mode --quiet compile dependency:copy-dependencies"],
+    consumer: &[],
+    ..JAVA
+};
+
+const DJANGO: Recipe = Recipe {
+    directory: "tests/libraries/django",
+    manifests: &["requirements.txt"],
+    sources: &["shop.py"],
+    install: &[PYTHON.install[0], ".venv/bin/pip install --quiet --no-compile -r requirements.txt"],
+    lint: &[],
+    writer: &[".venv/bin/python", "shop.py", "write"],
+    consumer: &[".venv/bin/python", "shop.py", "consume"],
+    ..PYTHON
+};
+
+const PG_OUTBOX: Recipe = Recipe {
+    directory: "tests/libraries/pg-outbox",
+    sources: &["writer.js"],
+    lint: &[],
+    build: &[],
+    writer: &["node", "writer.js"],
+    consumer: &[],
+    ..TYPESCRIPT
 };
 
 /// A toolchain for which Debian's version is too old.
@@ -164,9 +228,27 @@ impl Example {
     ///
     /// Fails if the installation does. A missing or outdated Go or Node.js needs `micromamba` on the `PATH`.
     pub fn install(language: Language) -> Result<Self> {
-        let recipe = language.recipe();
+        Self::of_recipe(language, language.recipe())
+    }
+
+    /// Like [`install`](Self::install), for the program that uses a library.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the installation does.
+    pub fn of_library(library: Library) -> Result<Self> {
+        match library {
+            Library::Watermill => Self::of_recipe(Language::Go, &WATERMILL),
+            Library::Django => Self::of_recipe(Language::Python, &DJANGO),
+            Library::PgOutbox => Self::of_recipe(Language::TypeScript, &PG_OUTBOX),
+            Library::Modulith => Self::of_recipe(Language::Java, &MODULITH),
+        }
+    }
+
+    fn of_recipe(language: Language, recipe: &'static Recipe) -> Result<Self> {
         let variable = language.install_tools()?;
-        let directory = services_folder().join(format!("example-{}", recipe.directory));
+        let name = recipe.directory.rsplit('/').next().unwrap_or_default();
+        let directory = services_folder().join(format!("example-{name}"));
         create_dir(&directory)?;
         let lock = File::create(directory.join("lock")).map_err(Error::io("create the example's lock file"))?;
         lock.lock().map_err(Error::io("lock the example"))?;
@@ -200,12 +282,13 @@ impl Example {
         let words = match program {
             Program::Writer => self.recipe.writer,
             Program::Consumer => self.recipe.consumer,
+            Program::Tests => self.recipe.tests,
         };
         self.prepare(dependent(words[0]), &words[1..])
     }
 
     fn copy_files(&self) -> Result<()> {
-        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(self.recipe.directory);
+        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(self.recipe.directory);
         for name in self.recipe.manifests.iter().chain(self.recipe.sources) {
             run(self.prepare(Command::new("rm"), &["-rf", name]), "rm")?;
             let mut copy = Command::new("cp");
@@ -222,7 +305,7 @@ impl Example {
         if fs::read_to_string(&marker).is_ok_and(|installed| installed == manifests) {
             return Ok(());
         }
-        eprintln!("installing the dependencies of examples/{}", self.recipe.directory);
+        eprintln!("installing the dependencies of {}", self.recipe.directory);
         write_file(&marker, "")?;
         self.run_scripts(self.recipe.install)?;
         write_file(&marker, &manifests)

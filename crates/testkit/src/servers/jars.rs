@@ -80,6 +80,18 @@ const ELASTICMQ: Jars = Jars {
     artifacts: &["org.elasticmq:elasticmq-server_2.13:1.6.14"],
 };
 
+/// A migration tool.
+const FLYWAY: Jars = Jars {
+    name: "flyway",
+    version: "13.13.0",
+    size: "5 MB",
+    artifacts: &[
+        "org.flywaydb:flyway-core:13.13.0",
+        "org.flywaydb:flyway-database-postgresql:13.13.0",
+        "org.postgresql:postgresql:42.7.10",
+    ],
+};
+
 /// RabbitMQ's load tool.
 const PERF_TEST: Jars =
     Jars { name: "perf-test", version: "2.22.1", size: "10 MB", artifacts: &["com.rabbitmq:perf-test:2.22.1"] };
@@ -118,6 +130,15 @@ pub fn services_folder() -> PathBuf {
 /// Fails if it cannot be installed.
 pub fn elasticmq_class_path() -> Result<String> {
     ELASTICMQ.installed_class_path()
+}
+
+/// Returns the class path of Flyway.
+///
+/// # Errors
+///
+/// Fails if it cannot be installed.
+pub fn flyway_class_path() -> Result<String> {
+    FLYWAY.installed_class_path()
 }
 
 /// Returns the class path of RabbitMQ's load tool.

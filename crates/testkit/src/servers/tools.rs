@@ -83,6 +83,14 @@ impl Tool {
     pub const TINYPROXY: Self = Self { program: "tinyproxy", ..Self::new(Source::Debian, "tinyproxy-bin") };
     /// The load tool of Redis.
     pub const REDIS_BENCHMARK: Self = Self { program: "redis-benchmark", ..Self::REDIS };
+    /// The command-line client of Redis.
+    pub const REDIS_CLI: Self = Self { program: "redis-cli", ..Self::REDIS };
+    /// The command-line client of AWS.
+    pub const AWS: Self = Self { program: "aws", ..Self::new(Source::PyPi("1.46.3"), "awscli") };
+    /// An HTTP client.
+    pub const CURL: Self = Self::new(Source::Conda("8.23.0"), "curl");
+    /// Edits JSON.
+    pub const JQ: Self = Self::new(Source::Conda("1.8.2"), "jq");
     /// A stand-in for SNS. Its extra `server` would also install what all other services of AWS need.
     pub const MOTO: Self =
         Self { program: "moto_server", also: &["flask", "flask-cors"], ..Self::new(Source::PyPi("5.2.7"), "moto") };

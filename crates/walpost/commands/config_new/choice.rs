@@ -26,16 +26,14 @@ pub(super) fn sql_name(name: &TableName) -> String {
     tables::sql_name([name.schema.as_str(), name.table.as_str()])
 }
 
-/// Inspects the named table, or the only one that looks like an outbox.
-pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<(TableName, Table), SetupError> {
-    let name = match name {
-        Some(name) => name,
-        None => choose(&discovery::tables(sql).await?)?,
-    };
+/// Inspects the named table, or the only one that looks like an outbox. Returns `None` if there is neither.
+pub(super) async fn find(sql: &Session, name: Option<TableName>) -> Result<Option<(TableName, Table)>, SetupError> {
+    let name = if name.is_some() { name } else { choose(&discovery::tables(sql).await?)? };
+    let Some(name) = name else { return Ok(None) };
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let inspected = inspect::inspect_table(sql, &subject).await?;
     if let Some(table) = inspected.found {
-        return Ok((name, table));
+        return Ok(Some((name, table)));
     }
     let nearest = inspected.nearest.as_deref().map(hint::quoted);
     let hint = nearest.map_or("correct --table".to_owned(), |nearest| format!("did you mean {nearest}?"));
@@ -47,7 +45,7 @@ fn argument(table: &Listed) -> String {
     hint::quoted(&sql_name(&table.name))
 }
 
-fn choose(all: &[Listed]) -> Result<TableName, CommandError> {
+fn choose(all: &[Listed]) -> Result<Option<TableName>, CommandError> {
     let is_named = |table: &Listed, part: &str| table.name.table.to_lowercase().contains(part);
     let library = |table: &Listed| {
         let has_other_purpose = NOT_OUTBOXES.iter().any(|part| is_named(table, part));
@@ -66,12 +64,8 @@ fn choose(all: &[Listed]) -> Result<TableName, CommandError> {
         candidates.retain(holds_events);
     }
     match candidates.as_slice() {
-        [only] => Ok(only.name.clone()),
-        [] => Err(usage(
-            "[outbox_table_missing] cannot find the outbox: no table has \"outbox\" in its name, or the columns of a \
-             known library; name it with --table, or see docs/tutorial.md to create one"
-                .to_owned(),
-        )),
+        [only] => Ok(Some(only.name.clone())),
+        [] => Ok(None),
         several => {
             let names: Vec<String> = several.iter().take(5).copied().map(argument).collect();
             Err(usage(format!(

@@ -69,20 +69,12 @@ impl Draft {
         self.comment(&format!("CHECK {text}"));
     }
 
-    /// Writes a DECIDE comment, and a line that makes walpost reject the file. The current section must be
-    /// `[outbox.router]`, `[outbox.backfill]`, `[poll.columns]` or `[poll.statuses]`.
+    /// Writes a DECIDE comment, and a line that makes walpost reject the file.
     pub(super) fn decide(&mut self, subject: &str, text: &str) {
         let decision = format!("{subject}: {text}").replace(is_terminal_control, "\u{FFFD}");
         self.comment(&format!("DECIDE {decision}"));
         self.decisions.push(decision);
         self.lines.push(Line { text: format!("\"{DECIDE_PREFIX}{subject}\" = \"{BLOCKED}\""), is_blocking: true });
-    }
-
-    /// Appends the lines of another draft as comments.
-    pub(super) fn append_disabled(&mut self, other: &Self) {
-        for line in &other.lines {
-            self.raw(&format!("# {}", line.text));
-        }
     }
 
     /// Returns the file.
@@ -120,8 +112,7 @@ fn string(value: &str) -> String {
 
 /// Lists names or values from the database in a comment.
 pub(super) fn listed<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
-    const MAX_VALUES: usize = 20;
     const MAX_CHARACTERS: usize = 80;
     let shown = |value: &str| format!("\"{}\"", value.chars().take(MAX_CHARACTERS).collect::<String>());
-    values.into_iter().take(MAX_VALUES).map(shown).collect::<Vec<_>>().join(", ")
+    values.into_iter().map(shown).collect::<Vec<_>>().join(", ")
 }

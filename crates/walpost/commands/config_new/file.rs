@@ -2,13 +2,15 @@
 
 use walpost_core::connect::postgres_text::Kind;
 
+use walpost_postgres::poll::setup::REFERENCE_COLUMNS;
+
 use super::choice::sql_name;
 use super::draft::{Draft, listed};
 use super::facts::Facts;
 use super::library::Library;
 use super::mapping::{Mapping, Remarks};
 use super::state::{self, State};
-use super::{backfill, conventions, guess, poll, topic};
+use super::{NewSink, backfill, guess, poll, topic};
 use crate::config::time_zone;
 use crate::operations::rows::tables::usual_time_column;
 
@@ -26,43 +28,101 @@ pub(super) struct Outbox<'a> {
     pub(super) facts: &'a Facts,
     pub(super) library: Option<&'a Library>,
     pub(super) mapping: Mapping,
-    pub(super) state: State,
+    pub(super) state: Option<State>,
+    remarks: Remarks,
 }
 
-/// Writes all sections before the sink.
-pub(super) fn write(request: &Request<'_>, facts: &Facts, library: Option<&Library>) -> Draft {
-    let mut remarks = Remarks::default();
-    let known = library.and_then(|library| library.mapping(facts, request.is_polling, &mut remarks));
-    let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, &mut remarks));
-    topic::fit(&mut mapping, facts, &mut remarks);
-    let state = state::find(facts, &mapping, library);
-    let outbox = Outbox { facts, library, mapping, state };
-
-    let mut draft = Draft::default();
-    source(&mut draft, request);
-    outbox_keys(&mut draft, &outbox, request.is_polling);
-    router(&mut draft, &outbox, &remarks);
-    conventions::write(&mut draft, &outbox, request.is_polling, request.with_backfill);
-    if !request.is_polling {
-        backfill::write(&mut draft, &outbox, request.with_backfill);
+impl<'a> Outbox<'a> {
+    pub(super) fn new(facts: &'a Facts, library: Option<&'a Library>, is_polling: bool) -> Self {
+        let mut remarks = Remarks::default();
+        let known = library.and_then(|library| library.mapping(facts, is_polling, &mut remarks));
+        let mut mapping = known.unwrap_or_else(|| guess::mapping(facts, &mut remarks));
+        topic::fit(&mut mapping, facts, &mut remarks);
+        Self { facts, library, mapping, state: state::find(facts, library), remarks }
     }
-    poll::write_settings(&mut draft, &outbox, request.is_polling);
+
+    pub(super) fn time_column(&self) -> Option<&str> {
+        self.mapping.time.as_deref().or(usual_time_column(&self.facts.table))
+    }
+
+    /// Returns the column that orders the existing rows.
+    pub(super) fn order_column(&self) -> Option<&str> {
+        let integer_key = self.facts.primary_key().filter(|key| self.facts.is_integer(key));
+        self.mapping.order_by.as_deref().or(self.facts.serial.as_deref()).or(integer_key).or(self.time_column())
+    }
+
+    /// Returns the columns that the file makes walpost neither read nor write.
+    pub(super) fn unused_columns(&self, request: &Request<'_>) -> Vec<&str> {
+        let mut used: Vec<&str> = self.mapping.columns().chain(self.time_column()).collect();
+        if self.mapping.layout.is_some() {
+            used.extend(REFERENCE_COLUMNS);
+        }
+        if request.is_polling || request.with_backfill {
+            used.extend(self.state.as_ref().map(|state| state.column.as_str()));
+        }
+        if request.is_polling {
+            used.extend(self.facts.serial.as_deref().into_iter().chain(poll::sent_at(self)));
+            used.extend(poll::OWN_COLUMNS.into_iter().filter(|name| poll::is_usable(self.facts, name)));
+        } else if request.with_backfill {
+            used.extend(self.order_column());
+        }
+        self.facts.table.columns.iter().map(|column| column.name.as_str()).filter(|name| !used.contains(name)).collect()
+    }
+}
+
+/// Writes all sections before the sink. `question` asks which of the existing rows are published.
+pub(super) fn write(request: &Request<'_>, outbox: &Outbox<'_>, question: Option<&str>) -> Draft {
+    let mut draft = source(request);
+    outbox_keys(&mut draft, outbox, request);
+    router(&mut draft, &outbox.mapping);
     if request.is_polling {
-        poll::write_columns(&mut draft, &outbox);
+        poll::write(&mut draft, outbox, question);
+    } else if request.with_backfill {
+        backfill::write(&mut draft, outbox, question);
     }
     draft
 }
 
-pub(super) fn kafka(draft: &mut Draft, brokers: &str) {
+/// Describes the table that `init --with-outbox` creates.
+pub(super) fn starter(request: &Request<'_>) -> Draft {
+    let columns = if request.is_polling {
+        "aggregate_type, aggregate_id, event_type"
+    } else {
+        "aggregatetype, aggregateid, type"
+    };
+    let mut draft = source(request);
+    draft.section("[[outbox]]", "`walpost init --with-outbox` creates this table.");
+    draft.key("table", "public.outbox");
+    draft.key("topic", "outbox.event.{route}");
+    if !request.is_polling {
+        draft.key("type_header", "eventType");
+    }
+    draft.comment("To write an event, run:");
+    draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
+    draft
+}
+
+pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {
     draft.section("[sink]", "");
-    draft.key("type", "kafka");
-    draft.section("[sink.kafka]", "");
-    draft.key("\"bootstrap.servers\"", brokers);
+    match sink {
+        NewSink::Kafka(brokers) => {
+            draft.key("type", "kafka");
+            draft.section("[sink.kafka]", "");
+            draft.key("\"bootstrap.servers\"", brokers);
+        }
+        NewSink::Stdout if is_new_outbox => draft.key("type", "stdout"),
+        NewSink::Stdout => {
+            let text = "the stdout sink consumes the events. They count as published, and a later sink does not get them. \
+                        To watch events without consuming them, run `walpost tail`.";
+            draft.decide("sink", text);
+            draft.key("type", "stdout");
+        }
+        NewSink::Other(kind) => destination(draft, kind),
+    }
 }
 
 /// The required keys come from variables, because an example address could receive real events.
-pub(super) fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
-    draft.section("[sink]", "");
+fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
     draft.key("type", kind.name);
     draft.section(kind.header, "");
     draft.comment("The commented keys are optional. Their values are examples, not defaults.");
@@ -78,7 +138,8 @@ pub(super) fn destination(draft: &mut Draft, kind: &walpost_sink::Kind) {
     }
 }
 
-fn source(draft: &mut Draft, request: &Request<'_>) {
+fn source(request: &Request<'_>) -> Draft {
+    let mut draft = Draft::default();
     draft.section("[source]", "");
     if request.is_polling {
         draft.key("mode", "poll");
@@ -87,24 +148,47 @@ fn source(draft: &mut Draft, request: &Request<'_>) {
         draft.comment("Passwords are left out; set PGPASSWORD, or password_file here.");
     }
     draft.key("url", request.url);
+    draft
 }
 
-fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, is_polling: bool) {
-    let mapping = &outbox.mapping;
-    draft.section("[[outbox]]", "");
-    draft.key("table", &sql_name(&outbox.facts.name));
-    if is_polling {
+fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
+    let Outbox { facts, mapping, remarks, .. } = outbox;
+    let comment = match outbox.library {
+        Some(library) => format!("This is the outbox table of {}. See docs/libraries.md.", library.name),
+        None => "These columns are guessed from their names, types and values.".to_owned(),
+    };
+    draft.section("[[outbox]]", &comment);
+    draft.key("table", &sql_name(&facts.name));
+    if let Some(layout) = &mapping.layout {
+        draft.key("layout", layout);
+    } else if request.is_polling {
         draft.comment("With this layout, the router needs only the columns that this file names.");
         draft.key("layout", "debezium");
     }
+    for check in &remarks.checks {
+        draft.check(check);
+    }
+    let unused = outbox.unused_columns(request);
+    if !unused.is_empty() {
+        draft.check(&format!("walpost does not use these columns: {}.", listed(unused)));
+    }
+    for (subject, text) in &remarks.decisions {
+        draft.decide(subject, text);
+    }
+    draft.key("topic", &mapping.topic);
+    required_column(draft, facts, "id", mapping.id.as_deref());
+    required_column(draft, facts, "payload", mapping.payload.as_deref());
     if mapping.key.is_none() {
         draft.comment("Records have no key, so Kafka does not keep them in order.");
         draft.raw("has_key = false");
     }
     let columns = [
+        ("key_column", &mapping.key),
+        ("route_column", &mapping.route),
+        ("type_column", &mapping.event_type),
+        ("type_header", &mapping.type_header),
         ("headers_column", &mapping.headers),
         ("trace_column", &mapping.trace),
-        ("type_column", &mapping.event_type),
         ("time_column", &mapping.time),
     ];
     for (key, column) in columns {
@@ -138,31 +222,14 @@ fn zone(draft: &mut Draft, outbox: &Outbox<'_>) {
     draft.key("time_zone", zone.name());
 }
 
-fn router(draft: &mut Draft, outbox: &Outbox<'_>, remarks: &Remarks) {
-    let mapping = &outbox.mapping;
-    let comment = match outbox.library {
-        Some(library) => format!("This is the outbox table of {}. See docs/libraries.md.", library.name),
-        None => "These columns are guessed from their names, types and values.".to_owned(),
-    };
-    draft.section("[outbox.router]", &comment);
-    for check in &remarks.checks {
-        draft.check(check);
-    }
-    for (subject, text) in &remarks.decisions {
-        draft.decide(subject, text);
-    }
-    required_column(draft, outbox.facts, "id", mapping.id.as_deref());
-    if let Some(key) = &mapping.key {
-        draft.option("table.field.event.key", key);
-    }
-    required_column(draft, outbox.facts, "payload", mapping.payload.as_deref());
-    if let Some(route) = &mapping.route {
-        draft.option("route.by.field", route);
+/// Writes the options that have no plain key.
+fn router(draft: &mut Draft, mapping: &Mapping) {
+    if mapping.route_regex.is_some() || !mapping.placement.is_empty() {
+        draft.section("[outbox.router]", "");
     }
     if let Some(regex) = &mapping.route_regex {
         draft.option("route.topic.regex", regex);
     }
-    draft.option("route.topic.replacement", &mapping.topic);
     if !mapping.placement.is_empty() {
         draft.option("table.fields.additional.placement", &mapping.placement.join(","));
     }
@@ -173,17 +240,17 @@ fn router(draft: &mut Draft, outbox: &Outbox<'_>, remarks: &Remarks) {
     }
 }
 
-/// Writes the option for the event's `id` or `payload`, or asks for it.
+/// Writes the key for the event's `id` or `payload`, or asks for it.
 fn required_column(draft: &mut Draft, facts: &Facts, role: &str, column: Option<&str>) {
-    let option = format!("table.field.event.{role}");
+    let key = format!("{role}_column");
     let problem = match column {
         Some(column) if guess::is_large_object(facts, column) => format!(
             "\"{column}\" has the type oid, so it holds the number of a large object, which walpost cannot read. \
              Change it to text, jsonb or bytea. With Hibernate, remove @Lob from the field."
         ),
-        Some(column) => return draft.option(&option, column),
+        Some(column) => return draft.key(&key, column),
         None => format!("no column clearly holds the event's {role}. The columns are {}.", listed(facts.columns())),
     };
     draft.is_incomplete = true;
-    draft.decide(role, &format!("{problem} Name the column, as in \"{option}\" = \"COLUMN\"."));
+    draft.decide(role, &format!("{problem} Name the column, as in {key} = \"COLUMN\"."));
 }

@@ -61,7 +61,7 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
         event_type: facts.find(TYPES, is_name).map(str::to_owned),
         ..Mapping::default()
     };
-    mapping.placement.extend(mapping.event_type.iter().map(|column| format!("{column}:header:eventType")));
+    mapping.type_header = mapping.event_type.as_ref().map(|_| "eventType".to_owned());
     // A key column that is NULL in the sample is still better than none.
     let is_key = |column: &str| is_scalar(facts, column) || facts.kind(column) == Some(Kind::Bytea);
     let key = facts.find(KEYS, |column| is_key(column) && !facts.is_unused(column)).or(facts.find(KEYS, is_key));
@@ -74,8 +74,8 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
     let topic = facts.find(TOPICS, |column| is_name(column) && !facts.is_integer(column));
     mapping.route = topic.or(facts.find(ROUTES, is_name)).map(str::to_owned);
     mapping.topic = match (topic, &mapping.route) {
-        (Some(_), _) => "${routedByValue}".to_owned(),
-        (None, Some(_)) => "outbox.event.${routedByValue}".to_owned(),
+        (Some(_), _) => "{route}".to_owned(),
+        (None, Some(_)) => "outbox.event.{route}".to_owned(),
         (None, None) => {
             remarks.checks.push("no column selects a topic, so all events go to outbox.event.".to_owned());
             "outbox.event".to_owned()
@@ -92,7 +92,7 @@ fn id(facts: &Facts) -> Option<&str> {
         !facts.has_nulls(column) && BTreeSet::from_iter(&values).len() == values.len()
     };
     let named = facts.find(IDS, |column| is_scalar(facts, column) && is_unique(column));
-    named.or(facts.primary_key()).or(facts.serial.as_deref()).filter(|column| is_nameable(column))
+    named.or(facts.primary_key()).or(facts.serial.as_deref())
 }
 
 fn headers<'a>(facts: &'a Facts, remarks: &mut Remarks) -> Option<&'a str> {
@@ -127,17 +127,12 @@ fn payload<'a>(facts: &'a Facts, mapping: &Mapping, remarks: &mut Remarks) -> Op
     let named = facts.find(PAYLOADS, |column| is_text(facts, column));
     let column = match (named, documents.as_slice()) {
         (Some(column), []) => return Some(column),
-        (None, [only]) if is_nameable(only) => *only,
+        (None, [only]) => *only,
         (Some(column), _) if facts.values(column).is_empty() && !facts.is_unused(column) => column,
         _ => return None,
     };
     remarks.checks.push(format!("\"{column}\" is probably the payload. Documents are in {}.", listed(documents)));
     Some(column)
-}
-
-/// Returns whether a router option can name this column. It would expand `${env:…}`, and has no escape for that.
-fn is_nameable(column: &str) -> bool {
-    !column.contains("${")
 }
 
 /// Returns whether a column holds JSON or bytes.

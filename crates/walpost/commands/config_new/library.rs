@@ -25,6 +25,8 @@ pub(super) struct Library {
     columns: Vec<String>,
     /// Why the table holds nothing to publish.
     pub(super) refusal: Option<String>,
+    /// Why poll mode would miss events.
+    pub(super) poll_refusal: Option<String>,
     /// Without it, the roles of the columns are guessed.
     mapping: Option<Mapping>,
     /// The table's name is this prefix followed by the topic.
@@ -36,7 +38,7 @@ pub(super) struct Library {
     poll_decide: Option<String>,
     /// Whether the library deletes each row that it has published.
     pub(super) deletes: bool,
-    /// Without it, the column that marks published rows is guessed.
+    /// Without it or its column, all rows count as unpublished.
     pub(super) state: Option<LibraryState>,
     /// Why the table may not show which rows are published.
     pub(super) unknown_state: Option<String>,
@@ -52,8 +54,6 @@ pub(super) struct LibraryState {
     pub(super) sent_at: Option<String>,
     /// A further condition on the rows of a backfill.
     pub(super) condition: Option<String>,
-    /// Whether the application keeps setting the column, so that a poller needs its own.
-    pub(super) is_shared: bool,
 }
 
 /// A way of using a library that shows only in the rows.

@@ -8,6 +8,8 @@ use serde::Deserialize;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Mapping {
+    /// The layout whose defaults fit the table, unless it is Debezium's.
+    pub(super) layout: Option<String>,
     pub(super) id: Option<String>,
     /// Without it, records have no key.
     pub(super) key: Option<String>,
@@ -15,6 +17,7 @@ pub(super) struct Mapping {
     pub(super) headers: Option<String>,
     pub(super) trace: Option<String>,
     pub(super) event_type: Option<String>,
+    pub(super) type_header: Option<String>,
     /// The insert time, if its column has no usual name.
     pub(super) time: Option<String>,
     /// The order of the existing rows, unless it is the serial or the time column.
@@ -22,7 +25,7 @@ pub(super) struct Mapping {
     /// The column that selects the topic.
     pub(super) route: Option<String>,
     pub(super) route_regex: Option<String>,
-    /// The value of `route.topic.replacement`.
+    /// With a regex, `{route}` is its group `routedByValue`.
     pub(super) topic: String,
     /// The regex and the replacement of `[outbox.regex_router]`.
     pub(super) rename: Option<(String, String)>,
@@ -37,6 +40,12 @@ impl Mapping {
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         let roles = [&self.id, &self.key, &self.payload, &self.headers, &self.trace, &self.event_type, &self.route];
         roles.into_iter().filter_map(Option::as_deref)
+    }
+
+    /// Like [`names`](Self::names), with the columns of further headers and of JSON fields.
+    pub(super) fn columns(&self) -> impl Iterator<Item = &str> {
+        let entries = self.placement.iter().chain(self.json_fields.values());
+        self.names().chain(entries.filter_map(|entry| entry.split(':').next()))
     }
 }
 

@@ -1,12 +1,24 @@
 //! The values of a status column, and what each means.
 
+use serde::Deserialize;
 use walpost_core::internal::is_quotable;
 use walpost_core::table::description::TypeKind;
 
 use super::draft::listed;
 use super::facts::Facts;
-pub(super) use crate::operations::status_words::Meaning;
-use crate::operations::status_words::meaning_of;
+use crate::operations::status_words::{means_sent, means_skipped};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Meaning {
+    Pending,
+    Processing,
+    Sent,
+    Dead,
+    /// The application does not want the row published.
+    Skipped,
+    Unknown,
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct Status {
@@ -25,8 +37,8 @@ pub(super) struct Statuses {
 }
 
 impl Statuses {
-    /// Collects the values of a column. `is_flag` means that its name asks a question, as `published` does.
-    pub(super) fn read(facts: &Facts, column: &str, is_flag: bool) -> Self {
+    /// Collects the values of a column, and proposes a meaning for each.
+    pub(super) fn read(facts: &Facts, column: &str) -> Self {
         let found = facts.statuses.get(column).cloned().unwrap_or_default();
         let mut used = found.used;
         // A `char(n)` value is padded.
@@ -34,19 +46,17 @@ impl Statuses {
         let mut allowed = enum_labels(facts, column);
         allowed.extend(found.constraints.iter().flat_map(|constraint| allowed_values(constraint)));
         let default = facts.description(column).and_then(|column| constant(column.default.as_deref()?));
+        // Such values are event data, which a file must not show.
+        used.retain(|value| is_quotable(value));
         let mut statuses = Self { all: Vec::new(), is_closed: !allowed.is_empty() };
         for value in default.iter().chain(&used).chain(&allowed) {
-            let meaning = match meaning_of(value, is_flag) {
-                Meaning::Unknown if Some(value) == default.as_ref() => Meaning::Pending,
-                meaning => meaning,
-            };
+            let meaning = proposed_meaning(column, value);
             if statuses.all.iter().all(|status| status.value != *value) {
                 statuses.all.push(Status { value: value.clone(), meaning, is_used: used.contains(value) });
             }
         }
-        if is_flag && facts.is_integer(column) {
-            statuses.define("0", Meaning::Pending);
-            statuses.define("1", Meaning::Sent);
+        if let Some(first) = statuses.all.iter_mut().find(|status| status.meaning == Meaning::Unknown) {
+            first.meaning = Meaning::Pending;
         }
         statuses
     }
@@ -58,29 +68,32 @@ impl Statuses {
         }
     }
 
-    pub(super) fn meaning(&self, value: &str) -> Meaning {
-        let found = self.all.iter().find(|status| status.value == value.trim_end_matches(' '));
-        found.map_or(Meaning::Unknown, |status| status.meaning)
-    }
-
     /// Returns the values that have one of these meanings.
     pub(super) fn with(&self, meanings: &[Meaning]) -> Vec<&str> {
         let matching = self.all.iter().filter(|status| meanings.contains(&status.meaning));
         matching.map(|status| status.value.as_str()).collect()
     }
 
-    /// Returns why the values do not show which rows are published.
+    /// Names the values in rows whose meaning is unknown.
     pub(super) fn doubt(&self, column: &str) -> Option<String> {
-        let unknown = self.with(&[Meaning::Unknown]);
-        if self.all.is_empty() {
-            Some(format!("the values of \"{column}\" are unknown, because no row shows them."))
-        } else if !unknown.iter().all(|value| is_quotable(value)) {
-            Some(format!("some values of \"{column}\" look like event data, and not like a status."))
-        } else if !unknown.is_empty() {
-            Some(format!("walpost does not know what these values of \"{column}\" mean: {}.", listed(unknown)))
-        } else {
-            None
-        }
+        let unknown = self.all.iter().filter(|status| status.is_used && status.meaning == Meaning::Unknown);
+        let unknown = listed(unknown.map(|status| status.value.as_str()));
+        (!unknown.is_empty())
+            .then(|| format!("walpost does not know what these values of \"{column}\" mean: {unknown}."))
+    }
+}
+
+fn proposed_meaning(column: &str, value: &str) -> Meaning {
+    let value = value.to_lowercase();
+    // The name of a column such as `published` asks a question.
+    if means_sent(&value) || (means_sent(column) && matches!(value.as_str(), "1" | "y")) {
+        Meaning::Sent
+    } else if means_skipped(&value) {
+        Meaning::Skipped
+    } else if ["fail", "dead", "error"].iter().any(|part| value.contains(part)) {
+        Meaning::Dead
+    } else {
+        Meaning::Unknown
     }
 }
 

@@ -16,7 +16,7 @@ const PREFIXED: &str = "/?(?:topic|queue|kafka)(?:://|/|:)(?<routedByValue>.+)";
 pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
     let Some(column) = mapping.route.clone() else {
         if let Some(rule) = topic_name::broken_rule(&mapping.topic) {
-            let text = format!("\"{}\" is not a topic name: {rule}. Set \"route.topic.replacement\".", mapping.topic);
+            let text = format!("\"{}\" is not a topic name: {rule}. Set topic.", mapping.topic);
             remarks.decisions.push(("topic", text));
             mapping.topic = "outbox.event".to_owned();
         }
@@ -26,7 +26,7 @@ pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
     let first_invalid = |mapping: &Mapping| {
         values.iter().copied().find(|value| topic_name::broken_rule(&topic_of(value, mapping)).is_some())
     };
-    if first_invalid(mapping).is_some() && mapping.route_regex.is_none() && mapping.topic == "${routedByValue}" {
+    if first_invalid(mapping).is_some() && mapping.route_regex.is_none() && mapping.topic == "{route}" {
         let stripped = Mapping { route_regex: Some(PREFIXED.to_owned()), ..mapping.clone() };
         if first_invalid(&stripped).is_none() {
             *mapping = stripped;
@@ -37,14 +37,14 @@ pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
         let example = if is_quotable(value) { format!(", such as {},", listed([value])) } else { String::new() };
         let text = format!(
             "some values of \"{column}\"{example} give no valid topic name, so their rows would become dead letters. \
-             Set \"route.topic.regex\" and \"route.topic.replacement\" so that topics {}.",
+             Set topic, or \"route.topic.regex\" under [outbox.router], so that topics {}.",
             topic_name::REMEDY
         );
         remarks.decisions.push(("topic", text));
     } else if facts.has_nulls(&column) {
         let text = format!(
             "some rows have NULL in \"{column}\", and would become dead letters. Name another column in \
-             \"route.by.field\", or make the application fill this one."
+             route_column, or make the application fill this one."
         );
         remarks.decisions.push(("topic", text));
     }
@@ -53,8 +53,8 @@ pub(super) fn fit(mapping: &mut Mapping, facts: &Facts, remarks: &mut Remarks) {
 /// Computes a topic as the router does. The regexes here mean the same in Java and in Rust.
 fn topic_of(value: &str, mapping: &Mapping) -> String {
     let topic = match &mapping.route_regex {
-        Some(regex) => replaced(value, regex, &mapping.topic),
-        None => mapping.topic.replace("${routedByValue}", value),
+        Some(regex) => replaced(value, regex, &mapping.topic.replace("{route}", "${routedByValue}")),
+        None => mapping.topic.replace("{route}", value),
     };
     match &mapping.rename {
         Some((regex, replacement)) => replaced(&topic, regex, replacement),

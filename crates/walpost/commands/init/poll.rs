@@ -44,11 +44,16 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
             plan.findings.push(Finding { severity: Severity::Note, ..conflict });
         }
         _ if extras.with_enqueue || plan.table.is_none() => {
-            plan.steps.push(enqueue(&sql, polled.settings, polled.outbox).await?);
+            match enqueue(&sql, polled.settings, polled.outbox).await? {
+                Ok(step) => plan.steps.push(step),
+                Err(finding) if extras.with_enqueue => return Err(CommandError::refusal(&finding).into()),
+                Err(finding) => plan.findings.push(Finding { severity: Severity::Note, ..finding }),
+            }
         }
         _ => {}
     }
-    let support_steps = polled.support_steps(&sql, extras.grant_to.clone()).await?;
+    let is_for_any_role = options.is_dry_run && !plan.steps.is_empty();
+    let support_steps = polled.support(extras.grant_to.clone()).steps(&sql, is_for_any_role).await?;
     if options.is_dry_run {
         plan.steps.iter().for_each(print_sql);
         for step in &support_steps {
@@ -74,12 +79,19 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
+    report_remaining(polled, &sql, plan.findings).await?;
+    super::finish(polled.settings).await;
+    Ok(())
+}
+
+/// Prints the problems that the setup has left, and fails for those that stop the relay.
+async fn report_remaining(polled: Polled<'_>, sql: &sql::Session, planned: Vec<Finding>) -> Result<(), SetupError> {
     let mut remaining = checks::run(&Context::new(polled.settings, User::Init), Server::Postgres).await.into_findings();
-    remaining.extend(crate::operations::support::findings(&sql, polled.settings).await?);
+    remaining.extend(crate::operations::support::findings(sql, polled.settings).await?);
     // Only a start is refused, because the steps of a switch begin with this command.
-    let changes = destination::changes(&sql, polled.settings).await?.into_iter();
+    let changes = destination::changes(sql, polled.settings).await?.into_iter();
     remaining.extend(changes.map(|finding| Finding { severity: Severity::Warning, ..finding }));
-    remaining.extend(plan.findings.into_iter().filter(|finding| finding.severity == Severity::Note));
+    remaining.extend(planned.into_iter().filter(|finding| finding.severity == Severity::Note));
     // The statuses that stop a setup were refused before it, and instances with other settings stop only a start.
     let is_harmless =
         |message: &str| POLL_STATUS_UNLISTED.is_code_of(message) || POLL_SETTINGS_DIFFER.is_code_of(message);
@@ -89,21 +101,14 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
         say!("note: {}", finding.without_severity());
     }
-    refuse_errors(&remaining)?;
-    super::finish(polled.settings).await;
-    Ok(())
+    Ok(refuse_errors(&remaining)?)
 }
 
-/// Creates the functions of the first outbox and of those that name one in WAL mode, or prints their SQL.
+/// Creates the functions in WAL mode, or prints their SQL.
 pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result<(), SetupError> {
     let sql = settings.connect(crate::backends::database::STATEMENT_TIMEOUT).await?;
-    let Some((first, others)) = settings.outboxes().split_first() else {
-        let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
-        return Err(CommandError::usage(message).into());
-    };
-    let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
-    for outbox in [first].into_iter().chain(named) {
-        let step = enqueue(&sql, settings, outbox).await?;
+    for outbox in Extras::outboxes_with_enqueue(settings)? {
+        let step = enqueue(&sql, settings, outbox).await?.map_err(|finding| CommandError::refusal(&finding))?;
         if is_dry_run {
             print_sql(&step);
         } else {
@@ -114,7 +119,11 @@ pub(super) async fn add_enqueue(settings: &Settings, is_dry_run: bool) -> Result
 }
 
 /// Plans the function for an outbox table, as it will be after the setup.
-async fn enqueue(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<Step, SetupError> {
+async fn enqueue(
+    sql: &sql::Session,
+    settings: &Settings,
+    outbox: &Outbox,
+) -> Result<Result<Step, Finding>, SetupError> {
     refuse_errors(other_enqueue_target(sql, outbox).await?.as_slice())?;
     let found = table_shape(sql, &outbox.table).await?;
     let schedule = settings.poll().columns.next_attempt_at.as_str();
@@ -127,8 +136,7 @@ async fn enqueue(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Re
         None => (Some(setup::reference_table()), Vec::new()),
     };
     new_columns.extend((table.is_none() || settings.is_polling()).then_some(schedule));
-    let step = enqueue_step(sql, outbox, (table.as_ref(), &new_columns), schedule).await?;
-    Ok(step.map_err(|finding| CommandError::refusal(&finding))?)
+    Ok(enqueue_step(sql, outbox, (table.as_ref(), &new_columns), schedule).await?)
 }
 
 fn print_sql(step: &Step) {

@@ -71,7 +71,7 @@ impl Matcher<'_> {
         if let Some(row) = rows.get(MAX_ROWS_PER_ID) {
             let message = format!(
                 "[reconcile_id_not_unique] cannot match rows with records: over {MAX_ROWS_PER_ID} rows have the id \
-                 {:?}; set table.field.event.id to a unique column",
+                 {:?}; set id_column to a unique column",
                 row.label
             );
             return Err(CommandError::with_message(Exit::Configuration, message));

@@ -71,7 +71,7 @@ impl Samples {
                 name.escape_debug()
             )
         } else if topic != own_topic {
-            format!("the other relay publishes to {topic}, and walpost to {own_topic}; correct route.topic.replacement")
+            format!("the other relay publishes to {topic}, and walpost to {own_topic}; correct outbox.topic")
         } else {
             format!(
                 "the other relay writes the ID {value:?}, and walpost {own_id:?}; correct header.converter under \
@@ -82,7 +82,7 @@ impl Samples {
 
     fn absent_id(&self, Expectation { id_header, events, missing_topics }: &Expectation<'_>) -> String {
         if let Some(topic) = missing_topics.first() {
-            return format!("the topic {topic} does not exist; check route.topic.replacement and bootstrap.servers");
+            return format!("the topic {topic} does not exist; check outbox.topic and bootstrap.servers");
         }
         let has_header = |sample: &Sample| sample.headers.contains_key(*id_header);
         if !self.0.is_empty() && !self.0.iter().any(has_header) {
@@ -97,7 +97,7 @@ impl Samples {
         match new_records.find_map(|sample| sample.headers.get(*id_header)).zip(events.keys().next()) {
             Some((theirs, ours)) => format!(
                 "the other relay writes IDs such as {theirs:?}, and walpost such as {ours:?}; correct \
-                 table.field.event.id, or raise --wait if the other relay lags"
+                 id_column, or raise --wait if the other relay lags"
             ),
             None => "the topics have no new records; check that the other relay runs and uses these topics, or raise \
                      --wait"

@@ -129,7 +129,7 @@ fn with_combination_errors(mut errors: Vec<OptionError>, pairs: &[(&str, &str)],
 }
 
 /// Returns the error for the line below a DECIDE comment of `walpost import` or `walpost config new`.
-pub(super) fn undecided(option: &str) -> String {
+pub(in crate::config) fn undecided(option: &str) -> String {
     format!("[config_import_undecided] {option} needs your decision; follow its DECIDE comment, then delete this line")
 }
 

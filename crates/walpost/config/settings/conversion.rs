@@ -14,6 +14,7 @@ mod poll;
 mod protection;
 mod registry;
 mod retention;
+mod router_options;
 mod source;
 
 use std::time::Duration;

@@ -131,3 +131,40 @@ fn warns_about_data_that_bypasses_the_redaction_rules() {
         );
     }
 }
+
+#[test]
+fn plain_keys_are_other_spellings_of_router_options() {
+    let parse = |keys: &str| {
+        let file =
+            format!("[source]\nurl = 'postgres://a@b/c'\n[sink]\ntype = 'stdout'\n[[outbox]]\ntable = 'a.b'\n{keys}");
+        let options = |loaded: Loaded| loaded.settings.outboxes()[0].router.options().clone();
+        parse_fake(&file).map(options).map_err(|errors| format!("{errors:?}"))
+    };
+    for (plain, option) in [
+        ("topic = '{schema}.{route}'", "route.topic.replacement = '${schema}.${routedByValue}'"),
+        ("id_column = 'a'", "'table.field.event.id' = 'a'"),
+        ("key_column = 'a'", "'table.field.event.key' = 'a'"),
+        ("payload_column = 'a'", "'table.field.event.payload' = 'a'"),
+        ("route_column = 'a'", "'route.by.field' = 'a'"),
+    ] {
+        for layout in ["layout = 'debezium'", "layout = 'walpost'"] {
+            let expected = parse(&format!("{layout}\n[outbox.router]\n{option}")).unwrap();
+            assert_eq!(parse(&format!("{layout}\n{plain}")).unwrap(), expected);
+        }
+        assert!(parse(&format!("{plain}\n[outbox.router]\n{option}")).unwrap_err().contains("[config_conflict]"));
+    }
+    let placement = "[outbox.router]\n'table.fields.additional.placement'";
+    let both = parse(&format!("{placement} = 'a:header,type:header:kind'")).unwrap();
+    assert_eq!(parse(&format!("type_header = 'kind'\n{placement} = 'a:header'")).unwrap(), both);
+    for (keys, error) in [
+        ("key_column = 'a'\n[outbox.router]\n'table.field.event.payload.id' = 'b'", "[config_conflict]"),
+        ("key_column = 'a'\nhas_key = false", "[config_conflict]"),
+        ("topic = 'orders.{type}'", "route_column"),
+        ("topic = ''", "not a topic name"),
+        ("type_header = 'id'", "[config_conflict]"),
+        ("type_header = 'a,b'", "comma"),
+        ("layout = 'walpost'\ntype_header = 'event_type'", "[config_conflict]"),
+    ] {
+        assert!(parse(keys).unwrap_err().contains(error), "{keys}");
+    }
+}

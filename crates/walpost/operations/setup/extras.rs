@@ -1,11 +1,13 @@
 //! Chooses the optional features that setup prepares.
 
 use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
 use walpost_postgres::admin::setup::{Additions, Need, SetupSettings};
 use walpost_postgres::poll;
 use walpost_postgres::poll::setup::reference_table;
 
 use crate::config::Settings;
+use crate::exit::CommandError;
 
 /// What an operator may ask `init` for, apart from the outbox tables.
 #[derive(Debug, Clone, Default)]
@@ -17,8 +19,18 @@ pub(crate) struct Extras {
 }
 
 impl Extras {
+    /// Returns the first outbox, and the others that name a function.
+    pub(crate) fn outboxes_with_enqueue(settings: &Settings) -> Result<Vec<&Outbox>, CommandError> {
+        let Some((first, others)) = settings.outboxes().split_first() else {
+            let message = "[enqueue_unsupported] walpost.enqueue needs an [[outbox]] with the key `table`";
+            return Err(CommandError::usage(message));
+        };
+        let named = others.iter().filter(|outbox| outbox.router.extensions().enqueue_function.is_some());
+        Ok([first].into_iter().chain(named).collect())
+    }
+
     /// Returns the optional features to set up. An existing setup gets nothing that was not asked for.
-    pub(super) fn additions(self, settings: &Settings, setup: &SetupSettings, is_new: bool) -> Additions {
+    pub(crate) fn additions(self, settings: &Settings, setup: &SetupSettings, is_new: bool) -> Additions {
         let has_schema = setup.with_checkpoint_table || setup.with_dead_letter_table;
         let mut additions = Additions::default();
         if !settings.backfills().is_empty() {

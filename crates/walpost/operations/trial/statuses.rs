@@ -14,7 +14,7 @@ use walpost_postgres::poll::{Options, Statuses};
 
 use super::{newest_first_by, shown_values};
 use crate::operations::polled::Polled;
-use crate::operations::status_words::{Meaning, meaning_of};
+use crate::operations::status_words::{means_sent, means_skipped};
 
 /// If this many of the newest outcomes in a row are dead, the cause is unlikely to be in a single row.
 const DEAD_IN_A_ROW: usize = 5;
@@ -191,5 +191,5 @@ impl StatusSample {
 }
 
 fn is_finished(status: &str) -> bool {
-    matches!(meaning_of(status, false), Meaning::Sent | Meaning::Skipped)
+    means_sent(status) || means_skipped(status)
 }

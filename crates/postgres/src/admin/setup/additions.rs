@@ -5,18 +5,19 @@ use walpost_core::table::TableName;
 
 use super::plan::{OUTBOX_NAME, OUTBOX_TABLE};
 use super::{Difference, Facts, Plan, SetupSettings, Step, StepKind};
-use crate::admin::inspect;
+use crate::admin::grants::{Grants, hide_from_web_roles};
+use crate::admin::{inspect, publication_sql};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 
-const BACKFILL_TABLE: &str = include_str!("../../../../../migrations/0005_backfill.sql");
-const COVERAGE_TABLE: &str = include_str!("../../../../../migrations/0006_coverage.sql");
+pub(crate) const BACKFILL_TABLE: &str = include_str!("../../../../../migrations/0005_backfill.sql");
+pub(crate) const COVERAGE_TABLE: &str = include_str!("../../../../../migrations/0006_coverage.sql");
 const PARTITIONED_OUTBOX: &str = include_str!("../../../../../migrations/0007_partitioned_outbox.sql");
 const PARTITION_FUNCTIONS: &str = include_str!("../../../../../migrations/0008_partition_functions.sql");
 
 const STATE: &str = "
-SELECT current_database()::text AS database, current_setting('is_superuser')::bool AS is_superuser,
+SELECT current_setting('is_superuser')::bool AS is_superuser,
        coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = 'walpost'), true) AS may_create,
        EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
                WHERE n.nspname = 'walpost' AND p.proname = 'add_partitions') AS has_functions,
@@ -55,7 +56,6 @@ pub struct Additions {
 
 /// The facts that only the additions depend on.
 struct State {
-    database: String,
     is_superuser: bool,
     /// Whether the role may create tables in the schema `walpost`.
     may_create: bool,
@@ -75,14 +75,14 @@ impl Additions {
         plan: &mut Plan,
         (settings, facts): (&SetupSettings, &Facts),
     ) -> Result<(), Error> {
-        if *self == Self::default() {
+        if *self == Self::default() && !settings.with_outbox {
             return Ok(());
         }
         let row = session.query_one(STATE, &[&self.grant_to]).await?;
         let mut state = State {
-            database: field(&row, "database")?,
             is_superuser: field(&row, "is_superuser")?,
-            may_create: field::<bool>(&row, "may_create")? && facts.role.may_create,
+            // If this role cannot apply the plan, it is a plan for an administrator.
+            may_create: (field(&row, "may_create")? && facts.role.may_create) || !plan.lacks.is_empty(),
             has_functions: field(&row, "has_functions")?,
             grantee_replicates: field(&row, "grantee_replicates")?,
         };
@@ -112,6 +112,14 @@ impl Additions {
         if self.is_partitioned {
             partition(plan, settings, &mut state);
         }
+        for inspected in facts.tables.iter().filter(|inspected| settings.with_outbox && inspected.found.is_none()) {
+            let table = &inspected.subject.table;
+            add_step(
+                plan,
+                hide_from_web_roles(table),
+                &format!("hides {table} from Supabase's web roles, if they exist"),
+            );
+        }
         if self.needs_all_tables {
             publish_all_tables(plan, settings, &state);
         }
@@ -122,6 +130,30 @@ impl Additions {
         Ok(())
     }
 
+    /// Returns what a relay needs in WAL mode. `tables` are those in the schema `walpost`.
+    pub(crate) fn grants<'a>(&self, role: &'a str, settings: &SetupSettings, tables: &[&str]) -> Grants<'a> {
+        let mut grants = Grants::to(role);
+        grants.connect();
+        if !tables.is_empty() {
+            grants.schema("walpost");
+        }
+        for table in tables {
+            grants.own_table(table);
+        }
+        let privileges = if self.coverage == Need::Required { "SELECT, DELETE" } else { "SELECT" };
+        for table in &settings.outboxes {
+            grants.schema(&table.schema);
+            grants.table(privileges, &quote_table(table));
+        }
+        grants
+    }
+
+    /// Returns the SQL that creates an outbox without partitions.
+    pub(crate) fn outbox_sql(&self, table: &TableName) -> String {
+        let other = self.tables.iter().find(|(other, _)| other == table);
+        other.map_or_else(|| OUTBOX_TABLE.replace(OUTBOX_NAME, &quote_table(table)), |(_, sql)| sql.clone())
+    }
+
     fn grant(&self, plan: &mut Plan, name: &str, (settings, tables): (&SetupSettings, &[&str]), state: &State) {
         let role = quote_identifier(name);
         let Some(replicates) = state.grantee_replicates else {
@@ -130,21 +162,12 @@ impl Additions {
                  REPLICATION PASSWORD '…'"
             ));
         };
-        let mut grants = vec![format!("GRANT CONNECT ON DATABASE {}", quote_identifier(&state.database))];
-        if !tables.is_empty() || state.has_functions {
-            grants.push("GRANT USAGE ON SCHEMA walpost".to_owned());
-        }
-        grants.extend(tables.iter().map(|table| format!("GRANT SELECT, INSERT, UPDATE, DELETE ON walpost.{table}")));
+        let mut grants = self.grants(name, settings, tables);
         if state.has_functions {
-            grants.push("GRANT EXECUTE ON FUNCTION walpost.add_partitions, walpost.drop_partition".to_owned());
+            grants.schema("walpost");
+            grants.untested("EXECUTE ON FUNCTION walpost.add_partitions, walpost.drop_partition");
         }
-        let privileges = if self.coverage == Need::Required { "SELECT, DELETE" } else { "SELECT" };
-        for table in &settings.outboxes {
-            grants.push(format!("GRANT USAGE ON SCHEMA {}", quote_identifier(&table.schema)));
-            grants.push(format!("GRANT {privileges} ON {}", quote_table(table)));
-        }
-        let grants: Vec<String> = grants.iter().map(|grant| format!("{grant} TO {role}")).collect();
-        add_step(plan, grants.join(";\n"), &format!("grants the relay's privileges to the role \"{name}\""));
+        add_step(plan, grants.sql(), &format!("grants the relay's privileges to the role \"{name}\""));
         let replication = format!("ALTER ROLE {role} REPLICATION");
         if !replicates && state.is_superuser {
             add_step(plan, replication, &format!("lets the role \"{name}\" read the WAL"));
@@ -208,7 +231,7 @@ fn publish_all_tables(plan: &mut Plan, settings: &SetupSettings, state: &State) 
     let Some(name) = settings.publications.first() else { return };
     let start = format!("CREATE PUBLICATION {} ", quote_identifier(name));
     let Some(step) = plan.steps.iter_mut().find(|step| step.sql.starts_with(&start)) else { return };
-    step.sql = format!("{start}FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)");
+    step.sql = publication_sql::create_for_all_tables(name);
     "creates the publication for inserts into all tables, which covers new tables from their creation"
         .clone_into(&mut step.reason);
     if !state.is_superuser {

@@ -10,16 +10,16 @@ use crate::admin::publication_sql::{self, table_list};
 use crate::admin::{failover, preflight};
 use crate::client::identifier::{SlotName, quote_identifier, quote_literal, quote_table};
 
-const CHECKPOINT_TABLE: &str = include_str!("../../../../../migrations/0001_checkpoint.sql");
+pub(crate) const CHECKPOINT_TABLE: &str = include_str!("../../../../../migrations/0001_checkpoint.sql");
 const SETTLED_ROWS: &str = include_str!("../../../../../migrations/0003_settled_rows.sql");
-const DEAD_LETTER_TABLE: &str = include_str!("../../../../../migrations/0004_dead_letter.sql");
+pub(crate) const DEAD_LETTER_TABLE: &str = include_str!("../../../../../migrations/0004_dead_letter.sql");
 pub(super) const OUTBOX_TABLE: &str = include_str!("../../../../../migrations/0002_outbox.sql");
 /// The name that the reference table has in its migration.
 pub(super) const OUTBOX_NAME: &str = "\"public\".\"outbox\"";
 
 /// New writers queue behind a waiting `LOCK TABLE`, so the wait is short. It is also below the default
 /// `deadlock_timeout`, so that this transaction gives up before the server aborts one of the application's.
-pub(super) const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = '500ms';";
+pub(crate) const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = '500ms';";
 
 /// Plans the creation of missing objects. `checkpoint` is the relay's stored checkpoint, if any.
 #[must_use]
@@ -333,19 +333,20 @@ fn privileges(settings: &SetupSettings, facts: &Facts, database: Option<&str>, p
         plan.lacks.push(format!(
             "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run GRANT CREATE \
              ON DATABASE {database} TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
-             walpost init --dry-run"
+             walpost config sql"
         ));
     }
     for table in unpublished(settings, facts).filter(|table| has_other_owner(facts, table)) {
         plan.lacks.push(format!(
-            "[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish the table; use \
-             the table's owner to run walpost init or the SQL from walpost init --dry-run"
+            "[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish the table; make \
+             it a member of the owner's role (GRANT OWNER TO {quoted}), or let the owner run the SQL from walpost config sql"
         ));
     }
     if !role.may_replicate && plan.steps.iter().any(|step| step.kind == StepKind::Slot) {
         plan.lacks.push(format!(
             "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; run ALTER ROLE {quoted} \
-             REPLICATION"
+             REPLICATION. If it is the application's role, let it run the SQL from walpost config sql instead, and run \
+             this command as the relay's role"
         ));
     }
 }

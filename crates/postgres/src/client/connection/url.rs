@@ -10,6 +10,18 @@ use super::parameters::{Parameter, Values, known_keyword};
 pub(super) const RAW_PASSWORD: &str = "the URL contains an unencoded character; write a /, ? or @ in the user, \
      password or database as %2F, %3F or %40";
 
+/// Parameters that configure only Prisma or Doctrine. They let an application's `DATABASE_URL` work unchanged.
+const OF_ORMS: [&str; 8] = [
+    "schema",
+    "connection_limit",
+    "pool_timeout",
+    "socket_timeout",
+    "pgbouncer",
+    "statement_cache_size",
+    "serverVersion",
+    "charset",
+];
+
 /// Splits the part of a URL that follows `://`.
 pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
     let mut values = Values::new();
@@ -39,6 +51,9 @@ pub(super) fn split_url(rest: &str) -> Result<Values, SettingsError> {
         let name = decode(name, "parameter name")?;
         if name.contains('@') {
             return Err(SettingsError::Host { reason: RAW_PASSWORD });
+        }
+        if OF_ORMS.contains(&name.as_str()) {
+            return Ok(());
         }
         // libpq accepts this one JDBC parameter in a URL.
         let (keyword, value) = if (name.as_str(), value) == ("ssl", "true") {

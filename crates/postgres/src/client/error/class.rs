@@ -103,6 +103,11 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         ),
         "42704" => Class::NeedsOperator("the slot or publication is missing: run walpost init"),
         "42710" => Class::NeedsOperator("the object already exists: run walpost init again, which reuses it"),
+        "42501" if error.message.contains("for database") => {
+            Class::NeedsOperator("as the database's owner, grant the role that privilege; to log in, it needs CONNECT")
+        }
+        // walpost's own SQL raises it, with a hint.
+        "WP001" => Class::NeedsOperator("then run this command again"),
         "42501" => Class::NeedsOperator("the role lacks a privilege: run walpost check, which prints the GRANT"),
         "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),

@@ -135,7 +135,7 @@ fn missing_event_columns(plan: &mut Plan, outbox: &Outbox, options: &Options, sh
     missing.retain(|name| *name != options.columns.id);
     for name in missing {
         let message = format!("[column_missing] the table has no column \"{name}\", which the router needs");
-        plan.error(outbox, &message, "name the right column under [outbox.router], or choose another outbox.layout");
+        plan.error(outbox, &message, "name the right column in [[outbox]], or choose another outbox.layout");
     }
     clauses
 }

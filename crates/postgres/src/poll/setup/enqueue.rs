@@ -10,6 +10,7 @@ use walpost_core::router::{self, Options};
 use super::super::sql::oid_of;
 use super::{Step, Target, in_own_schema};
 use crate::admin::inspect::Table;
+use crate::admin::migration::do_block;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
@@ -54,69 +55,139 @@ pub async fn enqueue_step(
     (table, new_columns): (Option<&Table>, &[&str]),
     schedule: &str,
 ) -> Result<Result<Step, Finding>, Error> {
+    let insert = match Insert::new(outbox, table, new_columns, schedule) {
+        Ok(insert) => insert,
+        Err(finding) => return Ok(Err(finding)),
+    };
+    let function = function_name(outbox);
+    let verb = if exists(session, function).await? { "replaces" } else { "creates" };
+    let reason = format!("{verb} the function walpost.{function}, which inserts into {}", outbox.table);
+    let sql = adapted(&in_own_schema(session, MIGRATION).await?, outbox, &insert.statements);
+    Ok(Ok(Step { target: Target::Optional, reason, sql, lock: None }))
+}
+
+/// Returns the SQL for a table that is assumed to have these columns. It fails unless their types need no cast.
+pub(crate) fn assuming(outbox: &Outbox, columns: &[&str], schedule: &str) -> Result<String, Finding> {
+    let insert = Insert::new(outbox, None, columns, schedule)?;
+    let mut rows = Vec::new();
+    for (argument, column) in &insert.columns {
+        let types = match *argument {
+            "payload" | "headers" => "jsonb,json,text,varchar",
+            "schema_version" => "int2,int4,int8",
+            "message_id" => "uuid,text,varchar",
+            "not_before" => "timestamptz",
+            _ => "text,varchar",
+        };
+        rows.push(format!("({}, '{{{types}}}')", quote_literal(column)));
+    }
+    let variables = format!(
+        "    unfit text := (SELECT string_agg(name, ', ') FROM (VALUES
+        {}
+    ) AS needed (name, types) WHERE NOT EXISTS (SELECT FROM pg_attribute
+        WHERE attrelid = {}::regclass AND attname = name AND atttypid = ANY (types::regtype[])));",
+        rows.join(",\n        "),
+        quote_literal(&quote_table(&outbox.table))
+    );
+    let verify = "IF unfit IS NOT NULL THEN
+    RAISE SQLSTATE 'WP001' USING HINT = 'Take the function from: walpost init --with-enqueue --dry-run',
+        MESSAGE = '[enqueue_unsupported] these columns are missing, or have an unusual type: ' || unfit;
+END IF";
+    Ok(format!("{};\n{}", do_block(&variables, verify), adapted(MIGRATION, outbox, &insert.statements)))
+}
+
+/// The part of the function that depends on the table.
+struct Insert<'a> {
+    statements: String,
+    /// Each argument that is stored, with its column.
+    columns: Vec<(&'static str, &'a str)>,
+}
+
+impl<'a> Insert<'a> {
+    fn new(
+        outbox: &'a Outbox,
+        table: Option<&Table>,
+        new_columns: &[&str],
+        schedule: &'a str,
+    ) -> Result<Self, Finding> {
+        let options = outbox.router.options();
+        let zone = outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
+        let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| table.kind_of(name).is_some());
+        let has_headers = outbox.router.extensions().headers_column.as_deref().is_some_and(has);
+        let unsupported = |cause: &str, remedy: &str| {
+            Finding::error(format!("outbox {}", outbox.table), format!("[enqueue_unsupported] {cause}"), remedy)
+        };
+        let mut checks = String::new();
+        let mut columns: Vec<(&str, &str)> = Vec::new();
+        for (argument, column) in arguments(outbox, has, schedule) {
+            let is_numbered =
+                argument == "message_id" && table.and_then(|table| table.kind_of(column)).is_some_and(Kind::is_integer);
+            let is_column = outbox.router.source(column) == Source::Column(column);
+            if has(column) && is_column && !is_numbered && columns.iter().all(|(_, other)| *other != column) {
+                columns.push((argument, column));
+                if column == options.route_by_field && matches!(argument, "aggregate_type" | "event_type") {
+                    checks.push_str(&route_check(outbox, argument));
+                }
+                if argument != "headers" && has_headers {
+                    checks.push_str(&header_checks(options, argument, column));
+                }
+            } else if REQUIRED.contains(&argument) {
+                let cause = format!(
+                    "walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is missing or unsuitable"
+                );
+                return Err(unsupported(&cause, "name the column in [[outbox]], or insert into the table directly"));
+            } else {
+                if argument == "headers" {
+                    checks.push_str(REJECT_NUMBERED);
+                }
+                checks.push_str(&format!(
+                    "    IF {argument} IS NOT NULL THEN\n        RAISE feature_not_supported USING MESSAGE = \
+                     'walpost.enqueue: the outbox table has no column for {argument}';\n    END IF;\n"
+                ));
+            }
+        }
+        // The migration recognizes the columns of an earlier function by this layout.
+        let names: Vec<String> = columns.iter().map(|(_, column)| quote_identifier(column)).collect();
+        let values: Vec<String> =
+            columns.iter().map(|(argument, column)| value(argument, column, table, zone)).collect();
+        let statements = format!(
+            "{checks}    INSERT INTO {} (\n        {}\n    ) VALUES (\n        {}\n    );\n",
+            quote_table(&outbox.table),
+            names.join(",\n        "),
+            values.join(",\n        ")
+        );
+        if statements.contains("$enqueue$") || statements.contains("$install$") {
+            let cause = "the name of the table or of a column contains $enqueue$ or $install$";
+            return Err(unsupported(cause, "insert into the table directly"));
+        }
+        Ok(Self { statements, columns })
+    }
+}
+
+/// Returns each argument with the column for it, which may not exist.
+fn arguments<'a>(outbox: &'a Outbox, has: impl Fn(&str) -> bool, schedule: &'a str) -> Vec<(&'static str, &'a str)> {
     let options = outbox.router.options();
-    let zone = outbox.router.extensions().time_zone.as_ref().map_or("UTC", |zone| zone.name());
-    let has = |name: &str| new_columns.contains(&name) || table.is_some_and(|table| table.kind_of(name).is_some());
-    let event_type = if has("event_type") { "event_type" } else { &options.table_field_event_type };
-    let headers_column = outbox.router.extensions().headers_column.as_deref().unwrap_or_default();
-    let arguments = [
-        ("aggregate_type", options.route_by_field.as_str()),
-        ("aggregate_id", &options.table_field_event_key),
-        ("event_type", event_type),
+    let extensions = outbox.router.extensions();
+    let usual_types = ["event_type", &options.table_field_event_type];
+    let mut arguments = vec![
+        ("aggregate_id", options.table_field_event_key.as_str()),
+        ("event_type", usual_types.into_iter().find(|name| has(name)).unwrap_or(&extensions.type_column)),
         ("payload", &options.table_field_event_payload),
-        ("headers", headers_column),
+        ("headers", extensions.headers_column.as_deref().unwrap_or_default()),
         ("schema_version", "schema_version"),
         ("correlation_id", "correlation_id"),
         ("causation_id", "causation_id"),
         ("message_id", &options.table_field_event_id),
         ("not_before", schedule),
     ];
-    let mut checks = route_check(outbox).to_owned();
-    let mut columns = Vec::new();
-    let mut values = Vec::new();
-    for (argument, column) in arguments {
-        let is_numbered =
-            argument == "message_id" && table.and_then(|table| table.kind_of(column)).is_some_and(Kind::is_integer);
-        let is_column = outbox.router.source(column) == Source::Column(column);
-        if has(column) && is_column && !is_numbered && !columns.contains(&quote_identifier(column)) {
-            columns.push(quote_identifier(column));
-            values.push(value(argument, column, table, zone));
-            if argument != "headers" && has(headers_column) {
-                checks.push_str(&header_checks(options, argument, column));
-            }
-        } else if REQUIRED.contains(&argument) {
-            let message = format!(
-                "[enqueue_unsupported] walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is \
-                 missing or unsuitable"
-            );
-            let remedy = "name the column under [outbox.router], or insert into the table directly";
-            return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, remedy)));
-        } else {
-            if argument == "headers" {
-                checks.push_str(REJECT_NUMBERED);
-            }
-            checks.push_str(&format!(
-                "    IF {argument} IS NOT NULL THEN\n        RAISE feature_not_supported USING MESSAGE = \
-                 'walpost.enqueue: the outbox table has no column for {argument}';\n    END IF;\n"
-            ));
-        }
-    }
-    let (name, columns, values) = (quote_table(&outbox.table), columns.join(",\n        "), values.join(",\n        "));
-    let insert =
-        format!("{checks}    INSERT INTO {name} (\n        {columns}\n    ) VALUES (\n        {values}\n    );\n");
-    if insert.contains("$enqueue$") || insert.contains("$install$") {
-        let message = "[enqueue_unsupported] the name of the table or of a column contains $enqueue$ or $install$";
-        return Ok(Err(Finding::error(format!("outbox {}", outbox.table), message, "insert into the table directly")));
-    }
-    let function = format!("walpost.{}", function_name(outbox));
-    let verb = if exists(session, function_name(outbox)).await? { "replaces" } else { "creates" };
-    let reason = format!("{verb} the function {function}, which inserts into {}", outbox.table);
-    let migration = in_own_schema(session, MIGRATION).await?.replace("walpost.enqueue", &function);
-    Ok(Ok(Step { target: Target::Optional, reason, sql: adapted(&migration, &name, &insert), lock: None }))
+    let is_routed_by_another = arguments.iter().any(|(_, column)| *column == options.route_by_field);
+    let usual = ["aggregate_type", "aggregatetype"].into_iter().find(|name| is_routed_by_another && has(name));
+    arguments.insert(0, ("aggregate_type", usual.unwrap_or(&options.route_by_field)));
+    arguments
 }
 
-/// Returns the migration with both forms of the function, which run `insert` on the table with this quoted name.
-fn adapted(migration: &str, table: &str, insert: &str) -> String {
+/// Returns the migration with both forms of the function, which run `insert`.
+fn adapted(migration: &str, outbox: &Outbox, insert: &str) -> String {
+    let migration = migration.replace("walpost.enqueue", &format!("walpost.{}", function_name(outbox)));
     let [create, close] = DEFINITION;
     let (before, rest) = migration.split_once(create).unwrap_or_default();
     let (definition, after) = rest.split_once(close).unwrap_or_default();
@@ -126,7 +197,7 @@ fn adapted(migration: &str, table: &str, insert: &str) -> String {
     for (old, new) in SECOND_FORM {
         second = second.replace(old, new);
     }
-    let before = before.replace(r#"'"public"."outbox"'"#, &quote_literal(table));
+    let before = before.replace(r#"'"public"."outbox"'"#, &quote_literal(&quote_table(&outbox.table)));
     format!("{before}{create}{first}{insert}{end}{close}\n{create}{second}{insert}{end}{close}{after}")
 }
 
@@ -135,19 +206,21 @@ pub(crate) fn function_name(outbox: &Outbox) -> &str {
     outbox.router.extensions().enqueue_function.as_deref().unwrap_or("enqueue")
 }
 
-/// Returns the statement that rejects an aggregate type that would make an illegal topic name.
-fn route_check(outbox: &Outbox) -> &'static str {
+/// Returns the statement that rejects a value that would make an illegal topic name.
+fn route_check(outbox: &Outbox, argument: &str) -> String {
     let router = &outbox.router;
     let is_unchanged = router.options().route_topic_regex == Options::default().route_topic_regex
         && router.options().route_topic_replacement.contains("${routedByValue}")
         && router.extensions().regex_router.is_none();
     if !is_unchanged {
-        return "";
+        return String::new();
     }
-    "    IF aggregate_type COLLATE \"C\" !~ '^[A-Za-z0-9._-]{1,249}$' THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: aggregate_type becomes part of a topic name',
+    format!(
+        "    IF {argument} COLLATE \"C\" !~ '^[A-Za-z0-9._-]{{1,249}}$' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'walpost.enqueue: {argument} becomes part of a topic name',
             HINT = 'Use only ASCII letters, digits, periods, underscores and hyphens.';
     END IF;\n"
+    )
 }
 
 /// Returns the statements that keep `headers` from repeating a header that an argument's column already supplies.

@@ -8,6 +8,7 @@ use super::super::sql::{Sql, oid_of};
 use super::indexes::{self, Index};
 use super::locking::Lock;
 use super::{Plan, Step, Target, checks, columns, table_grants};
+use crate::admin::grants::hide_from_web_roles;
 use crate::admin::inspect::{self, Table};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
@@ -51,19 +52,25 @@ pub fn reference_table(outbox: &Outbox, options: &Options) -> String {
     format!("{create_table}\n{}", statements.join(";\n"))
 }
 
-/// Plans the reference table, unless the configuration describes another one.
-pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
+/// Returns an error if the configuration describes another table than the reference table.
+pub(crate) fn mismatch(outbox: &Outbox, options: &Options) -> Option<Finding> {
     let reference = Options::default();
     let is_mapped = options.columns != reference.columns || options.statuses != reference.statuses;
     let required = outbox.router.required_columns();
     let reads_other_columns = required.iter().any(|column| !REFERENCE_COLUMNS.contains(column));
-    if is_mapped || reads_other_columns {
-        let message = "[column_missing] the configuration names columns or status values that the reference \
-                       table would not have";
-        return plan.error(outbox, message, "remove those settings, or create the table yourself");
+    let message = "[column_missing] the configuration names columns or status values that the reference table would not \
+                   have";
+    let remedy = "remove those settings, or create the table yourself";
+    (is_mapped || reads_other_columns).then(|| Finding::error(format!("outbox {}", outbox.table), message, remedy))
+}
+
+pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
+    if let Some(error) = mismatch(outbox, options) {
+        return plan.findings.push(error);
     }
     let reason = format!("creates the outbox table {} and its indexes", outbox.table);
-    plan.step(Target::Table, &reason, reference_table(outbox, options));
+    let sql = format!("{};\n{}", reference_table(outbox, options), hide_from_web_roles(&outbox.table));
+    plan.step(Target::Table, &reason, sql);
 }
 
 /// Plans what an existing table lacks, and reports what keeps the relay from polling it.

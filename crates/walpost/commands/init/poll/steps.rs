@@ -140,7 +140,7 @@ fn explain(step: &Step, error: PostgresError) -> SetupError {
             "set id under [poll.columns] to a unique or new column"
         }
         Some("42P07") => "another table has an index with that name, so rename that index",
-        Some("42P17") => "set table.field.event.key to a column of a text, integer or uuid type",
+        Some("42P17") => "set key_column to a column of a text, integer or uuid type",
         _ => return CommandError::from(error).into(),
     };
     CommandError::with_message(Exit::SourceRefused, format!("{}; {remedy}", chain(&error))).into()

@@ -29,11 +29,11 @@ impl Conversion<'_> {
             return;
         }
         let key = &router.options().table_field_event_key;
-        let is_configured = section.router.value.0.iter().any(|option| option.name == "table.field.event.key");
+        let has_option = section.router.value.0.iter().any(|option| option.name == "table.field.event.key");
+        let is_configured = has_option || section.key_column.value.is_some();
         if is_configured || published_names(router).iter().filter(|name| *name == key).count() > 1 {
             let reason = format!(
-                "[config_conflict] an outbox without a key cannot read {key:?}; remove \"table.field.event.key\", and \
-                 any other option that names it"
+                "[config_conflict] an outbox without a key cannot read {key:?}; remove each key and option that names it"
             );
             self.error(&section.has_key, reason);
         }

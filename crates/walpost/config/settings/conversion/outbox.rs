@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use walpost_core::router::internal::TimeZone;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Extensions, Input, Options, Router};
+use walpost_core::router::{Extensions, Input, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;
 
@@ -16,23 +16,11 @@ use crate::config::field::Field;
 use crate::config::raw::events::Steps;
 use crate::config::raw::poll::{Layout, Mode};
 use crate::config::raw::{self, Keep};
-use crate::config::value::{Properties, Property, Text};
+use crate::config::value::{Properties, Text};
 use crate::config::{table_name, time_zone};
 use walpost_import::options::DECIDE_PREFIX;
 
 type Key = Field<Option<Text>>;
-
-const PLACEMENT: &str = "table.fields.additional.placement";
-
-/// The router options of the layout `walpost`. The last two apply only if the configuration sets no placement.
-const WALPOST_DEFAULTS: [(&str, &str); 6] = [
-    ("table.field.event.id", "message_id"),
-    ("table.field.event.key", "aggregate_id"),
-    ("route.by.field", "aggregate_type"),
-    ("table.field.event.timestamp", "occurred_at"),
-    (PLACEMENT, "event_type:header,schema_version:header,correlation_id:header,causation_id:header"),
-    ("table.field.additional.missing", "ignore"),
-];
 
 impl Conversion<'_> {
     pub(super) fn outboxes(&mut self, file: &raw::File, keys: &Keys) -> Option<OutboxSettings> {
@@ -110,10 +98,11 @@ impl Conversion<'_> {
         let properties = &section.connect.value.0;
         let validation = adapters::connector(pairs(properties), &self.env.run_id());
         let connector = self.record(validation, &section.connect, properties);
-        let properties = &section.router.value.0;
+        let usual_type = if layout == Layout::Walpost { "event_type" } else { "type" };
+        let type_column = self.column(&section.type_column).unwrap_or_else(|| usual_type.to_owned());
+        let properties = &self.router_options(section, layout, &type_column);
         // Validate the router even if its connector is invalid, so that all errors are reported at once.
-        let options = layout_defaults(layout, properties).chain(pairs(properties));
-        let validation = adapters::router(options, connector.clone().unwrap_or_default());
+        let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
         let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
         let mut extensions = Extensions::default();
         (extensions.input, extensions.requires_reference) = (input, requires_reference);
@@ -151,9 +140,9 @@ impl Conversion<'_> {
             let reason = format!("this option has no effect; set trace_column = {:?} in [[outbox]]", option.value);
             self.findings.warn(format!("{}.{:?}", section.router.key, option.name), option.place, reason);
         }
-        let usual_type = if layout == Layout::Walpost { "event_type" } else { "type" };
-        extensions.type_column = self.column(&section.type_column).unwrap_or_else(|| usual_type.to_owned());
+        extensions.type_column = type_column;
         let router = router?;
+        self.check_type_header(section, &router);
         let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
         let routes_by_type = router.options().route_by_field == extensions.type_column;
         extensions.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);
@@ -285,17 +274,4 @@ impl Conversion<'_> {
         }
         Some(name.clone())
     }
-}
-
-/// Returns the layout's router options that the configuration does not set itself.
-fn layout_defaults(layout: Layout, properties: &[Property]) -> impl Iterator<Item = (&str, &str)> {
-    let current_name =
-        |name| Options::former().iter().find(|former| former.name == name).map_or(name, |former| former.now);
-    let is_set = move |option: &str| properties.iter().any(|property| current_name(property.name.as_str()) == option);
-    let count = match layout {
-        Layout::Debezium => 0,
-        Layout::Walpost if is_set(PLACEMENT) => WALPOST_DEFAULTS.len() - 2,
-        Layout::Walpost => WALPOST_DEFAULTS.len(),
-    };
-    WALPOST_DEFAULTS.into_iter().take(count).filter(move |(option, _)| !is_set(option))
 }

@@ -14,6 +14,8 @@ fn every_form_matches_equivalent_url() {
         (" host = a,b\nuser= u password='p \\'\\\\=' ", "postgres://u:p%20'%5C=@a,b"),
         ("user=u password=a\\ b;c=d://e dbname=''", "postgres://u:a%20b;c=d%3A%2F%2Fe@"),
         ("postgresql+psycopg://u@h/d\n", "postgres://u@h/d"),
+        ("postgresql://u@h/d?schema=public&connection_limit=5&pgbouncer=true", "postgres://u@h/d"),
+        ("postgresql://u@h/d?serverVersion=16&charset=utf8&sslmode=require", "postgres://u@h/d?sslmode=require"),
         ("postgres://u@h/d?ssl=true", "postgres://u@h/d?sslmode=require"),
         ("user=u requiressl=1", "postgres://u@?sslmode=require"),
         ("user=u sslrootcert=system", "postgres://u@?sslrootcert=system&sslmode=verify-full"),

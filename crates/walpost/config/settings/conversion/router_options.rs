@@ -1,0 +1,106 @@
+//! Collects the router's options from `[outbox.router]`, the plain keys of `[[outbox]]`, and the layout.
+
+use walpost_core::internal::topic_name;
+use walpost_core::router::{Options, Router, Target};
+
+use super::Conversion;
+use crate::config::field::Field;
+use crate::config::finding::Place;
+use crate::config::raw;
+use crate::config::raw::poll::Layout;
+use crate::config::value::{Property, Text};
+
+const PLACEMENT: &str = "table.fields.additional.placement";
+
+/// The router options of the layout `walpost`. The last two apply only if the configuration sets no placement.
+const WALPOST_DEFAULTS: [(&str, &str); 6] = [
+    ("table.field.event.id", "message_id"),
+    ("table.field.event.key", "aggregate_id"),
+    ("route.by.field", "aggregate_type"),
+    ("table.field.event.timestamp", "occurred_at"),
+    (PLACEMENT, "event_type:header,schema_version:header,correlation_id:header,causation_id:header"),
+    ("table.field.additional.missing", "ignore"),
+];
+
+impl Conversion<'_> {
+    pub(super) fn router_options(&mut self, section: &raw::Outbox, layout: Layout, type_column: &str) -> Vec<Property> {
+        let mut options = section.router.value.0.clone();
+        for (key, name, value) in [
+            (&section.topic, "route.topic.replacement", self.replacement(&section.topic)),
+            (&section.id_column, "table.field.event.id", self.column(&section.id_column)),
+            (&section.key_column, "table.field.event.key", self.column(&section.key_column)),
+            (&section.payload_column, "table.field.event.payload", self.column(&section.payload_column)),
+            (&section.route_column, "route.by.field", self.column(&section.route_column)),
+        ] {
+            let Some(value) = value else { continue };
+            match find(&mut options, name) {
+                Some(Property { name, .. }) => self.error(
+                    key,
+                    format!("[config_conflict] {name:?} under [outbox.router] sets the same; remove one of the two"),
+                ),
+                None => options.push(option(name, &value, key.place)),
+            }
+        }
+        let defaults = match layout {
+            Layout::Debezium => 0,
+            Layout::Walpost if find(&mut options, PLACEMENT).is_some() => WALPOST_DEFAULTS.len() - 2,
+            Layout::Walpost => WALPOST_DEFAULTS.len(),
+        };
+        for (name, value) in &WALPOST_DEFAULTS[..defaults] {
+            if find(&mut options, name).is_none() {
+                options.push(option(name, value, section.router.place));
+            }
+        }
+        if let Some(header) = self.column(&section.type_header) {
+            let entry = format!("{type_column}:header:{header}");
+            if [type_column, &header].iter().any(|name| name.contains([':', ','])) {
+                self.error(&section.type_header, "neither it nor type_column may contain a colon or a comma");
+            } else if let Some(placement) = find(&mut options, PLACEMENT) {
+                let separator = if placement.value.trim().is_empty() { "" } else { "," };
+                placement.value += &format!("{separator}{entry}");
+            } else {
+                options.push(option(PLACEMENT, &entry, section.type_header.place));
+            }
+        }
+        options
+    }
+
+    /// Returns the topic as a replacement string of the router.
+    fn replacement(&mut self, key: &Field<Option<Text>>) -> Option<String> {
+        let topic = &key.value.as_ref()?.value;
+        let example = topic.replace("{route}", "a").replace("{schema}", "a");
+        if let Some(rule) = topic_name::broken_rule(&example) {
+            let reason = format!(
+                "{topic:?} is not a topic name: {rule}; the only placeholders are {{route}}, for the value in \
+                 route_column, and {{schema}}"
+            );
+            self.error(key, reason);
+            return None;
+        }
+        Some(topic.replace("{route}", "${routedByValue}").replace("{schema}", "${schema}"))
+    }
+
+    /// Rejects a header that the records would have twice.
+    pub(super) fn check_type_header(&mut self, section: &raw::Outbox, router: &Router) {
+        let Some(Text { value: name, .. }) = &section.type_header.value else { return };
+        let placements = router.options().table_fields_additional_placement.iter();
+        let count =
+            placements.filter(|placed| matches!(&placed.target, Target::Header(other) if **other == **name)).count();
+        if name == "id" || count > 1 {
+            let reason = format!(
+                "[config_conflict] records already have the header {name:?}; choose another, or remove this key"
+            );
+            self.error(&section.type_header, reason);
+        }
+    }
+}
+
+fn option(name: &str, value: &str, place: Option<Place>) -> Property {
+    Property { name: name.to_owned(), value: value.to_owned(), unexpanded: value.to_owned(), place }
+}
+
+/// Finds an option by its current name, or by one of an earlier Debezium.
+fn find<'a>(options: &'a mut [Property], name: &str) -> Option<&'a mut Property> {
+    let is_former = |given: &str| Options::former().iter().any(|former| former.name == given && former.now == name);
+    options.iter_mut().find(|option| option.name == name || is_former(&option.name))
+}
