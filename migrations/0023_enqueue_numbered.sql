@@ -131,7 +131,7 @@ WHERE replaced.oid = jsonb_model AND strpos(replaced.prosrc, line) > 0
     AND (attrelid <> outbox OR strpos(replacement.prosrc, line) = 0);
 IF abandoned IS NOT NULL THEN
     RAISE SQLSTATE 'WP001' USING MESSAGE = '[enqueue_exists] walpost.enqueue would no longer fill ' || abandoned,
-        HINT = 'Name those columns in the configuration, or set enqueue_function. Otherwise, first drop the function.';
+        HINT = 'Leave out --with-enqueue, or name those columns in [[outbox]]. To replace it anyway, drop the function';
 END IF;
 
 -- A renamed function, or a second one for the same table, continues the numbers of the first.
@@ -144,11 +144,12 @@ IF counter_name <> 'walpost.enqueue' THEN
 ELSIF counter_name IS NULL AND has_table_privilege('walpost.sequence', 'SELECT') THEN
     SELECT function_name INTO abandoned FROM (SELECT DISTINCT function_name FROM walpost.sequence) AS counters
     WHERE NOT EXISTS (SELECT FROM walpost.sequence WHERE function_name = 'walpost.enqueue')
-        AND NOT EXISTS (SELECT FROM unnest(earlier) WHERE strpos(prosrc, quote_literal(function_name)) > 0);
+        AND NOT EXISTS (SELECT FROM unnest(earlier) WHERE substring(prosrc FROM counter_pattern) = function_name
+            AND to_regclass(substring(prosrc FROM table_pattern)) IS NOT NULL);
     IF abandoned IS NOT NULL THEN
         RAISE SQLSTATE 'WP001' USING
-            MESSAGE = format('[enqueue_exists] walpost.sequence has numbers of the dropped function %s', abandoned),
-            HINT = 'To continue them, set their function_name to ''walpost.enqueue''. Otherwise, delete them.';
+            MESSAGE = format('[enqueue_exists] walpost.sequence has numbers of %s, which is no longer in use', abandoned),
+            HINT = 'To continue them, set their function_name to ''walpost.enqueue''. Otherwise, delete them';
     END IF;
 END IF;
 

@@ -132,7 +132,7 @@ fn rabbitmq() {
 #[ignore = "slow: starts moto"]
 fn sqs_and_sns() {
     for (sink, variable) in [
-        ("sqs", "SQS_QUEUE_URL=https://sqs.us-east-1.amazonaws.com/123456789012/other.fifo"),
+        ("sqs", "SQS_QUEUE_URL=$AWS_ENDPOINT_URL/123456789012/other.fifo"),
         ("sns", "SNS_TOPIC_ARN=arn:aws:sns:us-east-1:123456789012:other.fifo"),
     ] {
         let server = Aws::sns().unwrap();
@@ -142,7 +142,10 @@ fn sqs_and_sns() {
         let (for_sqs, for_sns) = page.split_once("For SNS").unwrap();
         let page = match sink {
             "sqs" => for_sqs.to_owned(),
-            _ => format!("{for_sns}{}", for_sqs.replace("--sink sqs", "--sink sns")),
+            _ => {
+                let rest = &for_sqs[for_sqs.find("$ export DATABASE_URL").unwrap()..];
+                format!("{for_sns}```console\n{}", rest.replace("--sink sqs", "--sink sns"))
+            }
         };
         newcomer.shell.follow(&page);
         newcomer.follows_check(&page, variable, &format!("aws {sink}"));

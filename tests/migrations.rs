@@ -159,6 +159,30 @@ fn sql_respects_an_existing_slot() {
 }
 
 #[test]
+fn sql_and_init_refuse_a_publication_that_would_block_deletes() {
+    let mut rig = Rig::empty("migration");
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]));
+    let name = rig.database.name();
+    rig.sql(&format!(
+        "CREATE TABLE outbox (id int, aggregatetype text, aggregateid text, payload text); CREATE PUBLICATION {name}"
+    ));
+    let script = rig.call(&["config", "sql"]).output;
+    let refused = rig.database.endpoint().psql(name, &script).unwrap_err().to_string();
+    assert!(refused.contains("[publication_extra_operations]"), "{refused}");
+    rig.call(&["init"]).assert_said(4, &["UPDATE or DELETE"]);
+    rig.sql("DELETE FROM outbox; ALTER TABLE outbox ADD PRIMARY KEY (id)");
+    rig.init();
+}
+
+#[test]
+fn sql_verifies_each_privilege() {
+    let hosted = Hosted::new("poll");
+    hosted.allow_relay();
+    hosted.rig.sql("CREATE TABLE outbox (); GRANT SELECT ON outbox TO app; GRANT DELETE ON outbox TO relay");
+    assert!(hosted.migrate(&["--grant-to", "relay"]).contains("GRANT SELECT, UPDATE, DELETE"));
+}
+
+#[test]
 fn init_fails_if_a_grant_has_no_effect() {
     for mode in ["wal", "poll"] {
         let mut hosted = Hosted::new(mode);

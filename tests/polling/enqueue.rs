@@ -208,3 +208,22 @@ fn new_table_may_be_routed_by_its_type() {
     assert!(rig.database.psql("SELECT walpost.enqueue('order', '1', 'no topic', '{}')").is_err());
     assert_eq!(rig.call(&["run", "--drain"]).records().unwrap()[0].topic, "outbox.event.Placed");
 }
+
+#[test]
+fn renamed_table_with_a_new_function_does_not_restart_the_numbers() {
+    let rig = with_headers("enqueue_moved");
+    rig.sql("SELECT walpost.enqueue('order', '1', 'E', '1', numbered => true); ALTER TABLE outbox RENAME TO events");
+    let file = rig.config.clone().outbox_key("enqueue_function", "'enqueue_event'").to_string();
+    rig.walpost.configure_as(&file.replace("public.outbox", "public.events")).unwrap();
+    rig.call(&["init", "--with-enqueue"]).assert_said(4, &["[enqueue_exists] … walpost.sequence"]);
+}
+
+#[test]
+fn function_fills_the_configured_type_column() {
+    let mut rig = Rig::empty("enqueue_type");
+    rig.sql("CREATE TABLE outbox (id uuid, aggregatetype text, aggregateid text, type text, name text, payload text)");
+    rig.configure(|config| config.stdout().outbox("public.outbox", &[]).outbox_key("type_column", "'name'"));
+    rig.call(&["init", "--with-enqueue"]).assert_success();
+    rig.sql("SELECT walpost.enqueue('order', '1', 'Placed', '1')");
+    assert_eq!(rig.value("SELECT name FROM outbox"), "Placed");
+}

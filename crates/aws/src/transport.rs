@@ -123,8 +123,10 @@ impl Connection for Aws {
             for target in targets {
                 findings.extend(match self.api.check(target.clone()).await {
                     Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
-                        let remedy =
-                            format!("correct its name and region, or run: {}", options.create_command(&target));
+                        let remedy = format!(
+                            "correct its name and region, or run: {}",
+                            options.create_command(&target, &self.endpoint)
+                        );
                         Some(closed_route("sink", &message.what, &remedy))
                     }
                     outcome => outcome?,

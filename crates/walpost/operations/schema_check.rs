@@ -70,7 +70,7 @@ pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -
         replica_identity: b'd',
         columns: published.map(|column| to_pgoutput_column(column, &table.description)).collect(),
     };
-    let remedy = "add the column, change its type, or name another column in the router option";
+    let remedy = "add the column, change its type, or name another column in [[outbox]]";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
     binding.errors().map(|error| Finding::error(subject.clone(), error.reason.clone(), remedy)).collect()

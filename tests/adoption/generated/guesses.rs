@@ -77,7 +77,12 @@ fn existing_rows_always_need_a_decision_with_its_consequences() {
         &["'NEW', now() + '1 day'", "'FAILED', NULL", "'X', NULL"],
     );
     let log = generate(&rig, &["--poll"]).log;
-    assert!(log.says("0 of 3 … block their keys: 1 … never sent: 2."), "{log}");
+    assert!(log.says("0 of 3 … their keys: 1 … ignores: 2."), "{log}");
+    assert!(log.says("DECIDE other_statuses … X"), "{log}");
+    rig.sql(&format!("ALTER DATABASE {} SET TimeZone = 'Asia/Tokyo'", rig.database.name()));
+    let due = "now() AT TIME ZONE 'Asia/Tokyo'";
+    create(&rig, "status text, next_attempt_at timestamp", &[&format!("'NEW', {due}"), "'IN_PROGRESS', NULL"]);
+    assert!(generate(&rig, &["--poll"]).log.contains("2 of 2"));
     create(&rig, "status text CHECK (status IN ('NEW', 'SENT'))", &[]);
     generate(&rig, &["--poll"]).assert_decisions(&rig, &["status", "statuses"]);
 }
@@ -110,6 +115,8 @@ fn walposts_own_table_needs_no_decision_and_keeps_its_headers() {
         let headers =
             ["event_type", "schema_version", "correlation_id", "causation_id"].map(|name| records[0].header(name));
         assert_eq!(headers, ["Paid", "1", "c", "d"].map(Some));
+        rig.sql("ALTER TABLE outbox DROP CONSTRAINT outbox_status_check; UPDATE outbox SET status = 'NEW'");
+        assert!(!generate(&rig, &[option]).decisions().is_empty());
     }
 }
 

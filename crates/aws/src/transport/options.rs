@@ -78,7 +78,7 @@ impl Options {
     }
 
     /// Returns the shell command that creates a queue or a topic.
-    pub(super) fn create_command(&self, target: &str) -> String {
+    pub(super) fn create_command(&self, target: &str, endpoint: &Uri) -> String {
         let (create, fifo) = match self.service {
             Service::Sqs => ("sqs create-queue --queue-name", "FifoQueue"),
             Service::Sns => ("sns create-topic --name", "FifoTopic"),
@@ -88,7 +88,7 @@ impl Options {
         if self.is_fifo {
             command += &format!(" --attributes {fifo}=true");
         }
-        if let Some(endpoint) = &self.endpoint {
+        if !endpoint.host().is_some_and(|host| host.contains(".amazonaws.")) {
             command += &format!(" --endpoint-url {endpoint}");
         }
         command

@@ -27,7 +27,8 @@ impl<'a> Grants<'a> {
     pub(crate) fn connect(&mut self) {
         let role = quote_literal(self.role);
         let grant = format!("EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', current_database(), {role})");
-        self.statements.push(do_block("", &grant));
+        self.statements
+            .push(if_allowed("has_database_privilege(current_database(), 'CONNECT WITH GRANT OPTION')", &grant));
         self.tests.push(
             "(format('CONNECT ON DATABASE %I', current_database()),
             has_database_privilege(grantee, current_database(), 'CONNECT'))"
@@ -36,15 +37,22 @@ impl<'a> Grants<'a> {
     }
 
     pub(crate) fn schema(&mut self, name: &str) {
-        let test = format!("has_schema_privilege(grantee, {}, 'USAGE')", quote_literal(name));
-        self.tested(&format!("USAGE ON SCHEMA {}", quote_identifier(name)), &test);
+        let privilege = format!("USAGE ON SCHEMA {}", quote_identifier(name));
+        let name = quote_literal(name);
+        let grant = format!("GRANT {privilege} TO {}", quote_identifier(self.role));
+        self.statements.push(if_allowed(&format!("has_schema_privilege({name}, 'USAGE WITH GRANT OPTION')"), &grant));
+        self.test(&privilege, &format!("has_schema_privilege(grantee, {name}, 'USAGE')"));
     }
 
     /// `table` is quoted.
     pub(crate) fn table(&mut self, privileges: &str, table: &str) {
-        let last = privileges.rsplit(' ').next().unwrap_or_default();
-        let test = format!("has_table_privilege(grantee, {}, '{last}')", quote_literal(table));
-        self.tested(&format!("{privileges} ON {table}"), &test);
+        let privilege = format!("{privileges} ON {table}");
+        self.untested(&privilege);
+        let test = format!(
+            "(SELECT bool_and(has_table_privilege(grantee, {}, name)) FROM unnest('{{{privileges}}}'::text[]) AS name)",
+            quote_literal(table)
+        );
+        self.test(&privilege, &test);
     }
 
     pub(crate) fn own_table(&mut self, name: &str) {
@@ -56,9 +64,8 @@ impl<'a> Grants<'a> {
         self.statements.push(format!("GRANT {privilege} TO {}", quote_identifier(self.role)));
     }
 
-    fn tested(&mut self, privilege: &str, test: &str) {
-        self.untested(privilege);
-        self.tests.push(format!("({}, {test})", quote_literal(privilege)));
+    fn test(&mut self, privilege: &str, is_granted: &str) {
+        self.tests.push(format!("({}, {is_granted})", quote_literal(privilege)));
     }
 
     pub(crate) fn sql(&self) -> String {
@@ -87,4 +94,9 @@ END IF",
         quote_table(table)
     );
     do_block("", &revoke)
+}
+
+/// Skips a grant that would only warn. Most roles have that privilege through PUBLIC.
+fn if_allowed(condition: &str, grant: &str) -> String {
+    do_block("", &format!("IF {condition} THEN\n    {grant};\nEND IF"))
 }

@@ -13,7 +13,7 @@ use super::setup::{
     SetupSettings, commented,
 };
 use super::support::{self, CREATE_SCHEMA, Wanted};
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{quote_literal, quote_table};
 use crate::poll::setup::{LEASE_TABLES, POLLER_SETTINGS, enqueue};
 use crate::{json_fields, poll};
 
@@ -176,13 +176,13 @@ END IF",
         RAISE WARNING '[rows_before_publication] the existing rows of % are not published. A running relay skips new ones \
              too, unless its configuration lists the table.', {};
     END IF;
-    ALTER PUBLICATION {} ADD TABLE {quoted};
+    {};
 END IF",
             names.join(", "),
             quote_literal(&table.schema),
             quote_literal(&table.table),
             quote_literal(&quoted),
-            quote_identifier(settings.publications.first().map_or("", String::as_str))
+            publication_sql::add_tables(settings.publications.first().map_or("", String::as_str), &[table])
         ));
     }
     format!("\n{};\n", do_block(&variables, &statements.join(";\n")))

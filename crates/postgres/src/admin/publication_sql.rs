@@ -2,7 +2,8 @@
 
 use walpost_core::table::TableName;
 
-use crate::client::identifier::{quote_identifier, quote_table};
+use super::migration::do_block;
+use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 
 /// Returns the statement that creates an insert-only publication for `tables`.
 pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
@@ -10,6 +11,30 @@ pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
     format!(
         "CREATE PUBLICATION {}{tables} WITH (publish = 'insert', publish_via_partition_root = true)",
         quote_identifier(name)
+    )
+}
+
+/// Returns the statements that add tables to a publication. They fail if the application could then no longer change
+/// one.
+pub(super) fn add_tables(name: &str, tables: &[&TableName]) -> String {
+    let literals: Vec<String> = tables.iter().map(|table| quote_literal(&quote_table(table))).collect();
+    let variables = format!(
+        "    blocked text := (SELECT string_agg(outbox.oid::regclass::text, ', ') FROM pg_class AS outbox, pg_publication
+        WHERE pubname = {} AND (pubupdate OR pubdelete) AND outbox.oid = ANY (ARRAY[{}]::regclass[]) AND relreplident <> 'f'
+            AND NOT EXISTS (SELECT FROM pg_index
+                WHERE indrelid = outbox.oid AND (indisreplident OR (indisprimary AND relreplident = 'd'))));",
+        quote_literal(name),
+        literals.join(", ")
+    );
+    let verify = "IF blocked IS NOT NULL THEN
+    RAISE SQLSTATE 'WP001' USING HINT = 'Add a primary key, or make the publication publish only inserts',
+        MESSAGE = '[publication_extra_operations] the publication would make each UPDATE or DELETE fail on ' || blocked;
+END IF";
+    format!(
+        "ALTER PUBLICATION {} ADD TABLE {};\n{}",
+        quote_identifier(name),
+        table_list(tables),
+        do_block(&variables, verify)
     )
 }
 

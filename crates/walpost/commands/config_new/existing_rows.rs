@@ -3,6 +3,7 @@
 //! No name or value proves that. An application may set `published_at` itself, and a previous relay may have given up
 //! on a row, or have waited for its time.
 
+use walpost_core::connect::postgres_text::Kind;
 use walpost_postgres::Error;
 use walpost_postgres::admin::setup;
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal};
@@ -14,6 +15,7 @@ use super::draft::listed;
 use super::file::{Outbox, Request};
 use super::poll::{self, StatusValues};
 use super::state::{Marking, State};
+use crate::config::time_zone;
 
 /// Returns the text of the DECIDE comment, unless the file publishes no existing row or their states are known.
 pub(super) async fn question(
@@ -70,7 +72,11 @@ fn when_backfilled(outbox: &Outbox<'_>) -> (String, Conditions) {
 fn when_polled(outbox: &Outbox<'_>) -> (String, Conditions) {
     let (proposal, mut conditions) = outbox.state.as_ref().map_or_else(all_pending, |state| by_state(outbox, state));
     if poll::is_usable(outbox.facts, "next_attempt_at") {
-        conditions.pending += " AND coalesce(next_attempt_at <= now(), true)";
+        let is_local = outbox.facts.kind("next_attempt_at") == Some(Kind::Timestamp);
+        let zone = outbox.zone().and_then(time_zone::find);
+        let zone = quote_literal(zone.as_ref().map_or("UTC", |zone| zone.name()));
+        let now = if is_local { format!("now() AT TIME ZONE {zone}") } else { "now()".to_owned() };
+        conditions.pending += &format!(" AND coalesce(next_attempt_at <= {now}, true)");
     }
     (proposal, conditions)
 }
@@ -99,7 +105,7 @@ fn by_state(outbox: &Outbox<'_>, state: &State) -> (String, Conditions) {
     let mut written = vec![state.column.as_str()];
     written.extend(poll::sent_at(outbox).filter(|time| *time != state.column));
     let proposal = format!(
-        "a row is published if {}. The relay overwrites {}, so nothing else may write there",
+        "a row is published if {}. The relay overwrites {}, so nothing else may mark a row",
         conditions.sent.replace("::text", ""),
         listed(written)
     );
@@ -115,11 +121,11 @@ fn consequences(counts: &Counts, order: Option<&str>, is_polling: bool) -> Strin
     let fate = if is_polling { "could be pruned" } else { "are never sent" };
     text += &format!(". Rows that would count as published, and {fate}: {sent}.");
     if *dead > 0 {
-        text += &format!(" Rows that would count as dead, and block their keys: {dead}.");
+        text += &format!(" Rows that would count as dead, and hold back the later rows of their keys: {dead}.");
     }
     let others = all - pending - sent - dead;
     if others > 0 {
-        text += &format!(" Rows that are scheduled, or have another status and are never sent: {others}.");
+        text += &format!(" Rows that would wait for their time, or whose status the relay ignores: {others}.");
     }
     text
 }

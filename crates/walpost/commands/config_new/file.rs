@@ -41,6 +41,18 @@ impl<'a> Outbox<'a> {
         Self { facts, library, mapping, state: state::find(facts, library), remarks }
     }
 
+    /// Returns the zone of the columns that hold local time, unless there is none or the database is on UTC.
+    pub(super) fn zone(&self) -> Option<&str> {
+        let facts = self.facts;
+        let is_local = |column: &&str| facts.kind(column) == Some(Kind::Timestamp);
+        let column = usual_time_column(&facts.table).filter(is_local).or(facts.columns().find(is_local))?;
+        let default_zone = facts.default_zone.as_deref()?;
+        let default = facts.description(column).and_then(|column| column.default.as_ref());
+        let converts_to_utc = default.is_some_and(|default| default.to_lowercase().contains("'utc'"));
+        let of_library = self.library.and_then(|library| library.time_zone.as_deref());
+        Some(of_library.unwrap_or(if converts_to_utc { "UTC" } else { default_zone }))
+    }
+
     pub(super) fn time_column(&self) -> Option<&str> {
         self.mapping.time.as_deref().or(usual_time_column(&self.facts.table))
     }
@@ -207,14 +219,7 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
 
 /// Writes the key `time_zone`, if the table has a column that may hold local time.
 fn zone(draft: &mut Draft, outbox: &Outbox<'_>) {
-    let facts = outbox.facts;
-    let is_local = |column: &&str| facts.kind(column) == Some(Kind::Timestamp);
-    let column = usual_time_column(&facts.table).filter(is_local).or(facts.columns().find(is_local));
-    let (Some(column), Some(default_zone)) = (column, &facts.default_zone) else { return };
-    let default = facts.description(column).and_then(|column| column.default.as_ref());
-    let converts_to_utc = default.is_some_and(|default| default.to_lowercase().contains("'utc'"));
-    let of_library = outbox.library.and_then(|library| library.time_zone.as_deref());
-    let name = of_library.unwrap_or(if converts_to_utc { "UTC" } else { default_zone });
+    let Some(name) = outbox.zone() else { return };
     let Some(zone) = time_zone::find(name) else {
         return draft.check("the database is not on UTC. Set time_zone to the IANA name of its zone.");
     };

@@ -16,10 +16,11 @@ pub(super) const OWN_COLUMNS: [&str; 4] = ["attempt_count", "next_attempt_at", "
 /// confirm that column.
 pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&str>) {
     let facts = outbox.facts;
-    if outbox.mapping.layout.is_some() {
+    if outbox.mapping.layout.is_some() && question.is_none() {
         return;
     }
-    draft.section("[poll]", "If the router reads a timestamp, a scheduled event carries its due time instead.");
+    draft
+        .section("[poll]", "`walpost init` adds this column, which keeps the time at which a scheduled event was due.");
     draft.key("due_column", &free_name(facts, "due_at"));
     if outbox.library.is_some_and(|library| library.deletes) {
         draft.comment("The library deletes its published rows too.");
@@ -128,11 +129,14 @@ fn write_statuses(draft: &mut Draft, facts: &Facts, column: &str, statuses: &Sta
         draft.check(&format!("no row has {new_values} yet. The application must be able to read such rows."));
     }
     let is_listed = |value: &String| [&pending, &processing, &sent, &dead].contains(&value);
-    let unread = statuses.all.iter().map(|status| &status.value).filter(|value| !is_listed(value));
-    let unread = listed(unread.map(String::as_str));
+    let unread = statuses.all.iter().filter(|status| !is_listed(&status.value) && status.meaning != Meaning::Skipped);
+    let unread = listed(unread.map(|status| status.value.as_str()));
     if !unread.is_empty() {
-        draft
-            .check(&format!("the relay never sends a row with {unread}. If that is right, set poll.ignored_statuses."));
+        let text = format!(
+            "the relay never sends a row with {unread}, and later events of its key overtake it. If such rows must go \
+             out, name their status below, or update them first. Otherwise set poll.ignored_statuses."
+        );
+        draft.decide("other_statuses", &text);
     }
     if statuses.all.iter().any(|status| status.value == dead && status.is_used) {
         draft

@@ -90,6 +90,8 @@ fn proposed_meaning(column: &str, value: &str) -> Meaning {
         Meaning::Sent
     } else if means_skipped(&value) {
         Meaning::Skipped
+    } else if ["processing", "progress", "sending", "publishing", "retry"].iter().any(|part| value.contains(part)) {
+        Meaning::Processing
     } else if ["fail", "dead", "error"].iter().any(|part| value.contains(part)) {
         Meaning::Dead
     } else {

@@ -125,6 +125,18 @@ fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     }
 }
 
+/// Returns the key that replaces one of the router's default columns, as the end of a hint.
+fn key_of_default(column: &str) -> &'static str {
+    match column {
+        "id" | "message_id" => " as id_column",
+        "aggregateid" | "aggregate_id" => " as key_column, or set has_key = false",
+        "aggregatetype" | "aggregate_type" => " as route_column",
+        "type" | "event_type" => " as type_column",
+        "payload" => " as payload_column",
+        _ => "",
+    }
+}
+
 fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     for required in &subject.columns {
         let column = table.columns.iter().find(|column| column.name == *required);
@@ -133,12 +145,13 @@ fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
                 let known = table.columns.iter().map(|column| column.name.as_str());
                 let remedy = match nearest(required, known) {
                     Some(name) => format!(
-                        "if you meant \"{name}\", correct the router option; otherwise add the column \"{required}\" to {}",
+                        "if you meant \"{name}\", correct it in [[outbox]]; otherwise add the column \"{required}\" to {}",
                         subject.table
                     ),
                     None => format!(
-                        "add the column \"{required}\" to {}, or set the router option to another column",
-                        subject.table
+                        "add the column \"{required}\" to {}, or name another one in [[outbox]]{}",
+                        subject.table,
+                        key_of_default(required)
                     ),
                 };
                 found.push(Finding::error(

@@ -504,9 +504,9 @@ fn missing_column_is_reported_once_with_suggestion() {
     for (existing, remedy) in [
         (
             "payloads",
-            "if you meant \"payloads\", correct the router option; otherwise add the column \"payload\" to public.outbox",
+            "if you meant \"payloads\", correct it in [[outbox]]; otherwise add the column \"payload\" to public.outbox",
         ),
-        ("body", "add the column \"payload\" to public.outbox, or set the router option to another column"),
+        ("body", "add the column \"payload\" to public.outbox, or name another one in [[outbox]] as payload_column"),
     ] {
         let mut inspection = healthy();
         table(&mut inspection).columns[1].name = existing.to_owned();

@@ -162,7 +162,7 @@ fn create_publication(name: &str, tables: &[&TableName], plan: &mut Plan) {
 
 fn add_tables(name: &str, tables: &[&TableName], plan: &mut Plan) {
     plan.schema(
-        format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(name), table_list(tables)),
+        publication_sql::add_tables(name, tables),
         "adds the new outboxes to the publication; rows committed before this are not published",
     );
 }

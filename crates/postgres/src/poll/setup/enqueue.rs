@@ -167,10 +167,10 @@ impl<'a> Insert<'a> {
 fn arguments<'a>(outbox: &'a Outbox, has: impl Fn(&str) -> bool, schedule: &'a str) -> Vec<(&'static str, &'a str)> {
     let options = outbox.router.options();
     let extensions = outbox.router.extensions();
-    let usual_types = ["event_type", &options.table_field_event_type];
+    let types = [extensions.type_column.as_str(), "event_type", &options.table_field_event_type];
     let mut arguments = vec![
         ("aggregate_id", options.table_field_event_key.as_str()),
-        ("event_type", usual_types.into_iter().find(|name| has(name)).unwrap_or(&extensions.type_column)),
+        ("event_type", types.into_iter().find(|name| has(name)).unwrap_or(&extensions.type_column)),
         ("payload", &options.table_field_event_payload),
         ("headers", extensions.headers_column.as_deref().unwrap_or_default()),
         ("schema_version", "schema_version"),

@@ -57,11 +57,14 @@ pub(crate) fn mismatch(outbox: &Outbox, options: &Options) -> Option<Finding> {
     let reference = Options::default();
     let is_mapped = options.columns != reference.columns || options.statuses != reference.statuses;
     let required = outbox.router.required_columns();
-    let reads_other_columns = required.iter().any(|column| !REFERENCE_COLUMNS.contains(column));
-    let message = "[column_missing] the configuration names columns or status values that the reference table would not \
-                   have";
-    let remedy = "remove those settings, or create the table yourself";
-    (is_mapped || reads_other_columns).then(|| Finding::error(format!("outbox {}", outbox.table), message, remedy))
+    let other = match required.iter().find(|column| !REFERENCE_COLUMNS.contains(column)) {
+        Some(column) => format!("the column \"{column}\""),
+        None if is_mapped => "what [poll.columns] or [poll.statuses] names".to_owned(),
+        None => return None,
+    };
+    let message = format!("[column_missing] the table that walpost creates in poll mode would not have {other}");
+    let remedy = "remove that setting, or create the table yourself";
+    Some(Finding::error(format!("outbox {}", outbox.table), message, remedy))
 }
 
 pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {

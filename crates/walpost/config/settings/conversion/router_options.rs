@@ -32,7 +32,7 @@ impl Conversion<'_> {
             (&section.payload_column, "table.field.event.payload", self.column(&section.payload_column)),
             (&section.route_column, "route.by.field", self.column(&section.route_column)),
         ] {
-            let Some(value) = value else { continue };
+            let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
             match find(&mut options, name) {
                 Some(Property { name, .. }) => self.error(
                     key,
@@ -40,6 +40,12 @@ impl Conversion<'_> {
                 ),
                 None => options.push(option(name, &value, key.place)),
             }
+        }
+        let is_fixed = section.topic.value.as_ref().is_some_and(|topic| !topic.value.contains("{route}"));
+        if is_fixed && find(&mut options, "route.topic.regex").is_some() {
+            let reason = "[config_conflict] a value that does not match \"route.topic.regex\" would become the topic; \
+                          remove that option, or use {route}";
+            self.error(&section.topic, reason);
         }
         let defaults = match layout {
             Layout::Debezium => 0,

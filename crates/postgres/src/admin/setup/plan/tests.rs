@@ -139,11 +139,13 @@ fn leaves_existing_objects_alone() {
 
 #[test]
 fn adds_new_outbox_to_publication() {
+    let add_table = publication_sql::add_tables("Wal.Post", &[&table("Order.Outbox")]);
+    assert!(add_table.starts_with("ALTER PUBLICATION \"Wal.Post\" ADD TABLE \"public\".\"Order.Outbox\";"));
     let facts = Facts { publications: vec![publication(vec![table("outbox")])], ..fully_set_up() };
     assert_eq!(
         statements(&plan(&settings(), &facts, None)),
         [
-            "ALTER PUBLICATION \"Wal.Post\" ADD TABLE \"public\".\"Order.Outbox\"",
+            add_table.as_str(),
             "SET LOCAL lock_timeout = '500ms';\nLOCK TABLE \"public\".\"Order.Outbox\" IN SHARE MODE"
         ]
     );
