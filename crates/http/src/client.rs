@@ -1,15 +1,18 @@
 //! Sends requests to one server.
 
 use std::error::Error as _;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::header::{HeaderMap, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT};
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{HOST, HeaderMap, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER, USER_AGENT};
 use hyper::http::uri::PathAndQuery;
 use hyper::{Request, StatusCode, Uri, http};
-use hyper_util::client::legacy::{self, connect::capture_connection};
+use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -55,6 +58,8 @@ pub struct Response {
 #[derive(Debug)]
 pub struct Client {
     server: Uri,
+    /// The pool would format it for each request. HTTP/2 does not have it.
+    host: Option<HeaderValue>,
     connector: Connector,
     pool: Mutex<Option<Arc<Pool>>>,
 }
@@ -63,6 +68,7 @@ pub struct Client {
 #[derive(Debug)]
 struct Pool {
     client: legacy::Client<Connector, Full<Bytes>>,
+    has_connected: Arc<AtomicBool>,
     expires_at: Instant,
 }
 
@@ -80,7 +86,12 @@ impl Client {
     /// # Errors
     /// A TLS file is unusable.
     pub fn through(server: &Uri, network: &Network) -> Result<Self, Error> {
-        Ok(Self { server: server.clone(), connector: Connector::new(server, network)?, pool: Mutex::default() })
+        Ok(Self {
+            server: server.clone(),
+            host: host_header(server).filter(|_| !network.is_http2),
+            connector: Connector::new(server, network)?,
+            pool: Mutex::default(),
+        })
     }
 
     /// Sends one request. Only the path and the query of its URI count.
@@ -101,20 +112,18 @@ impl Client {
         limits: Limits,
         body_wait: Duration,
     ) -> Result<Response, Error> {
-        let mut request = self.address(request)?;
-        let connection = capture_connection(&mut request);
+        let request = self.address(request)?;
         let now = Instant::now();
         let pool = self.pool(now);
         let exchange = async {
             let (head, body) = pool.client.request(request).await.map_err(|error| convert(&error))?.into_parts();
             let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
-            let body = timeout(body_wait, Limited::new(body, limits.max_bytes).collect()).await;
-            let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
+            let body = read(body, limits.max_bytes, body_wait).await;
             Ok(Response { status: head.status, headers: head.headers, retry_after, body })
         };
         let outcome = match timeout_at(now + limits.timeout, exchange).await {
             Ok(outcome) => outcome,
-            Err(_) if connection.connection_metadata().is_some() => Err(Error::ResponseTimeout(limits.timeout)),
+            Err(_) if pool.has_connected.load(Relaxed) => Err(Error::ResponseTimeout(limits.timeout)),
             Err(_) => Err(Error::ConnectTimeout(limits.timeout)),
         };
         if outcome.is_err() {
@@ -158,6 +167,9 @@ impl Client {
         *request.uri_mut() = Uri::from_parts(parts)?;
         let headers = request.headers_mut();
         headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
+        if let Some(host) = &self.host {
+            headers.entry(HOST).or_insert_with(|| host.clone());
+        }
         if let Some(authorization) = self.connector.proxy_authorization() {
             headers.insert(PROXY_AUTHORIZATION, authorization);
         }
@@ -168,7 +180,9 @@ impl Client {
         let mut pool = self.lock_pool();
         pool.take_if(|pool| pool.expires_at <= now);
         Arc::clone(pool.get_or_insert_with(|| {
+            let has_connected = Arc::<AtomicBool>::default();
             let client = legacy::Client::builder(TokioExecutor::new())
+                .set_host(false)
                 .pool_timer(TokioTimer::new())
                 .pool_idle_timeout(IDLE_LIMIT)
                 .http2_only(self.connector.is_http2)
@@ -177,14 +191,28 @@ impl Client {
                 .http1_allow_obsolete_multiline_headers_in_responses(true)
                 .http1_allow_spaces_after_header_name_in_responses(true)
                 .http1_ignore_invalid_headers_in_responses(true)
-                .build(self.connector.clone());
-            Arc::new(Pool { client, expires_at: now + LIFETIME })
+                .build(self.connector.reporting_to(Arc::clone(&has_connected)));
+            Arc::new(Pool { client, has_connected, expires_at: now + LIFETIME })
         }))
     }
 
     fn lock_pool(&self) -> MutexGuard<'_, Option<Arc<Pool>>> {
         self.pool.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn host_header(server: &Uri) -> Option<HeaderValue> {
+    let default_port = if server.scheme_str() == Some("https") { 443 } else { 80 };
+    let port = server.port_u16().filter(|port| *port != default_port).map(|port| format!(":{port}"));
+    HeaderValue::try_from(server.host()?.to_owned() + &port.unwrap_or_default()).ok()
+}
+
+/// Returns `None` if the body is incomplete or too large.
+async fn read(body: Incoming, max_bytes: usize, wait: Duration) -> Option<Bytes> {
+    if body.is_end_stream() {
+        return Some(Bytes::new());
+    }
+    Some(timeout(wait, Limited::new(body, max_bytes).collect()).await.ok()?.ok()?.to_bytes())
 }
 
 fn convert(error: &legacy::Error) -> Error {

@@ -2,6 +2,9 @@
 
 use std::io;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -63,6 +66,7 @@ pub(crate) struct Connector {
     tls: Option<SslConnector>,
     proxy: Option<Proxy>,
     pub(crate) is_http2: bool,
+    has_connected: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -73,7 +77,13 @@ impl Connector {
             tls: is_tls.then(|| tls::connector(&network.tls, network.is_http2)).transpose()?,
             proxy: network.proxy.clone(),
             is_http2: network.is_http2,
+            has_connected: Arc::default(),
         })
+    }
+
+    /// Returns a copy that sets the flag once it has opened a connection for a pool.
+    pub(crate) fn reporting_to(&self, has_connected: Arc<AtomicBool>) -> Self {
+        Self { has_connected, ..self.clone() }
     }
 
     /// Returns the proxy if it gets the requests themselves. Most proxies allow a tunnel only to the port of HTTPS.
@@ -141,7 +151,9 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             // The pool finishes a connection even if its request has gone, so this needs a limit of its own.
             let connected = tokio::time::timeout(HANDSHAKE_LIMIT, connector.connect(&server)).await;
-            connected.map_err(|_| Error::ConnectTimeout(HANDSHAKE_LIMIT))?.map(TokioIo::new)
+            let socket = connected.map_err(|_| Error::ConnectTimeout(HANDSHAKE_LIMIT))??;
+            connector.has_connected.store(true, Relaxed);
+            Ok(TokioIo::new(socket))
         })
     }
 }

@@ -144,10 +144,7 @@ fn adds_new_outbox_to_publication() {
     let facts = Facts { publications: vec![publication(vec![table("outbox")])], ..fully_set_up() };
     assert_eq!(
         statements(&plan(&settings(), &facts, None)),
-        [
-            add_table.as_str(),
-            "SET LOCAL lock_timeout = '500ms';\nLOCK TABLE \"public\".\"Order.Outbox\" IN SHARE MODE"
-        ]
+        [add_table.as_str(), "SET LOCAL lock_timeout = '500ms';\nLOCK TABLE \"public\".\"Order.Outbox\" IN SHARE MODE"]
     );
 }
 
