@@ -245,7 +245,7 @@ fn init_lists_all_missing_privileges_and_creates_nothing() {
         "error: … [role_lacks_create]",
         "GRANT CREATE",
         "[role_not_table_owner] … public.outbox",
-        "init --dry-run",
+        "config sql",
         &replicate,
     ];
     let refused = rig.call(&["init"]);

@@ -5,10 +5,10 @@ pub mod failover;
 pub(crate) mod functions;
 pub(crate) mod grants;
 pub mod inspect;
-pub(crate) mod migration;
+
 pub mod patroni;
 pub mod preflight;
-mod publication_sql;
+pub(crate) mod publication_sql;
 pub mod repair;
 pub mod setup;
 pub(crate) mod support;

@@ -84,7 +84,7 @@ pub mod json_fields {
 
 /// The setup as one migration.
 pub mod migration {
-    pub use crate::admin::migration::Migration;
+    pub use crate::migration::Migration;
 }
 
 /// The newest rows of a table.

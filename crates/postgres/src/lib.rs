@@ -27,6 +27,7 @@ mod horizon;
 #[doc(hidden)]
 pub mod internal;
 mod json_fields;
+mod migration;
 mod origin;
 pub mod poll;
 mod publisher;

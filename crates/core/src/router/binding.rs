@@ -225,13 +225,13 @@ struct Role {
 }
 
 impl Role {
-    const PAYLOAD: Self = Self { option: "payload_column or table.field.event.payload", purpose: "the value" };
-    const ID: Self = Self { option: "id_column or table.field.event.id", purpose: "the \"id\" header" };
-    const KEY: Self = Self { option: "key_column or table.field.event.key", purpose: "the key" };
+    const PAYLOAD: Self = Self { option: "table.field.event.payload", purpose: "the value" };
+    const ID: Self = Self { option: "table.field.event.id", purpose: "the \"id\" header" };
+    const KEY: Self = Self { option: "table.field.event.key", purpose: "the key" };
     const HEADER: Self = Self { option: PLACEMENT, purpose: "a header" };
     const ENVELOPE: Self = Self { option: PLACEMENT, purpose: "an envelope field" };
     const EVENT_TYPE: Self = Self { option: "outbox.type_column", purpose: "the event's type" };
-    const FILTER: Self = Self { option: "route_column or type_column", purpose: "a filter" };
+    const FILTER: Self = Self { option: "route.by.field or outbox.type_column", purpose: "a filter" };
     const CONTRACT: Self = Self { option: "outbox.contract.version_column", purpose: "the schema version" };
     const TIMESTAMP: TypedRole = TypedRole {
         role: Self { option: "table.field.event.timestamp", purpose: "the timestamp" },
@@ -259,7 +259,7 @@ impl Role {
         accepted: "json, jsonb, text or bytea",
     };
     const ROUTE: TypedRole = TypedRole {
-        role: Self { option: "route_column or route.by.field", purpose: "the topic" },
+        role: Self { option: "route.by.field", purpose: "the topic" },
         accepts: |kind, form| form != TextForm::Other || kind == Kind::Boolean,
         accepted: "text-like types, uuid, integers or boolean",
     };

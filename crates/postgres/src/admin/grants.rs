@@ -4,8 +4,7 @@
 
 use walpost_core::table::TableName;
 
-use super::migration::do_block;
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 
 /// What a relay needs on each of walpost's own tables.
 const READ_AND_WRITE: &str = "SELECT, INSERT, UPDATE, DELETE";

@@ -2,11 +2,10 @@
 
 use walpost_core::table::TableName;
 
-use super::migration::do_block;
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 
 /// Returns the statement that creates an insert-only publication for `tables`.
-pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
+pub(crate) fn create(name: &str, tables: &[&TableName]) -> String {
     let tables = if tables.is_empty() { String::new() } else { format!(" FOR TABLE {}", table_list(tables)) };
     format!(
         "CREATE PUBLICATION {}{tables} WITH (publish = 'insert', publish_via_partition_root = true)",
@@ -16,7 +15,7 @@ pub(super) fn create(name: &str, tables: &[&TableName]) -> String {
 
 /// Returns the statements that add tables to a publication. They fail if the application could then no longer change
 /// one.
-pub(super) fn add_tables(name: &str, tables: &[&TableName]) -> String {
+pub(crate) fn add_tables(name: &str, tables: &[&TableName]) -> String {
     let literals: Vec<String> = tables.iter().map(|table| quote_literal(&quote_table(table))).collect();
     let variables = format!(
         "    blocked text := (SELECT string_agg(outbox.oid::regclass::text, ', ') FROM pg_class AS outbox, pg_publication
@@ -38,7 +37,7 @@ END IF";
     )
 }
 
-pub(super) fn create_for_all_tables(name: &str) -> String {
+pub(crate) fn create_for_all_tables(name: &str) -> String {
     format!(
         "CREATE PUBLICATION {} FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root = true)",
         quote_identifier(name)

@@ -87,7 +87,7 @@ impl SupportTable {
         }
     }
 
-    pub(super) fn sql(self) -> &'static str {
+    pub(crate) fn sql(self) -> &'static str {
         match self {
             Self::Horizon => include_str!("../../../../migrations/0012_horizon.sql"),
             Self::CoverageRange => include_str!("../../../../migrations/0013_coverage_range.sql"),
@@ -192,7 +192,7 @@ impl Wanted {
     }
 }
 
-pub(super) fn add_grants(grants: &mut Grants<'_>, tables: &[SupportTable]) {
+pub(crate) fn add_grants(grants: &mut Grants<'_>, tables: &[SupportTable]) {
     for table in tables {
         grants.own_table(table.name());
     }

@@ -82,6 +82,17 @@ impl fmt::Debug for SlotName {
     }
 }
 
+/// Returns a DO statement whose quotes no name in it can end.
+pub(crate) fn do_block(variables: &str, statements: &str) -> String {
+    let declare = if variables.is_empty() { String::new() } else { format!("DECLARE\n{variables}\n") };
+    let body = format!("\n{declare}BEGIN\n{statements};\nEND\n");
+    let mut quote = "$walpost$".to_owned();
+    while body.contains(&quote) {
+        quote.insert(1, '_');
+    }
+    format!("DO {quote}{body}{quote}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

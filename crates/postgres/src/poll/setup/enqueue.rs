@@ -10,9 +10,9 @@ use walpost_core::router::{self, Options};
 use super::super::sql::oid_of;
 use super::{Step, Target, in_own_schema};
 use crate::admin::inspect::Table;
-use crate::admin::migration::do_block;
+
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 use crate::client::sql::Session;
 
 const MIGRATION: &str = include_str!("../../../../../migrations/0023_enqueue_numbered.sql");

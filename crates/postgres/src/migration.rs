@@ -6,14 +6,14 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
-use super::grants::{Grants, hide_from_web_roles};
-use super::publication_sql;
-use super::setup::{
+use crate::admin::grants::{Grants, hide_from_web_roles};
+use crate::admin::publication_sql;
+use crate::admin::setup::{
     Additions, BACKFILL_TABLE, CHECKPOINT_TABLE, COVERAGE_TABLE, DEAD_LETTER_TABLE, LIMIT_LOCK_WAIT, Need,
     SetupSettings, commented,
 };
-use super::support::{self, CREATE_SCHEMA, Wanted};
-use crate::client::identifier::{quote_literal, quote_table};
+use crate::admin::support::{self, CREATE_SCHEMA, Wanted};
+use crate::client::identifier::{do_block, quote_literal, quote_table};
 use crate::poll::setup::{LEASE_TABLES, POLLER_SETTINGS, enqueue};
 use crate::{json_fields, poll};
 
@@ -139,7 +139,7 @@ impl Migration {
     }
 }
 
-/// Follows the rules of [`plan`](super::setup::plan()) for a slot that exists.
+/// Follows the rules of [`plan`](crate::admin::setup::plan()) for a slot that exists.
 fn publications(settings: &SetupSettings, needs_all_tables: bool) -> String {
     let variables = format!(
         "    has_slot boolean := EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {} AND database = current_database());
@@ -190,15 +190,4 @@ END IF",
 
 fn without_semicolon(sql: &str) -> &str {
     sql.trim_end().trim_end_matches(';')
-}
-
-/// Returns a DO statement whose quotes no name in it can end.
-pub(crate) fn do_block(variables: &str, statements: &str) -> String {
-    let declare = if variables.is_empty() { String::new() } else { format!("DECLARE\n{variables}\n") };
-    let body = format!("\n{declare}BEGIN\n{statements};\nEND\n");
-    let mut quote = "$walpost$".to_owned();
-    while body.contains(&quote) {
-        quote.insert(1, '_');
-    }
-    format!("DO {quote}{body}{quote}")
 }
