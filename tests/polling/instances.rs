@@ -1,5 +1,6 @@
 //! Several instances, and their leases.
 
+use walpost_postgres::poll::Instance;
 use walpost_testkit::relay::Config;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
@@ -116,6 +117,19 @@ fn instance_that_was_expired_waits_while_one_with_other_settings_runs() {
     other.stop(LIMIT).unwrap().assert_success();
     rig.write(51, 60, 5);
     rig.wait_for_count("status = 'sent' AND claim_token IS NOT NULL", 10);
+}
+
+#[tokio::test]
+async fn late_lease_request_does_not_revive_the_settings_of_an_expired_instance() {
+    let rig = Polling::ready("poll_late_lease");
+    let (session, table) = super::locks::open_table(&rig).await;
+    let instance = Instance::new("frozen");
+    for (expiry, has_settings) in [("now() + '1 hour'", "t"), ("now()", "f")] {
+        instance.lease(&session, &table, &[]).await.unwrap();
+        rig.sql(&format!("UPDATE walpost.poller SET settings = '{{}}', expires_at = {expiry}"));
+        instance.lease(&session, &table, &[]).await.unwrap();
+        assert_eq!(rig.value("SELECT settings IS NOT NULL FROM walpost.poller"), has_settings);
+    }
 }
 
 #[test]

@@ -129,18 +129,22 @@ fn command_that_waits_for_one_row_releases_the_others() {
     replay.wait(LIMIT).unwrap().assert_said(0, &["2 rows pending again"]);
 }
 
-#[tokio::test]
-async fn prune_locks_nothing_while_it_archives_and_keeps_a_row_that_changed() {
-    let rig = Polling::ready("poll_prune_lock");
-    rig.write(1, 3, 1);
-    rig.sql("UPDATE outbox SET status = 'sent'");
+pub(super) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
     let connection = ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap().stateless();
     let session = Session::connect(&connection, LIMIT).await.unwrap();
     let name = walpost::config::parse_table("outbox").unwrap();
     let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
     let shape = inspect_table(&session, &subject).await.unwrap().found.unwrap();
     let outbox = Outbox { table: name, router: Router::new(RouterOptions::default()).unwrap() };
-    let table = PolledTable::new(outbox, Options::default(), shape, None);
+    (session, PolledTable::new(outbox, Options::default(), shape, None))
+}
+
+#[tokio::test]
+async fn prune_locks_nothing_while_it_archives_and_keeps_a_row_that_changed() {
+    let rig = Polling::ready("poll_prune_lock");
+    rig.write(1, 3, 1);
+    rig.sql("UPDATE outbox SET status = 'sent'");
+    let (session, table) = open_table(&rig).await;
     let mut pruning = table.pruning(&session, None);
     let mut batch = pruning.delete(10, true).await.unwrap().unwrap();
     without_waiting(&rig, "ALTER TABLE outbox ADD added int; UPDATE outbox SET payload = '9' WHERE id = 2");

@@ -21,7 +21,8 @@ impl Instance {
 
     /// Performs a [lease request](walpost_core::poll::Request::Lease).
     ///
-    /// An expired lease that no other instance has taken is renewed, and keeps its token.
+    /// An expired lease that no other instance has taken is renewed, and keeps its token. An expired instance loses its
+    /// recorded settings, so that it compares them again with those of any instance that has started meanwhile.
     ///
     /// # Errors
     /// The statement failed.
@@ -32,6 +33,7 @@ impl Instance {
         let statements = format!(
             "INSERT INTO walpost.lease (outbox, bucket) SELECT {outbox}, b FROM generate_series(0, {BUCKETS} - 1) AS b
              WHERE NOT EXISTS (SELECT FROM walpost.lease WHERE outbox = {outbox} AND bucket = b) ON CONFLICT DO NOTHING;
+             DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = {me} AND expires_at <= now();
              INSERT INTO walpost.poller VALUES ({outbox}, {me}, {expiry})
              ON CONFLICT (outbox, instance) DO UPDATE SET expires_at = excluded.expires_at;
              WITH share AS (
