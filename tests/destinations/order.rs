@@ -39,10 +39,16 @@ impl Receiver {
         }
     }
 
+    /// Waits for at least `count` events, and returns all that have arrived since the last call.
+    #[track_caller]
+    fn take(&self, count: usize) -> Vec<String> {
+        eventually("the events", || self.accepted.lock().unwrap().len() >= count);
+        std::mem::take(&mut *self.accepted.lock().unwrap())
+    }
+
     #[track_caller]
     fn expect(&self, paths: &[&str]) {
-        eventually("the events", || self.accepted.lock().unwrap().len() >= paths.len());
-        assert_eq!(std::mem::take(&mut *self.accepted.lock().unwrap()), paths);
+        assert_eq!(self.take(paths.len()), paths);
     }
 }
 
@@ -72,12 +78,13 @@ fn events_that_are_routed_by_their_type_wait_for_a_retry_and_a_dead_letter() {
     }
 }
 
-#[test]
-fn dead_letter_parks_the_routes_of_its_topic_and_the_others_on_request() {
-    let receiver = Receiver::start(422);
+/// The first letter of an event's type is its topic.
+const BY_INITIAL: [(&str, &str); 3] = [BY_TYPE, ("route.topic.regex", "(.).*"), ("route.topic.replacement", "$1")];
+
+/// Leaves a dead letter of topic A, with a row of that topic and a row of topic C parked behind it.
+fn park_in_two_topics(receiver: &Receiver) -> Shop {
     let mut shop = shop("wal");
-    let router = [BY_TYPE, ("route.topic.regex", "(.).*"), ("route.topic.replacement", "$1")];
-    receiver.configure(&mut shop, &router, Some("false"));
+    receiver.configure(&mut shop, &BY_INITIAL, Some("false"));
     for kind in ["APlaced", "AChanged", "BPaid"] {
         shop.write_typed("k", kind);
     }
@@ -85,16 +92,35 @@ fn dead_letter_parks_the_routes_of_its_topic_and_the_others_on_request() {
     receiver.expect(&["k/BPaid"]);
 
     // The open dead letters were stored for one topic, as by an earlier release.
-    receiver.configure(&mut shop, &router, Some("true"));
+    receiver.configure(&mut shop, &BY_INITIAL, Some("true"));
     shop.write_typed("k", "CShipped");
     shop.catch_up().assert_success();
     receiver.expect(&[]);
-    assert!(!shop.call("check").output.contains("dlq_routing_changed"));
-    receiver.configure(&mut shop, &router, Some("false"));
-    shop.call("check").assert_said(0, &["warning: [dlq_routing_changed]"]);
     receiver.status.store(204, Ordering::Relaxed);
+    shop
+}
+
+#[test]
+fn dead_letter_parks_the_routes_of_its_topic_and_the_others_on_request() {
+    let receiver = Receiver::start(422);
+    let shop = park_in_two_topics(&receiver);
+    assert!(!shop.call("check").output.contains("dlq_routing_changed"));
     let relay = shop.rig.start();
     shop.call("dlq replay --key k --yes").assert_success();
     receiver.expect(&["k/APlaced", "k/AChanged", "k/CShipped"]);
+    relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+fn turning_off_the_order_across_topics_warns_and_replays_each_topic_in_order() {
+    let receiver = Receiver::start(422);
+    let mut shop = park_in_two_topics(&receiver);
+    receiver.configure(&mut shop, &BY_INITIAL, Some("false"));
+    shop.call("check").assert_said(0, &["warning: [dlq_routing_changed]"]);
+    let relay = shop.rig.start();
+    shop.call("dlq replay --key k --yes").assert_success();
+    let (topic_a, topic_c): (Vec<_>, Vec<_>) = receiver.take(3).into_iter().partition(|path| path.starts_with("k/A"));
+    assert_eq!(topic_a, ["k/APlaced", "k/AChanged"]);
+    assert_eq!(topic_c, ["k/CShipped"]);
     relay.stop(LIMIT).unwrap().assert_success();
 }
