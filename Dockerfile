@@ -7,6 +7,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends g++ make perl p
 WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls && strip target/dist/walpost
+RUN cargo xtask notices > NOTICES
 
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
@@ -15,6 +16,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
 COPY --from=build /src/target/dist/walpost /usr/local/bin/walpost
+COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/NOTICES /usr/share/doc/walpost/
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 999:999
 ENV WALPOST_CONFIG=/etc/walpost/walpost.toml

@@ -30,18 +30,23 @@ fn output_of(command: &mut Command) -> String {
     stdout
 }
 
-/// Packages the binary under test.
-fn dist() -> Scratch {
-    let directory = Scratch::new("packages").unwrap();
+/// Returns the command `cargo xtask`.
+fn xtask() -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["xtask", "dist", "--no-smoke", "--features=", "--binary", &WALPOST, "--out"]).arg(directory.path());
     // Build scripts watch the variables that cargo sets for a test, so passing them on would cause rebuilds.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
             cargo.env_remove(name);
         }
     }
-    output_of(cargo.env_remove("RUSTC_BOOTSTRAP").current_dir(root()));
+    cargo.arg("xtask").env_remove("RUSTC_BOOTSTRAP").current_dir(root());
+    cargo
+}
+
+/// Packages the binary under test.
+fn dist() -> Scratch {
+    let directory = Scratch::new("packages").unwrap();
+    output_of(xtask().args(["dist", "--no-smoke", "--features=", "--binary", &WALPOST, "--out"]).arg(directory.path()));
     directory
 }
 

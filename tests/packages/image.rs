@@ -1,17 +1,26 @@
 //! Builds the unchanged Dockerfile on stand-in base images, and runs the result.
 
+use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
-use walpost_testkit::servers::Buildah;
+use walpost_testkit::servers::{Buildah, Scratch};
 
-use super::{CONFIG, assert_relays, assert_stripped};
+use super::{CONFIG, assert_relays, assert_stripped, output_of, xtask};
 use crate::documentation::{read, root};
 use crate::rig::WALPOST;
 
-/// Installs a `cargo` that compiles nothing, and puts the binary under test where a release build would.
-const STAND_IN_CARGO: &str = r"printf '#!/bin/sh\ntest -f Cargo.lock && install -D /prebuilt target/dist/walpost\n' \
-    >/usr/local/bin/cargo
+/// Installs a `cargo` that compiles nothing. It puts the binary under test where a release build would, and prints the
+/// notices that `cargo xtask notices` printed outside the container.
+const STAND_IN_CARGO: &str = r"cat >/usr/local/bin/cargo <<'SCRIPT'
+#!/bin/sh -e
+test -f Cargo.lock
+case $* in
+    'build '*) install -D /prebuilt target/dist/walpost ;;
+    'xtask notices') cat /notices ;;
+    *) exit 1 ;;
+esac
+SCRIPT
 chmod +x /usr/local/bin/cargo";
 
 /// Creates images with the names that the Dockerfile's `FROM` lines use.
@@ -22,6 +31,10 @@ fn create_base_images(buildah: &Buildah) {
     let base = buildah.debian().unwrap();
     base.commit(debian).unwrap();
     base.copy(Path::new(&*WALPOST), "/prebuilt").unwrap();
+    let scratch = Scratch::new("notices").unwrap();
+    let notices = scratch.path().join("notices");
+    fs::write(&notices, output_of(xtask().arg("notices"))).unwrap();
+    base.copy(&notices, "/notices").unwrap();
     base.shell(STAND_IN_CARGO).unwrap();
     base.commit(rust).unwrap();
 }
@@ -40,6 +53,11 @@ fn image_relays_events_as_a_numeric_user() {
     assert_eq!(container.shell("echo $(id -u):$(id -g)").unwrap(), "999:999");
     container.shell("touch /var/lib/walpost/checkpoint; test -s /etc/ssl/certs/ca-certificates.crt").unwrap();
     assert_stripped(&container.root().unwrap().join("usr/local/bin/walpost"));
+
+    let licences = container.shell("cd /usr/share/doc/walpost; cat LICENSE-APACHE LICENSE-MIT NOTICES").unwrap();
+    for component in ["librdkafka", "OpenSSL", "tokio"] {
+        assert!(licences.lines().any(|line| line.starts_with(component)), "{component} has no notice");
+    }
 
     // `buildah run` applies the image's user and environment, but not its entry point and command.
     let words = ["Entrypoint", "Cmd"].into_iter().flat_map(|key| settings[key].as_array().unwrap());

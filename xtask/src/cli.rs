@@ -156,6 +156,8 @@ pub(crate) enum Command {
     },
     /// Build the release archive, the Debian package, the SBOM and their checksums, and smoke-test them
     Dist(crate::dist::Options),
+    /// Print the licences of the third-party software in a release build
+    Notices,
     /// Build the manual as a site with search, and check its links
     Docs(crate::docs::Options),
     /// Build the image with Docker, and relay an event with the Compose file and with the chart on kind

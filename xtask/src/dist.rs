@@ -5,7 +5,7 @@
 //! version.
 //!
 //! On macOS, it builds only the archive and the SBOM, and needs GNU's tar and coreutils first on the `PATH`. The test kit
-//! cannot install servers there, so the only test is that the binary runs.
+//! cannot install servers there, so the only tests are that the binary runs, and needs no library from Homebrew.
 //!
 //! Packing the same binary at the same commit yields byte-identical files. The smoke tests run the unpacked binary
 //! against real servers, so they test exactly the file that ships.
@@ -13,11 +13,11 @@
 pub(crate) mod archive;
 mod components;
 mod debian;
-
 mod linkage;
 mod notices;
 mod sbom;
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -92,6 +92,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     options.cargo_install.as_deref().map_or(Ok(()), test_cargo_install)
 }
 
+/// Prints the NOTICES file of a release build, which the Dockerfile puts into the image.
+pub(crate) fn print_notices() -> Result<()> {
+    let notices = notices::render(&components::linked(FEATURES)?)?;
+    std::io::stdout().write_all(notices.as_bytes()).context("cannot print the notices")
+}
+
 fn build(features: &str) -> Result<PathBuf> {
     step(&format!("Building walpost for release, with the features {features:?}"));
     if IS_LINUX {
@@ -109,11 +115,12 @@ fn build(features: &str) -> Result<PathBuf> {
 fn check_binary(program: &Path, features: &str) -> Result<()> {
     let version = text_of(Command::new(program).arg("--version"))?;
     ensure!(version == format!("walpost {VERSION}"), "{} is {version:?}, not walpost {VERSION}", program.display());
+    let is_vendored = features.split([',', ' ']).any(|feature| feature == "vendored");
     if !IS_LINUX {
-        return Ok(());
+        return if is_vendored { linkage::check_macos(program) } else { Ok(()) };
     }
     let linked = linkage::inspect(program)?;
-    linked.check(features.split([',', ' ']).any(|feature| feature == "vendored"))?;
+    linked.check(is_vendored)?;
     step(&format!("The binary requires {} and glibc {} or newer", linked.libraries.join(", "), linked.glibc));
     Ok(())
 }

@@ -92,6 +92,7 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Conformance(Conformance::Record { cases, out }) => conformance::record(&cases, &out),
         Command::Handover { options } => handover::run(&as_strs(&options)),
         Command::Dist(options) => dist::run(&options),
+        Command::Notices => dist::print_notices(),
         Command::Docs(options) => docs::run(&options),
         Command::Containers => containers::run(),
         Command::Release(options) => release::run(&options),

@@ -5,6 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::files::text_of;
+
 /// The libraries that every Linux system with glibc has.
 const SYSTEM_LIBRARIES: &[&str] =
     &["libc.so.6", "libm.so.6", "libgcc_s.so.1", "ld-linux-x86-64.so.2", "ld-linux-aarch64.so.1"];
@@ -57,6 +59,20 @@ fn parse(listing: &str) -> Result<Linkage> {
     Ok(Linkage { libraries, glibc })
 }
 
+/// Checks that a macOS binary needs only system libraries. librdkafka's configure script can find Homebrew's.
+pub(super) fn check_macos(program: &Path) -> Result<()> {
+    let listing = text_of(Command::new("otool").arg("-L").arg(program))?;
+    let others = libraries_outside_macos(&listing);
+    ensure!(others.is_empty(), "the binary requires libraries that macOS lacks: {others:?}");
+    Ok(())
+}
+
+/// Parses the output of `otool -L`, whose first line names the binary.
+fn libraries_outside_macos(listing: &str) -> Vec<&str> {
+    let is_system = |library: &str| library.starts_with("/usr/lib/") || library.starts_with("/System/");
+    listing.lines().skip(1).map(str::trim).filter(|library| !is_system(library)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,6 +97,16 @@ mod tests {
             let linkage = Linkage { libraries: vec![library.to_owned()], glibc: "2.34".to_owned() };
             assert!(linkage.check(is_vendored).is_ok() && linkage.check(!is_vendored).is_err(), "{library}");
         }
+    }
+
+    #[test]
+    fn finds_homebrew_libraries() {
+        let system = "target/walpost:
+\t/usr/lib/libSystem.B.dylib (compatibility version 1.0.0, current version 1351.0.0)
+\t/System/Library/Frameworks/Security.framework/Versions/A/Security (compatibility version 1.0.0)";
+        assert!(libraries_outside_macos(system).is_empty());
+        let homebrew = "/opt/homebrew/opt/lz4/lib/liblz4.1.dylib (compatibility version 1.0.0)";
+        assert_eq!(libraries_outside_macos(&format!("{system}\n\t{homebrew}")), [homebrew]);
     }
 
     #[test]

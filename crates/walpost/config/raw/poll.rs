@@ -38,7 +38,7 @@ choice! {
 
 section! {
     /// How the relay polls with `source.mode = "poll"`. WAL mode ignores this section. All instances that poll a table
-    /// must use the same `ordering`, `columns` and `statuses`. See `docs/polling.md`.
+    /// must have the same `ordering`, `columns.id` and `columns.status`. See `docs/polling.md`.
     "[poll]" Poll {
         /// Whether the events of a key stay in order.
         ///
