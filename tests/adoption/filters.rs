@@ -87,7 +87,7 @@ fn row_without_the_filtered_column_becomes_a_dead_letter() {
     rig.sql("INSERT INTO events (aggregateid, aggregatetype, kind) VALUES ('a', 'order', 'Viewed')");
     rig.sql("ALTER TABLE events RENAME kind TO type");
     rig.catch_up();
-    call(&rig, "dlq replay --all --changed --yes").assert_said(0, &["1 dead letter"]);
+    call(&rig, "dlq replay --all --changed --yes").assert_said(0, &["1 dead letter", "[dlq_changed_order]"]);
     let _relay = rig.start_streaming();
     eventually("the refusal", || rig.value("SELECT reason FROM walpost.dead_letter").contains("[row_filtered]"));
     assert!(records(&rig).is_empty());

@@ -37,6 +37,10 @@ const PREVIEW_KEYS: usize = 20;
 /// The number of dead letters that `dlq list` reads at a time.
 const PAGE: u32 = 1000;
 
+/// Warns that a correction can reorder events, because later rows were parked by the row's former route and key.
+const CHANGED_ORDER: &str = "[dlq_changed_order] if you have changed a row's route or key, it can arrive after later \
+     events that have the new route and key";
+
 /// A `walpost dlq` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Dlq {
@@ -396,8 +400,8 @@ fn describe_result(mark: Mark, count: i64) -> String {
     }
 }
 
-/// Returns hints about other dead letters with the same keys: earlier ones that block these, and later ones that a drop
-/// releases or leaves waiting.
+/// Returns hints about other events with the same keys: those that may have overtaken a corrected row, earlier dead
+/// letters that block these, and later ones that a drop releases or leaves waiting.
 async fn hints(
     admin: &AnyDlqAdmin,
     affected: &[Affected],
@@ -408,6 +412,9 @@ async fn hints(
     let mut hints = Vec::new();
     if !keeps_order || mark == Mark::Nothing {
         return Ok(hints);
+    }
+    if mark == Mark::ReplayChanged {
+        hints.push(CHANGED_ORDER.to_owned());
     }
     if let Some(affected) = first(|affected| affected.in_front > 0) {
         hints.push(format!(

@@ -84,6 +84,8 @@ section! {
     DLQ_TIME_RANGE_EMPTY = "dlq_time_range_empty": "`--until` is not after `--since`.";
     DLQ_UNMARKED_IN_FRONT = "dlq_unmarked_in_front":
         "The selection waits for earlier dead letters of its key. Replay or drop those.";
+    DLQ_CHANGED_ORDER = "dlq_changed_order":
+        "A row with a corrected route or key can arrive after later events with that route and key.";
     DLQ_PARKED_FOLLOW = "dlq_parked_follow": "Parked rows will be sent once the selection is dropped.";
     DLQ_PARKED_REMAIN = "dlq_parked_remain": "Other dead letters of the key will still wait.";
 }

@@ -185,6 +185,9 @@ impl Admin<'_> {
             }
             let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
             self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
+            if !drops {
+                say!("{}", super::CHANGED_ORDER);
+            }
             say!("dry run, nothing was changed; to apply, add --yes");
         } else {
             self.apply(*mark, filter, audit).await?;
@@ -204,6 +207,7 @@ impl Admin<'_> {
             let count = self.table.replay(&self.sql, filter).await?;
             entry.finish(count).await;
             say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));
+            say!("{}", super::CHANGED_ORDER);
         }
         Ok(())
     }
