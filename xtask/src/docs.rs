@@ -1,6 +1,6 @@
 //! `cargo xtask docs`: builds the manual as a site with mdBook, and checks every link in it.
 
-mod download;
+pub(crate) mod download;
 mod recording;
 
 use std::collections::BTreeMap;
@@ -60,6 +60,8 @@ pub(crate) fn build(site: &Path) -> Result<()> {
     let mut mdbook = Tool::MDBOOK.command()?;
     if let Some(repository) = &repository {
         mdbook.env("MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL", repository.url());
+        // The page for a missing file finds its styles by this path.
+        mdbook.env("MDBOOK_OUTPUT__HTML__SITE_URL", repository.site_path());
     }
     output_of(mdbook.arg("build").arg(book.path()).arg("--dest-dir").arg(site))?;
     let broken = broken_links(&files_ending(site, ".html")?, |path| site.join(path).exists());

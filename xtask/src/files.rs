@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 
 use crate::interrupt;
+use crate::steps::workspace;
 
 /// Runs a command and returns its standard output. Fails if the command does.
 pub(crate) fn output_of(command: &mut Command) -> Result<Vec<u8>> {
@@ -38,6 +39,16 @@ pub(crate) fn write(path: &Path, bytes: impl AsRef<[u8]>) -> Result<()> {
 pub(crate) fn copy(from: &Path, to: &Path) -> Result<()> {
     create_parent(to)?;
     output_of(Command::new("cp").args(["--recursive", "--no-target-directory"]).arg(from).arg(to)).map(drop)
+}
+
+/// Copies a file or a directory of the workspace, without what Git does not track, such as `.env` or `node_modules`.
+pub(crate) fn copy_tracked(path: &str, to: &Path) -> Result<()> {
+    let from = workspace().join(path);
+    if from.is_file() || !workspace().join(".git").exists() {
+        return copy(&from, to);
+    }
+    let listing = text_of(Command::new("git").args(["ls-files", "-z"]).current_dir(&from))?;
+    listing.split_terminator('\0').try_for_each(|file| copy(&from.join(file), &to.join(file)))
 }
 
 pub(crate) fn create_parent(path: &Path) -> Result<()> {

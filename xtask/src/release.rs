@@ -1,5 +1,7 @@
 //! `cargo xtask release`: checks a version tag, and adds to the packages what a release has only once.
 
+mod packages;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,19 +11,19 @@ use walpost_testkit::servers::{Scratch, Tool};
 
 use crate::dist::{VERSION, archive};
 use crate::docs;
-use crate::files::{copy, output_of, read, write};
+use crate::files::{copy_tracked, output_of, read, text_of, write};
 use crate::repository::{self, Repository};
 use crate::steps::workspace;
 
-const CHECKSUMS: &str = "SHA256SUMS";
+const CHART: &str = "deploy/helm/walpost/Chart.yaml";
 
 /// The options of `cargo xtask release`. The doc comments on the fields are their help text.
 #[derive(Debug, PartialEq, Eq, clap::Args)]
 pub(crate) struct Options {
-    /// Fail unless this tag has the version of the sources, and the repository's address is set
+    /// Fail unless the commit is ready for this tag, and the packages of all platforms are there
     #[arg(long, value_name = "TAG")]
     tag: Option<String>,
-    /// Only check the tag and the changelog
+    /// Only check the tag and the sources
     #[arg(long)]
     check: bool,
     /// The directory with the packages of all platforms [default: target/dist]
@@ -33,6 +35,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let repository = Repository::configured()?;
     if let Some(tag) = &options.tag {
         check_tag(tag, repository.as_ref(), std::env::var("GITHUB_REPOSITORY").ok().as_deref())?;
+        check_sources()?;
     }
     let changelog = read(&workspace().join("CHANGELOG.md"))?;
     let notes = notes(&changelog, repository.as_ref())?;
@@ -41,75 +44,83 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let directory = std::path::absolute(options.out.clone().unwrap_or_else(|| workspace().join("target/dist")))?;
     fs::create_dir_all(&directory)?;
-    pack_chart(&directory, repository.as_ref())?;
+    let packages = packages::verified(&directory)?;
+    if options.tag.is_some() {
+        packages::ensure_complete(&packages)?;
+    }
+    pack_chart(&directory)?;
 
     let manual = workspace().join("target/manual");
     docs::build(&manual)?;
-    archive::pack(&workspace().join("target"), "manual", &directory.join(format!("walpost-{VERSION}-manual.tar.gz")))?;
+    archive::pack(&workspace().join("target"), "manual", &directory.join(packages::manual()))?;
 
-    write_checksums(&directory)?;
+    packages::write_checksums(&directory, &packages)?;
     write(&workspace().join("target/release-notes.md"), notes)?;
-    say!("==> Wrote the chart, the manual and {CHECKSUMS} to {}", directory.display());
+    say!("==> Wrote the chart, the manual and the checksums to {}", directory.display());
     Ok(())
 }
 
 /// `actual` is the repository in which a workflow runs, and to which it would publish.
 fn check_tag(tag: &str, repository: Option<&Repository>, actual: Option<&str>) -> Result<()> {
-    ensure!(tag == format!("v{VERSION}"), "the tag is {tag}, but Cargo.toml has the version {VERSION}");
+    ensure!(tag == format!("v{VERSION}"), "the tag is {tag}, but the version in Cargo.toml needs v{VERSION}");
     let url = repository.context("the repository in Cargo.toml is empty; see docs/releasing.md")?.url();
     if let Some(actual) = actual {
-        ensure!(url.ends_with(&format!("/{actual}")), "Cargo.toml names {url}, but this repository is {actual}");
+        let is_same = url.to_lowercase().ends_with(&format!("/{}", actual.to_lowercase()));
+        ensure!(is_same, "Cargo.toml names {url}, but this repository is {actual}");
     }
     Ok(())
 }
 
-/// Returns the opening of this version's section of the changelog.
-fn notes(changelog: &str, repository: Option<&Repository>) -> Result<String> {
-    let section = changelog.split_once(&format!("\n## {VERSION}\n"));
-    let (_, rest) = section.with_context(|| format!("CHANGELOG.md has no section for {VERSION}"))?;
-    let opening = rest.split("\n#").next().unwrap_or(rest).trim();
-    Ok(match repository {
-        Some(repository) => {
-            let opening = opening.replace("](docs/", &format!("]({}", repository.link("docs/")));
-            format!("{opening}\n\nThe [changelog]({}) has all changes.\n", repository.link("CHANGELOG.md"))
-        }
-        None => format!("{opening}\n"),
-    })
+/// Checks that a tag would mark these sources, and that their chart and download links have this version.
+fn check_sources() -> Result<()> {
+    let changes = text_of(Command::new("git").args(["status", "--short"]).current_dir(workspace()))?;
+    ensure!(changes.is_empty(), "commit or remove these changes first:\n{changes}");
+    check_chart(&read(&workspace().join(CHART))?)?;
+    docs::download::ensure_current()
 }
 
-/// Packs the chart, with the published image as its default.
-fn pack_chart(directory: &Path, repository: Option<&Repository>) -> Result<()> {
+fn check_chart(metadata: &str) -> Result<()> {
+    for field in ["version", "appVersion"] {
+        let value = metadata.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        let value = value.map(|value| value.trim().trim_matches('"'));
+        ensure!(value == Some(VERSION), "set {field} to {VERSION} in {CHART}");
+    }
+    Ok(())
+}
+
+/// Returns the opening of this version's section of the changelog. A date may follow the version in its heading.
+fn notes(changelog: &str, repository: Option<&Repository>) -> Result<String> {
+    let is_heading = |line: &&str| line.split(' ').take(2).eq(["##", VERSION]);
+    let section = changelog.lines().skip_while(|line| !is_heading(line)).skip(1);
+    let opening = section.take_while(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n");
+    let opening = opening.trim();
+    ensure!(!opening.is_empty(), "CHANGELOG.md has no text directly below a heading \"## {VERSION}\"");
+    let Some(repository) = repository else { return Ok(format!("{opening}\n")) };
+    let changelog = repository.link("CHANGELOG.md");
+    Ok(format!("{}\n\nThe [changelog]({changelog}) has all changes.\n", with_full_links(opening, repository)))
+}
+
+fn with_full_links(text: &str, repository: &Repository) -> String {
+    let mut parts = text.split("](");
+    let mut converted = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        converted += "](";
+        converted += &match part {
+            _ if part.starts_with("http") => part.to_owned(),
+            _ if part.starts_with('#') => repository.link(&format!("CHANGELOG.md{part}")),
+            _ => repository.link(part),
+        };
+    }
+    converted
+}
+
+fn pack_chart(directory: &Path) -> Result<()> {
     let scratch = Scratch::new("chart")?;
     let deploy = scratch.path().join("deploy");
-    copy(&workspace().join("deploy"), &deploy)?;
+    copy_tracked("deploy", &deploy)?;
     repository::link_deployment_files(&deploy)?;
     let chart = deploy.join("helm/walpost");
-    if let Some(repository) = repository {
-        let metadata = chart.join("Chart.yaml");
-        write(&metadata, format!("{}home: {}\n", read(&metadata)?, repository.url()))?;
-        let values = chart.join("values.yaml");
-        write(
-            &values,
-            read(&values)?.replace("repository: walpost\n", &format!("repository: {}\n", repository.image())),
-        )?;
-    }
     output_of(Tool::HELM.command()?.arg("package").arg(chart).arg("--destination").arg(directory)).map(drop)
-}
-
-/// Replaces the checksum files of the single packages with one list, after verifying them.
-fn write_checksums(directory: &Path) -> Result<()> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|extension| extension == "sha256") {
-            output_of(Command::new("sha256sum").arg("--check").arg(&path).current_dir(directory))?;
-            fs::remove_file(path)?;
-        } else if path.is_file() && !path.ends_with(CHECKSUMS) {
-            names.extend(path.file_name().map(ToOwned::to_owned));
-        }
-    }
-    names.sort();
-    write(&directory.join(CHECKSUMS), output_of(Command::new("sha256sum").args(names).current_dir(directory))?)
 }
 
 #[cfg(test)]
@@ -121,9 +132,28 @@ mod tests {
         let repository = Repository::parse("https://github.com/owner/name").unwrap();
         let tag = format!("v{VERSION}");
         assert!(check_tag(&tag, repository.as_ref(), Some("owner/name")).is_ok());
+        assert!(check_tag(&tag, repository.as_ref(), Some("Owner/Name")).is_ok());
         assert!(check_tag(&tag, repository.as_ref(), Some("fork/name")).is_err());
         assert!(check_tag(&tag, None, None).is_err());
         assert!(check_tag("v0.0.1", repository.as_ref(), None).is_err());
+    }
+
+    #[test]
+    fn chart_needs_this_version_in_both_fields() {
+        let metadata = read(&workspace().join(CHART)).unwrap();
+        check_chart(&metadata).unwrap();
+        assert!(check_chart(&metadata.replace("\nversion: ", "\nversion: 9")).is_err());
+        assert!(check_chart(&metadata.replace("\nappVersion: ", "\nappVersion: 9")).is_err());
+    }
+
+    #[test]
+    fn notes_have_full_links_and_are_never_empty() {
+        let repository = Repository::parse("https://github.com/owner/name").unwrap().unwrap();
+        let changelog = format!("## {VERSION} - 2030-01-01\n\n[a](README.md) [b](https://b.example)\n### Added\nmore");
+        let text = notes(&changelog, Some(&repository)).unwrap();
+        assert!(text.starts_with(&format!("[a]({}) [b](https://b.example)\n", repository.link("README.md"))), "{text}");
+        assert!(!text.contains("more"), "{text}");
+        assert!(notes(&format!("## {VERSION}\n\n### Added\nmore"), None).is_err());
     }
 
     #[test]

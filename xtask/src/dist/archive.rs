@@ -7,7 +7,7 @@ use anyhow::Result;
 
 use super::components::Component;
 use super::{notices, sbom};
-use crate::files::{copy, create_parent, output_of, write};
+use crate::files::{copy, copy_tracked, create_parent, output_of, write};
 use crate::repository;
 use crate::steps::workspace;
 
@@ -43,7 +43,7 @@ pub(super) fn stage(program: &Path, components: &[Component], staged: &Path) -> 
     create_parent(&staged.join("man/walpost.1"))?;
     output_of(Command::new(&binary).arg("man").arg(staged.join("man")))?;
     for document in DOCUMENTS {
-        copy(&workspace().join(document), &staged.join(document))?;
+        copy_tracked(document, &staged.join(document))?;
     }
     repository::link_deployment_files(&staged.join("deploy"))?;
     copy(&workspace().join("crates/inbox/inbox.sql"), &staged.join("inbox.sql"))?;

@@ -1,6 +1,6 @@
 //! Writes the download instructions into the README and the installation page, once the repository has an address.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::dist::VERSION;
 use crate::files::{read, write};
@@ -21,6 +21,17 @@ pub(super) fn update_pages() -> Result<()> {
     Ok(())
 }
 
+/// Fails if the pages offer another version or repository.
+pub(crate) fn ensure_current() -> Result<()> {
+    let repository = Repository::configured()?;
+    for path in PAGES {
+        let page = read(&workspace().join(path))?;
+        let is_current = updated(&page, repository.as_ref()).is_some_and(|current| current == page);
+        ensure!(is_current, "{path} is stale; run: cargo xtask docs --links");
+    }
+    Ok(())
+}
+
 fn updated(page: &str, repository: Option<&Repository>) -> Option<String> {
     let (before, rest) = page.split_once(BEGIN)?;
     let (_, after) = rest.split_once(END)?;
@@ -32,9 +43,11 @@ fn instructions(repository: &Repository) -> String {
     let url = repository.url();
     let image = repository.image();
     let chart = repository.chart();
+    let site = repository.site();
     let name = format!("walpost-{VERSION}-x86_64-unknown-linux-gnu");
     format!(
-        "The [releases]({url}/releases) have archives for Linux and macOS, Debian packages, an image and a chart.\n\n\
+        "The [releases]({url}/releases) have archives for Linux and macOS, Debian packages, an image and a chart.\n\
+         The [manual]({site}) is also a site with search.\n\n\
          ```console\n\
          $ curl -fsSL {url}/releases/download/v{VERSION}/{name}.tar.gz | tar -xz\n\
          $ sudo install {name}/walpost /usr/local/bin/\n\
@@ -50,11 +63,11 @@ mod tests {
 
     #[test]
     fn pages_offer_a_download_only_from_the_configured_repository() {
+        ensure_current().unwrap();
         let other = Repository::parse("https://github.com/some/other").unwrap();
         for path in PAGES {
             let page = read(&workspace().join(path)).unwrap();
-            let current = updated(&page, Repository::configured().unwrap().as_ref()).unwrap();
-            assert!(current == page, "{path} is stale; run: cargo xtask docs --links");
+
             assert!(updated(&page, other.as_ref()).unwrap().contains("some/other/releases/download"));
             assert!(!updated(&page, None).unwrap().contains("/releases"));
         }
