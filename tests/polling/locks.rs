@@ -126,7 +126,7 @@ fn command_that_waits_for_one_row_releases_the_others() {
         without_waiting(&rig, "UPDATE outbox SET event_type = 'Corrected' WHERE id = 1");
         replay
     });
-    replay.wait(LIMIT).unwrap().assert_said(0, &["2 rows pending again"]);
+    replay.wait(LIMIT).unwrap().assert_said(0, &["2 rows pending again", "[dlq_changed_order]"]);
 }
 
 pub(super) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
