@@ -9,7 +9,7 @@ use super::spread::Spread;
 use super::summary::Summary;
 use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart, network};
 use crate::contestant::Contestant;
-use crate::workload::Task;
+use crate::workload::{Task, Workload};
 
 const BEGIN_SUMMARY: &str = "<!-- Begin generated summary. Do not edit. -->";
 const END_SUMMARY: &str = "<!-- End generated summary. -->";
@@ -26,7 +26,7 @@ const NO_RESULTS: &str = "There are no results yet.\n\n";
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
     "ratio",
-    "events/s or longest wait relative to pg_recvlogical in the same round; for shards, to one relay; over a network, to the faster Debezium",
+    "events/s or longest wait relative to pg_recvlogical in the same round; for shards and `table`, to one relay; over a network, to the faster Debezium",
 );
 
 /// Returns the page with the report between its markers.
@@ -81,7 +81,9 @@ impl fmt::Display for Contest {
         let metrics: BTreeSet<Metric> = self.turns.iter().flat_map(|turn| turn.figures.known()).collect();
         let compared =
             if matches!(self.task, Task::Bulk(_)) { Metric::LongestWaitSeconds } else { Metric::EventsPerSecond };
+        let reads_table = self.workload == Workload::Table;
         let baseline = match self.task {
+            Task::Drain(_) if reads_table => Some(Contestant::Kafka),
             Task::Drain(_) | Task::Bulk(_) => Some(Contestant::PgRecvlogical),
             Task::Shards(_) | Task::Contracts(_) => Some(Contestant::Kafka),
             Task::Kill(_)
@@ -102,7 +104,8 @@ impl fmt::Display for Contest {
             cells.extend(metrics.iter().map(|metric| cell(self.spread(contestant, *metric), metric.decimals())));
             cells
         };
-        writeln!(f, "### {}\n", self.task)?;
+        let subject = if reads_table { "Backfill, reconciliation and replay: " } else { "" };
+        writeln!(f, "### {subject}{}\n", self.task)?;
         table(f, &headings, self.contestants().into_iter().map(row))
     }
 }
