@@ -340,5 +340,7 @@ fn a_second_failover_does_not_resume_from_the_slot_of_the_unfinished_fill() {
     let relay = lose_primary(&rig, relay, &mut primary, &standby, true).unwrap();
     relay.wait_for_log("[fill_automatic] … slot-ahead", LIMIT).unwrap();
     rig.kafka.create_topic(&topic, PARTITIONS).unwrap();
+    // All rows can arrive before the fill stores its checkpoint, and a stop would then interrupt it.
+    relay.wait_for_log("[fill_finished]", LIMIT).unwrap();
     assert_complete_on(&rig, relay, &standby);
 }
