@@ -129,6 +129,17 @@ fn command_that_waits_for_one_row_releases_the_others() {
     replay.wait(LIMIT).unwrap().assert_said(0, &["2 rows pending again", "[dlq_changed_order]"]);
 }
 
+#[test]
+fn replay_without_ordering_does_not_warn_about_order() {
+    let mut rig = Polling::ready("poll_dlq_unordered");
+    rig.set("poll", "ordering", r#""none""#);
+    rig.write(1, 2, 2);
+    rig.sql("UPDATE outbox SET status = 'dead'");
+    let ended = rig.call(&["dlq", "replay", "--all", "--yes"]);
+    ended.assert_said(0, &["2 rows pending again"]);
+    assert!(!ended.output.contains("[dlq_changed_order]"), "{}", ended.output);
+}
+
 pub(super) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
     let connection = ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap().stateless();
     let session = Session::connect(&connection, LIMIT).await.unwrap();

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::dlq::OnBadRow;
 use walpost_core::internal::codes;
 use walpost_core::poll::BUCKETS;
 use walpost_core::wal::startup::SlotState;
@@ -135,7 +134,7 @@ pub(super) async fn progress(context: &Context) -> Checked {
         findings.push(Finding::error(subject(polled), message, LIST_ROWS));
     }
     let failed = summary.dead + summary.retrying;
-    if summary.parked > 0 || (failed > 0 && settings.is_ordered && settings.on_bad_row != OnBadRow::DeadLetter) {
+    if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
         let message = format!(
             "[poll_keys_blocked] dead or retrying rows block the later events of their keys (failed: {failed}, parked: {})",
             summary.parked

@@ -400,8 +400,8 @@ fn describe_result(mark: Mark, count: i64) -> String {
     }
 }
 
-/// Returns hints about other events with the same keys: those that may have overtaken a corrected row, earlier dead
-/// letters that block these, and later ones that a drop releases or leaves waiting.
+/// Returns hints about the order of the selected keys. Later events may have overtaken a corrected row, earlier
+/// dead letters can block the selection, and a drop can release later dead letters or leave them waiting.
 async fn hints(
     admin: &AnyDlqAdmin,
     affected: &[Affected],

@@ -1,6 +1,7 @@
 //! Inspects and opens the outbox table of poll mode.
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::dlq::OnBadRow;
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
@@ -161,4 +162,9 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
          run: walpost status"
     );
     Err(CommandError::usage(message))
+}
+
+/// Returns whether the later rows of a key wait behind a failed row.
+pub(crate) fn keeps_order(options: &Options) -> bool {
+    options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter
 }

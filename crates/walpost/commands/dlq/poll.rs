@@ -21,7 +21,7 @@ use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::history::Audit;
-use crate::operations::polled::{Polled, require_wal};
+use crate::operations::polled::{Polled, keeps_order, require_wal};
 use crate::operations::setup::SetupError;
 use crate::output;
 
@@ -171,6 +171,9 @@ impl Admin<'_> {
             warn_about_retrying(self.table.count_retrying(&self.sql, filter).await?);
         }
         let count = if drops { failed + parked } else { failed };
+        if !drops && count > 0 && keeps_order(self.settings.poll()) {
+            say!("{}", super::CHANGED_ORDER);
+        }
         if count == 0 {
             let parked = if parked > 0 {
                 "; a parked row follows once the failed row before it is replayed or dropped"
@@ -185,9 +188,6 @@ impl Admin<'_> {
             }
             let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
             self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
-            if !drops {
-                say!("{}", super::CHANGED_ORDER);
-            }
             say!("dry run, nothing was changed; to apply, add --yes");
         } else {
             self.apply(*mark, filter, audit).await?;
@@ -207,7 +207,6 @@ impl Admin<'_> {
             let count = self.table.replay(&self.sql, filter).await?;
             entry.finish(count).await;
             say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));
-            say!("{}", super::CHANGED_ORDER);
         }
         Ok(())
     }
