@@ -67,7 +67,6 @@ mod tests {
         let other = Repository::parse("https://github.com/some/other").unwrap();
         for path in PAGES {
             let page = read(&workspace().join(path)).unwrap();
-
             assert!(updated(&page, other.as_ref()).unwrap().contains("some/other/releases/download"));
             assert!(!updated(&page, None).unwrap().contains("/releases"));
         }
