@@ -82,6 +82,56 @@ fn stops_for_a_truncated_tenant_and_for_a_moved_slot() {
     rig.run_until_now().assert_said(24, &["[slot_ahead]"]);
 }
 
+#[test]
+fn stops_for_a_tenant_that_was_removed_in_the_gap() {
+    let mut rig = tenants("auto_removed", 4);
+    fill_by_column(&mut rig);
+    rig.sql(
+        "CREATE SCHEMA tenant_parts;
+         CREATE TABLE tenant_parts.outbox (LIKE tenant_0.outbox INCLUDING DEFAULTS) PARTITION BY RANGE (created_at);
+         CREATE TABLE tenant_parts.rest PARTITION OF tenant_parts.outbox DEFAULT;
+         CREATE SCHEMA tenants; CREATE TABLE tenants.outbox ()",
+    );
+    rig.catch_up();
+
+    // Neither a renamed tenant nor a table outside the pattern is a loss.
+    rig.drop_slot();
+    rig.sql("INSERT INTO tenant_3.outbox (payload) VALUES ('gap')");
+    rig.sql("ALTER SCHEMA tenant_3 RENAME TO tenant_three; DROP TABLE tenants.outbox");
+    assert_eq!(payloads(&rig.run_until_now()), ["gap"]);
+
+    let removals = [
+        "DROP SCHEMA tenant_1 CASCADE",
+        "ALTER TABLE tenant_2.outbox RENAME TO former; CREATE TABLE tenant_2.outbox (LIKE tenant_2.former)",
+        "DROP TABLE tenant_parts.rest",
+    ];
+    for removal in removals {
+        rig.drop_slot();
+        rig.sql(removal);
+        rig.run_until_now().assert_said(21, &["[fill_not_possible]", "[fill_rows_maybe_deleted]"]);
+        rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["note: [fill_rows_maybe_deleted]"]);
+    }
+}
+
+#[test]
+#[ignore = "slow: starts many processes or waits for timers"]
+fn streaming_relay_keeps_track_of_tenants() {
+    let mut rig = tenants("auto_tracked", 2);
+    fill_by_column(&mut rig);
+    let relay = rig.start_streaming();
+    rig.sql("DROP SCHEMA tenant_1 CASCADE");
+    rig.sql("CREATE SCHEMA tenant_new; CREATE TABLE tenant_new.outbox (LIKE tenant_0.outbox INCLUDING ALL)");
+    let has_current_files = "SELECT files = ARRAY(SELECT relfilenode FROM pg_class WHERE relname = 'outbox' ORDER BY 1) \
+                             FROM walpost.horizon";
+    eventually("the horizon to list the current tenants", || {
+        rig.sql("INSERT INTO tenant_new.outbox DEFAULT VALUES");
+        rig.value(has_current_files) == "t"
+    });
+    relay.stop(LIMIT).unwrap().assert_success();
+    rig.drop_slot();
+    rig.run_until_now().assert_said(0, &["[fill_finished]"]);
+}
+
 /// Starts a fill that must wait for a transaction, which then runs `statement`.
 fn fill_during(rig: &Rig, work: impl FnOnce(), statement: &str) -> Ended {
     let until = rig.value("SELECT pg_current_wal_flush_lsn()");

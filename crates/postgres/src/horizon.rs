@@ -89,12 +89,14 @@ pub async fn store(session: &Session, relay: &str, server: &ServerState, horizon
     let releases = horizon.is_released;
     let released = if releases { xid } else { 0 };
     let files = horizon.files.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    // Keeping the stored array avoids writing a large one to the TOAST table again.
     let statements = format!(
         "INSERT INTO walpost.horizon AS stored
          VALUES ({name}, {FORMAT_VERSION}, '{system}', {xid}, {released}, '{{{files}}}')
          ON CONFLICT (relay) DO UPDATE
          SET format_version = excluded.format_version, system_identifier = excluded.system_identifier,
-             settled_xid = excluded.settled_xid, files = excluded.files,
+             settled_xid = excluded.settled_xid,
+             files = CASE WHEN stored.files = excluded.files THEN stored.files ELSE excluded.files END,
              released_xid = CASE WHEN {releases} OR stored.system_identifier <> excluded.system_identifier
                                  THEN excluded.released_xid ELSE stored.released_xid END"
     );

@@ -110,7 +110,7 @@ pub mod support {
 /// The proof on which pruning relies, and the steps of a prune that the released types lack.
 pub mod retention {
     pub use crate::retention::attachments::{Attachment, Attachments};
-    pub use crate::retention::leaves::{Leaf, has_moved_during, leaves};
+    pub use crate::retention::leaves::{Leaf, has_moved_during, leaves, matching_files};
     pub use crate::retention::other_relays::{
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };

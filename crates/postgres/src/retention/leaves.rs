@@ -55,6 +55,17 @@ LATERAL (SELECT coalesce(toast.xmin, c.xmin) AS rewriter,
                 EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid) AS is_listed) AS derived
 ORDER BY c.oid";
 
+const MATCHING_FILES: &str = "
+WITH RECURSIVE tree(oid) AS (
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE n.nspname LIKE $1::text AND c.relname LIKE $2::text AND c.relkind IN ('r', 'p') AND NOT c.relispartition
+      AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'walpost')
+    UNION ALL
+    SELECT c.oid FROM tree JOIN pg_inherits i ON i.inhparent = tree.oid
+    JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition
+)
+SELECT c.relfilenode AS file FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence = 'p'";
+
 // ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
 const SCHEMA_MOVE: &str = "
 SELECT WIDENED(d.xmin)
@@ -117,6 +128,22 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
         });
     }
     Ok(leaves)
+}
+
+/// Returns the `relfilenode` of each logged table that matches a `table_pattern`, or of its partitions. It takes one
+/// query, however many tables match.
+///
+/// # Errors
+/// The session has ended.
+pub async fn matching_files(session: &Session, pattern: &TableName) -> Result<Vec<u32>, Error> {
+    let rows = session.query(MATCHING_FILES, &[&like_pattern(&pattern.schema), &like_pattern(&pattern.table)]).await?;
+    rows.iter().map(|row| field(row, "file")).collect()
+}
+
+/// Converts a pattern in which only `*` is special to a pattern for LIKE.
+fn like_pattern(pattern: &str) -> String {
+    let escaped = pattern.replace('\\', r"\\").replace('%', r"\%").replace('_', r"\_");
+    escaped.replace('*', "%")
 }
 
 /// Returns whether an outbox that no publication lists by name has moved to another schema during its period. Leaving a

@@ -502,9 +502,10 @@ fn rows_deleted(name: &TableName, deletes: i64) -> String {
 /// Returns a deletion risk if a table or partition has lost its storage since the relay last saw it.
 async fn lost_files(settings: &Settings, diagnosis: &Diagnosis) -> Result<Option<String>, PostgresError> {
     let Some(known) = &diagnosis.horizon else { return Ok(None) };
+    let files = origin::all_files(&diagnosis.sql, &diagnosis.configured).await?;
+    let is_gone = known.files.iter().any(|file| !files.contains(file));
+    // The horizon has no files of later tenants and partitions.
     let leaves = origin::all_leaves(&diagnosis.sql, settings).await?;
-    let is_gone = known.files.iter().any(|file| leaves.iter().all(|leaf| leaf.file != *file));
-    // The horizon has no files of tenants, or of later partitions.
     let is_replaced = leaves.iter().any(|leaf| leaf.refiled_xid >= Some(known.xid));
     let risk = "[fill_rows_maybe_deleted] rows may have been removed: an outbox table or partition was truncated, \
                 dropped, detached or rewritten during the gap, and no fill can recover the events of such rows";

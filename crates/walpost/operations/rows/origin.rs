@@ -1,14 +1,17 @@
 //! Answers whether the relay's stored progress came from this database, and stores new progress.
 
+use std::collections::BTreeSet;
+
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
 use walpost_core::position::Checkpoint;
+use walpost_core::router::Input;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{self, Horizon};
-use walpost_postgres::internal::retention::{Leaf, leaves};
+use walpost_postgres::internal::retention::{Leaf, leaves, matching_files};
 use walpost_postgres::internal::{erased, origin, sequences};
 
 use super::changes;
@@ -67,10 +70,19 @@ pub(crate) async fn store_horizon(
     xid: i64,
     is_released: bool,
 ) -> Result<(), PostgresError> {
-    let files = all_leaves(sql, settings).await?.iter().map(|leaf| leaf.file).collect();
+    let files = Vec::from_iter(all_files(sql, settings).await?);
     let horizon = Horizon { xid, files, is_released };
     horizon::store(sql, settings.name(), server, &horizon).await?;
     changes::observe(sql, settings).await
+}
+
+/// Returns the files that store outbox rows, including those of the tables that match a pattern now.
+pub(crate) async fn all_files(sql: &sql::Session, settings: &Settings) -> Result<BTreeSet<u32>, PostgresError> {
+    let mut files: BTreeSet<u32> = all_leaves(sql, settings).await?.iter().map(|leaf| leaf.file).collect();
+    for pattern in settings.all_outboxes().iter().filter(|outbox| outbox.input() == Input::Pattern) {
+        files.extend(matching_files(sql, &pattern.table).await?);
+    }
+    Ok(files)
 }
 
 /// Returns the tables and partitions of all outboxes.
