@@ -7,7 +7,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
-use super::proof::{SERIAL, UUID, during_transaction, payloads, tenants, without_slot};
+use super::proof::{SERIAL, UUID, create_tenants, during_transaction, payloads, tenants, without_slot};
 use super::standby::{assert_complete_on, lose_primary, with_a_standby};
 use super::{stopped_on, tracking};
 use crate::dead_letters::{insert_large, wait_for_open};
@@ -130,6 +130,36 @@ fn streaming_relay_keeps_track_of_tenants() {
     relay.stop(LIMIT).unwrap().assert_success();
     rig.drop_slot();
     rig.run_until_now().assert_said(0, &["[fill_finished]"]);
+}
+
+#[test]
+fn stops_for_a_tenant_that_was_dropped_while_the_relay_lagged() {
+    let mut rig = Rig::empty("auto_lagged");
+    create_tenants(&rig, 2);
+    let route = rig.topic("${routedByValue}");
+    rig.configure(|config| {
+        config
+            .outbox("tenants", &[("route.topic.replacement", &route)])
+            .outbox_key("table_pattern", r#""tenant_*.outbox""#)
+    });
+    fill_by_column(&mut rig);
+    rig.init();
+    let insert_early = "INSERT INTO tenant_0.outbox (aggregatetype) VALUES ('nowhere')";
+    rig.sql(insert_early);
+    let relay = rig.start_streaming();
+    rig.sql(insert_early);
+    rig.sql("INSERT INTO tenant_1.outbox (payload) VALUES ('pending')");
+    rig.sql("DROP SCHEMA tenant_1 CASCADE");
+
+    // The relay passes its first sample, and then waits for the topic of the dropped tenant's event.
+    let row_version = || rig.value("SELECT xmin::text FROM walpost.horizon");
+    let before = row_version();
+    rig.kafka.create_topic(&rig.topic("nowhere"), PARTITIONS).unwrap();
+    eventually("a new horizon", || row_version() != before);
+    relay.kill9().unwrap();
+    rig.drop_slot();
+    rig.kafka.create_topic(&rig.topic("order"), PARTITIONS).unwrap();
+    rig.run_until_now().assert_said(21, &["[fill_not_possible]", "[fill_rows_maybe_deleted]"]);
 }
 
 /// Starts a fill that must wait for a transaction, which then runs `statement`.

@@ -130,11 +130,15 @@ fn reads_a_local_time_column_in_its_zone() {
 
 pub(super) fn tenants(label: &str, count: u32) -> Rig {
     let mut rig = Rig::empty(label);
-    let tenant = |n| format!("CREATE SCHEMA tenant_{n}; CREATE TABLE tenant_{n}.outbox ({SERIAL}, {COLUMNS});");
-    rig.sql(&(0..count).map(tenant).collect::<String>());
+    create_tenants(&rig, count);
     rig.configure(|config| config.stdout().outbox("tenants", &[]).outbox_key("table_pattern", r#""tenant_*.outbox""#));
     publish_one_row_and_lose_the_slot(&rig, "tenant_0.outbox");
     rig
+}
+
+pub(super) fn create_tenants(rig: &Rig, count: u32) {
+    let tenant = |n| format!("CREATE SCHEMA tenant_{n}; CREATE TABLE tenant_{n}.outbox ({SERIAL}, {COLUMNS});");
+    rig.sql(&(0..count).map(tenant).collect::<String>());
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub struct Sample {
 pub struct Horizon {
     /// The events of all older transactions are settled.
     pub xid: i64,
-    /// The `relfilenode` of each outbox table and partition at that time.
+    /// The `relfilenode` of each known outbox table and partition that can have rows of later transactions.
     pub files: Vec<u32>,
     /// Whether other relays may prune the older rows. They may not while the relay has open dead letters in Kafka.
     pub is_released: bool,

@@ -22,7 +22,6 @@ use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
 use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::sample;
 use walpost_postgres::internal::support::Wanted;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
@@ -404,7 +403,7 @@ impl Preparation {
     /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
     pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
         self.write_placeholder_checkpoint(settings).await?;
-        let before_slot = sample(&self.sql).await?;
+        let before_slot = origin::sample(&self.sql, settings).await?;
         let applied = self.apply_statements().await?;
         let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
         destination::set_up(&self.sql, settings, is_new_slot).await?;
@@ -430,7 +429,7 @@ impl Preparation {
         let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
         coverage::update(&self.sql, settings, occasion).await?;
         if is_new_slot {
-            origin::store_horizon(&self.sql, settings, &server, before_slot.xid, false).await?;
+            origin::store_horizon(&self.sql, settings, &server, &before_slot, false).await?;
         }
         self.store.claim(&first).await?;
         Ok((applied, Some(first.position)))

@@ -32,7 +32,6 @@ use walpost_core::wal::startup::StartState;
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair, setup};
-use walpost_postgres::internal::horizon::sample;
 use walpost_postgres::internal::long_reads::end_slot_creation;
 use walpost_postgres::internal::reads::HeldRows;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
@@ -172,7 +171,7 @@ impl Filling<'_> {
         let begun = repair::now(&self.diagnosis.sql).await?;
         self.mark(begun).await?;
         backfills::restart(&self.diagnosis.sql, &self.settings, &self.analysis.deferred).await?;
-        let before_slot = sample(&self.diagnosis.sql).await?;
+        let before_slot = origin::sample(&self.diagnosis.sql, &self.diagnosis.configured).await?;
         let mut stop = self.stop.clone();
         let lock = self.lock;
         let (slot, held) = tokio::select! {
@@ -189,7 +188,7 @@ impl Filling<'_> {
         let last = self.publish(&held).await?;
         self.advance_checkpoint(slot).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
-        origin::store_horizon(sql, configured, server, before_slot.xid, false).await?;
+        origin::store_horizon(sql, configured, server, &before_slot, false).await?;
         Ok((slot.position, last))
     }
 

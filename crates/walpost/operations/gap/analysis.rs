@@ -507,8 +507,9 @@ async fn lost_files(settings: &Settings, diagnosis: &Diagnosis) -> Result<Option
     // The horizon has no files of later tenants and partitions.
     let leaves = origin::all_leaves(&diagnosis.sql, settings).await?;
     let is_replaced = leaves.iter().any(|leaf| leaf.refiled_xid >= Some(known.xid));
-    let risk = "[fill_rows_maybe_deleted] rows may have been removed: an outbox table or partition was truncated, \
-                dropped, detached or rewritten during the gap, and no fill can recover the events of such rows";
+    let risk = "[fill_rows_maybe_deleted] rows may have been removed: an outbox table, tenant or partition was \
+                truncated, dropped, detached, rewritten or removed from the configuration in the gap or shortly before \
+                it, and no fill can recover the events of such rows";
     Ok((is_gone || is_replaced).then(|| risk.to_owned()))
 }
 

@@ -62,16 +62,37 @@ pub(crate) async fn claim(
     changes::observe(sql, settings).await
 }
 
+/// A future horizon.
+pub(crate) struct Sample {
+    pub(crate) point: horizon::Sample,
+    /// The outbox files just before that point. A file that was gone by then has no later rows.
+    files: BTreeSet<u32>,
+}
+
+/// Takes a sample, which may be stored once the relay has settled all events before its position.
+pub(crate) async fn sample(sql: &sql::Session, settings: &Settings) -> Result<Sample, PostgresError> {
+    let files = all_files(sql, settings).await?;
+    let point = horizon::sample(sql).await?;
+    Ok(Sample { point, files })
+}
+
 /// Stores the horizon: the transaction before which the relay has settled all events.
 pub(crate) async fn store_horizon(
     sql: &sql::Session,
     settings: &Settings,
     server: &ServerState,
-    xid: i64,
+    sample: &Sample,
     is_released: bool,
 ) -> Result<(), PostgresError> {
-    let files = Vec::from_iter(all_files(sql, settings).await?);
-    let horizon = Horizon { xid, files, is_released };
+    let mut files = all_files(sql, settings).await?;
+    // A file that has vanished since the sample may have held unsettled rows, so it stays in the horizon. A prune has
+    // removed its files from the stored horizon, and they must not return.
+    if !sample.files.is_subset(&files)
+        && let Some(stored) = horizon::load(sql, settings.name(), server.system).await?
+    {
+        files.extend(stored.files.iter().filter(|file| sample.files.contains(file)));
+    }
+    let horizon = Horizon { xid: sample.point.xid, files: Vec::from_iter(files), is_released };
     horizon::store(sql, settings.name(), server, &horizon).await?;
     changes::observe(sql, settings).await
 }

@@ -19,7 +19,6 @@ use walpost_core::wal::session;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::{self, Sample};
 use walpost_postgres::internal::retention::Attachments;
 use walpost_postgres::internal::{erased, streaming};
 use walpost_postgres::wal::stream::Stream;
@@ -57,7 +56,7 @@ pub(super) struct Connection {
     pub(super) beginning: session::Start,
     pub(super) server: ServerState,
     /// The first candidate for the horizon.
-    pub(super) sample: Sample,
+    pub(super) sample: origin::Sample,
     /// The attached partitions that the stream includes.
     pub(super) attachments: Attachments,
     /// The backfill that must finish before streaming starts.
@@ -114,7 +113,7 @@ impl Supervisor {
         self.prepare().await?;
         let mut observed = self.observe().await?;
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
-        let sample = horizon::sample(&observed.sql).await?;
+        let sample = origin::sample(&observed.sql, &self.settings).await?;
         self.check_outboxes(&observed).await?;
         let Observed { sql, server, stored, position, .. } = &observed;
         let horizon = origin::horizon(sql, &self.settings, server, stored.as_ref()).await?;

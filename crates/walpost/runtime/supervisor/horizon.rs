@@ -14,12 +14,11 @@ use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon::{Sample, sample};
 use walpost_postgres::internal::retention::Attachments;
 
 use crate::config::Settings;
 use crate::operations::coverage::{self, Occasion};
-use crate::operations::rows::origin;
+use crate::operations::rows::origin::{self, Sample};
 use crate::operations::{observed, switch};
 use crate::telemetry::status::SharedStatus;
 
@@ -68,8 +67,8 @@ impl<'a> HorizonKeeper<'a> {
             self.record_dead_letters(open_dead_letters).await;
             let first_pending = status.measurements().first_pending;
             self.record_progress(first_pending).await;
-            if let Some(&oldest) = self.pending.first() {
-                if durable >= oldest.position {
+            if let Some(oldest) = self.pending.first() {
+                if durable >= oldest.point.position {
                     self.store(oldest, open_dead_letters).await;
                     self.pending.clear();
                 }
@@ -78,11 +77,11 @@ impl<'a> HorizonKeeper<'a> {
             let events = status.lock().totals.counters.events;
             let interval = if events_at_sample == Some(events) { IDLE_INTERVAL } else { INTERVAL };
             if sampled_at.elapsed() >= interval
-                && let Ok(sample) = sample(self.sql).await
+                && let Ok(sample) = origin::sample(self.sql, self.settings).await
             {
                 sampled_at = Instant::now();
                 // An open transaction keeps the sample from covering the events so far.
-                events_at_sample = (sample.xid >= sample.next_xid).then_some(events);
+                events_at_sample = (sample.point.xid >= sample.point.next_xid).then_some(events);
                 self.pending.push(sample);
             }
         }
@@ -90,7 +89,7 @@ impl<'a> HorizonKeeper<'a> {
 
     /// Takes a last sample, before the session stops reading.
     pub(super) async fn prepare_stop(&mut self) {
-        if let Ok(Ok(sample)) = timeout(LAST_SAMPLE_LIMIT, sample(self.sql)).await {
+        if let Ok(Ok(sample)) = timeout(LAST_SAMPLE_LIMIT, origin::sample(self.sql, self.settings)).await {
             self.pending.push(sample);
         }
     }
@@ -99,7 +98,7 @@ impl<'a> HorizonKeeper<'a> {
     pub(super) async fn finish(mut self, session: &Session) {
         // A stop must not hang because of the database.
         let _ = timeout(LAST_STORE_LIMIT, self.record_dead_letters(session.open_dead_letters())).await;
-        if let Some(&passed) = self.pending.iter().rfind(|sample| sample.position <= session.durable_position()) {
+        if let Some(passed) = self.pending.iter().rfind(|sample| sample.point.position <= session.durable_position()) {
             // An earlier horizon is valid too.
             let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters())).await;
         }
@@ -124,7 +123,7 @@ impl<'a> HorizonKeeper<'a> {
         }
     }
 
-    async fn store(&self, sample: Sample, open_dead_letters: u64) {
+    async fn store(&self, sample: &Sample, open_dead_letters: u64) {
         let Self { sql, settings, server, attachments, .. } = *self;
         if !settings.checkpoint().is_beside_the_slot() {
             return;
@@ -132,8 +131,9 @@ impl<'a> HorizonKeeper<'a> {
         // Another relay's prune can read the DLQ table, but not this relay's DLQ topic.
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
         let stored: Result<(), Error> = async {
-            origin::store_horizon(sql, settings, server, sample.xid, releases).await?;
-            coverage::update_for_stream(sql, settings, Occasion::Settled { horizon: sample.xid }, attachments).await
+            origin::store_horizon(sql, settings, server, sample, releases).await?;
+            let occasion = Occasion::Settled { horizon: sample.point.xid };
+            coverage::update_for_stream(sql, settings, occasion, attachments).await
         }
         .await;
         if let Err(error) = stored {
