@@ -9,11 +9,13 @@ mod numbers;
 mod polling;
 mod progress;
 mod published_column;
+mod relay_records;
 mod relocation;
 mod row_facts;
 mod rust_paths;
 mod stored;
 mod support_tables;
+mod unfinished_fill;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 
 use walpost_testkit::relay::Ended;
 
-use crate::rig::Rig;
+use crate::rig::{Rig, eventually};
 
 const OUTBOX: &str = "CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text DEFAULT 'order', \
                       aggregateid text, payload text DEFAULT '{}', created_at timestamptz DEFAULT now())";
@@ -17,16 +17,24 @@ UPDATE walpost.coverage SET since_xid = pg_current_xact_id()::text::int8;
 WITH streamed AS (DELETE FROM outbox WHERE aggregateid = 'streamed' RETURNING *)
 INSERT INTO outbox SELECT * FROM streamed";
 
-/// Runs one transaction for each recorded transaction ID, which inserts the rows of that transaction.
-const MOVE_TRANSACTIONS: &str = "
+const LIST_TRANSACTIONS: &str = "
 CREATE TEMP TABLE moved (old, new) AS
 SELECT xid, 0::int8 FROM (
     SELECT xid FROM recorded
     UNION SELECT since_xid FROM walpost.coverage
     UNION SELECT unnest(ARRAY[period_xid, from_xid, until_xid]) FROM walpost.coverage_range
     UNION SELECT unnest(ARRAY[settled_xid, released_xid]) FROM walpost.horizon
-) AS stored;
+) AS stored;";
 
+const LIST_TRANSACTIONS_OF_RECORDS: &str = "
+INSERT INTO moved
+SELECT next_xid, 0 FROM walpost.dropped
+UNION SELECT unnest(ARRAY[first_xid, since_xid]), 0 FROM walpost.statistics
+UNION SELECT (value ->> 1)::int8, 0 FROM walpost.statistics, jsonb_each(updated)
+EXCEPT TABLE moved;";
+
+/// Runs one transaction for each recorded transaction ID, which inserts the rows of that transaction.
+const MOVE_TRANSACTIONS: &str = "
 DO $$
 DECLARE
     old_xid int8;
@@ -43,7 +51,20 @@ UPDATE walpost.coverage SET since_xid = pg_temp.moved(since_xid);
 UPDATE walpost.coverage_range
 SET period_xid = pg_temp.moved(period_xid), from_xid = pg_temp.moved(from_xid), until_xid = pg_temp.moved(until_xid);
 UPDATE walpost.horizon SET settled_xid = pg_temp.moved(settled_xid), released_xid = pg_temp.moved(released_xid);
-DROP TABLE recorded";
+DROP TABLE recorded;";
+
+const MOVE_RECORDS: &str = "
+UPDATE walpost.dropped SET outbox = 'outbox'::regclass, next_xid = pg_temp.moved(next_xid);
+UPDATE walpost.statistics
+SET own_oid = tableoid,
+    first_xid = pg_temp.moved(first_xid),
+    since_xid = pg_temp.moved(since_xid),
+    reset_at = (
+        SELECT 1000000 * extract(epoch FROM greatest(server.stats_reset, own.stats_reset) - '2000-01-01Z')
+        FROM pg_stat_bgwriter AS server, pg_stat_database AS own WHERE datname = current_database()),
+    updated = coalesce((
+        SELECT jsonb_object_agg('outbox'::regclass::oid, ARRAY[(value ->> 0)::int8, pg_temp.moved((value ->> 1)::int8)])
+        FROM jsonb_each(updated)), '{}');";
 
 const MOVE_TABLE: &str = "
 UPDATE walpost.coverage_range
@@ -54,7 +75,6 @@ SET system_identifier = (SELECT system_identifier FROM pg_control_system()),
     files = ARRAY[pg_relation_filenode('outbox')];
 UPDATE walpost.erased SET outbox = 'outbox'::regclass";
 
-/// The fixtures of 870d52ee and earlier lack this table.
 const MOVE_ORIGIN: &str = "
 UPDATE walpost.origin
 SET system_identifier = (SELECT system_identifier FROM pg_control_system()),
@@ -106,16 +126,25 @@ pub(super) fn restore(dump: &[String]) -> Rig {
     rig.sql(&dump.join("\n"));
     if rig.value("SELECT to_regclass('recorded') IS NULL") == "t" {
         rig.sql(MOVE_ROWS_BY_KEY);
+    } else if rig.value("SELECT to_regclass('walpost.origin') IS NULL") == "t" {
+        // The fixtures of 870d52ee lack the origin, the drops and the statistics.
+        rig.sql(&[LIST_TRANSACTIONS, MOVE_TRANSACTIONS, MOVE_TABLE].concat());
     } else {
-        rig.sql(MOVE_TRANSACTIONS);
-        rig.sql(MOVE_TABLE);
-    }
-    if rig.value("SELECT to_regclass('walpost.origin') IS NOT NULL") == "t" {
+        rig.sql(
+            &[LIST_TRANSACTIONS, LIST_TRANSACTIONS_OF_RECORDS, MOVE_TRANSACTIONS, MOVE_RECORDS, MOVE_TABLE].concat(),
+        );
         rig.sql(MOVE_ORIGIN);
     }
     rig.sql(MOVE_PUBLICATION);
     rig.sql(MOVE_CHECKPOINT);
     rig
+}
+
+pub(super) fn drop_slot(rig: &Rig) {
+    eventually("a free slot", || {
+        rig.value("SELECT active FROM pg_replication_slots WHERE slot_name = 'compat'") == "f"
+    });
+    rig.sql("SELECT pg_drop_replication_slot('compat')");
 }
 
 pub(super) fn insert(rig: &Rig, key: &str, count: u32) {

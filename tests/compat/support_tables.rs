@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::relocation::{catch_up, dump, ids_of, insert, prune, restore, rig_with_outbox};
+use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, prune, restore, rig_with_outbox};
 use super::stored::assert_includes;
 use super::{fixtures, save_json};
 use crate::dead_letters::{stop, wait_for_open};
@@ -55,13 +55,6 @@ fn record_repair_and_erasure() -> Fixture {
     insert(&rig, "after_repair", 1);
     assert_eq!(catch_up(&rig), [6]);
     Fixture::of(&rig)
-}
-
-fn drop_slot(rig: &Rig) {
-    eventually("a free slot", || {
-        rig.value("SELECT active FROM pg_replication_slots WHERE slot_name = 'compat'") == "f"
-    });
-    rig.sql("SELECT pg_drop_replication_slot('compat')");
 }
 
 fn assert_ranges_apply(fixture: &Fixture) {

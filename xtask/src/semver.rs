@@ -18,15 +18,11 @@ use crate::steps::{cargo, run_cargo, target_directory, workspace};
 const VERSION: &str = "0.51.0";
 
 /// The commit of the last release.
-const BASELINE: &str = "870d52ee";
+const BASELINE: &str = "cf2ab83d";
 
 /// The crates whose public items are released.
 const CRATES: &[&str] =
     &["walpost", "walpost_core", "walpost_events", "walpost_inbox", "walpost_kafka", "walpost_postgres"];
-
-/// The items of `walpost` that are now re-exports from another crate, which the tool would take for removed. The tests
-/// compile against them in `tests/compat/709a61b/rust_paths.rs`.
-const RE_EXPORTED: &[&str] = &["debezium", "Version"];
 
 /// Runs rustdoc with JSON output, which is unstable. Setting the variable for cargo would rebuild the dependencies.
 const RUSTDOC: &str = "#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc \"$@\"\n";
@@ -43,7 +39,6 @@ pub(crate) fn run() -> Result<()> {
         check_out_baseline(&checkout)?;
         document(&checkout, &released)?;
     }
-    hide_re_exported(&json_in(&released, "walpost"))?;
     let current = directory.join("current");
     document(&workspace(), &current)?;
     let mut failed = Vec::new();
@@ -59,16 +54,6 @@ pub(crate) fn run() -> Result<()> {
     }
     ensure!(failed.is_empty(), "a breaking change since {BASELINE}, or no result, for: {}", failed.join(", "));
     Ok(())
-}
-
-fn hide_re_exported(path: &Path) -> Result<()> {
-    let mut json: serde_json::Value = serde_json::from_slice(&fs::read(path)?)?;
-    for item in json["index"].as_object_mut().context("rustdoc's output has no index")?.values_mut() {
-        if RE_EXPORTED.iter().any(|name| item["name"] == *name) && item["visibility"] == "public" {
-            item["visibility"] = "crate".into();
-        }
-    }
-    Ok(fs::write(path, json.to_string())?)
 }
 
 fn json_in(directory: &Path, name: &str) -> PathBuf {
