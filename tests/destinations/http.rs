@@ -161,3 +161,23 @@ fn first_token_is_replaced_once_before_a_401_ends_the_relay() {
     shop.write(1, "1");
     shop.catch_up().assert_said(6, &["[destination_denied] … 401"]);
 }
+
+#[test]
+#[ignore = "slow: installs nginx"]
+fn routine_end_of_a_connection_is_no_failure() {
+    for (mode, http2) in [("wal", "true"), ("poll", "true"), ("wal", "false")] {
+        let receiver = Webhook::start().unwrap();
+        let server = format!(
+            "listen 127.0.0.1:PORT; http2 on; keepalive_requests 100; location / {{ proxy_pass http://127.0.0.1:{}; }}",
+            receiver.port()
+        );
+        let nginx = Front::nginx(&server).unwrap();
+        let mut shop = Shop::open(mode, &receiver, nginx.port());
+        shop.set(SECTION, "http2", http2);
+        shop.write(2000, "n % 200");
+        let relay = shop.rig.start();
+        assert_eq!(shop.expect(&receiver, 2000).len(), 2000);
+        let log = relay.stop(LIMIT).unwrap().log;
+        assert!(!log.contains("destination_failed"), "{log}");
+    }
+}

@@ -27,6 +27,9 @@ const IDLE_LIMIT: Duration = Duration::from_secs(30);
 /// After this time, requests use new connections, so that they follow a name that has moved.
 const LIFETIME: Duration = Duration::from_mins(1);
 
+/// How often a request is repeated that the server has not begun to process.
+const MAX_REFUSALS: u32 = 10;
+
 const MAX_RESPONSE_HEADERS: usize = 500;
 
 /// How long a server has to answer the first message of a TLS handshake that only tests its port.
@@ -94,7 +97,7 @@ impl Client {
         })
     }
 
-    /// Sends one request. Only the path and the query of its URI count.
+    /// Sends one request, which must be safe to repeat. Only the path and the query of its URI count.
     ///
     /// # Errors
     /// The server is unreachable or untrusted, or does not respond in time.
@@ -114,9 +117,9 @@ impl Client {
     ) -> Result<Response, Error> {
         let request = self.address(request)?;
         let now = Instant::now();
-        let pool = self.pool(now);
+        let mut pool = self.pool(now);
         let exchange = async {
-            let (head, body) = pool.client.request(request).await.map_err(|error| convert(&error))?.into_parts();
+            let (head, body) = self.request(&mut pool, &request, now + limits.timeout / 10).await?.into_parts();
             let retry_after = head.headers.get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
             let body = read(body, limits.max_bytes, body_wait).await;
             Ok(Response { status: head.status, headers: head.headers, retry_after, body })
@@ -127,10 +130,40 @@ impl Client {
             Err(_) => Err(Error::ConnectTimeout(limits.timeout)),
         };
         if outcome.is_err() {
-            // A gateway that has forgotten one connection has probably forgotten the idle ones too.
-            self.lock_pool().take_if(|current| Arc::ptr_eq(current, &pool));
+            self.retire(&pool);
         }
         outcome
+    }
+
+    /// Sends the request, and repeats it in a new pool if it met the routine end of a connection.
+    ///
+    /// HTTP/1.1 does not announce that end (RFC 9112, section 9.5), so it looks like a crash. A failure counts as
+    /// routine only once, before `early_until`, and if the connection may have been idle.
+    async fn request(
+        &self,
+        pool: &mut Arc<Pool>,
+        request: &Request<Full<Bytes>>,
+        early_until: Instant,
+    ) -> Result<http::Response<Incoming>, Error> {
+        let mut may_be_stale = pool.has_connected.load(Relaxed);
+        let mut refusals = 0;
+        loop {
+            match pool.client.request(request.clone()).await {
+                Ok(response) => return Ok(response),
+                Err(error) if is_unprocessed(&error) && refusals < MAX_REFUSALS => refusals += 1,
+                Err(error) if may_be_stale && !error.is_connect() && Instant::now() < early_until => {
+                    may_be_stale = false
+                }
+                Err(error) => return Err(convert(&error)),
+            }
+            self.retire(pool);
+            *pool = self.pool(Instant::now());
+        }
+    }
+
+    /// A gateway that has forgotten one connection has probably forgotten the idle ones too.
+    fn retire(&self, pool: &Arc<Pool>) {
+        self.lock_pool().take_if(|current| Arc::ptr_eq(current, pool));
     }
 
     /// Opens and closes a connection, without a request.
@@ -212,6 +245,16 @@ async fn read(body: Incoming, max_bytes: usize, wait: Duration) -> Option<Bytes>
         return Some(Bytes::new());
     }
     Some(timeout(wait, Limited::new(body, max_bytes).collect()).await.ok()?.ok()?.to_bytes())
+}
+
+/// Returns whether the request was never sent, or HTTP/2 guarantees that it had no effect (RFC 9113, section 8.7).
+fn is_unprocessed(error: &legacy::Error) -> bool {
+    let Some(error) = error.source().and_then(|cause| cause.downcast_ref::<hyper::Error>()) else { return false };
+    match error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()) {
+        Some(cause) if cause.is_go_away() => cause.reason() == Some(h2::Reason::NO_ERROR),
+        Some(cause) => cause.reason() == Some(h2::Reason::REFUSED_STREAM),
+        None => error.is_canceled(),
+    }
 }
 
 fn convert(error: &legacy::Error) -> Error {

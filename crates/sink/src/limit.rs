@@ -2,16 +2,22 @@
 //!
 //! A server usually finishes a request that has timed out, so each timeout costs a duplicate and adds to its load. The
 //! limit therefore starts low, and stops growing before responses come close to the timeout. A timeout or a throttled
-//! request at least halves it.
+//! request at least halves it, unless the throttling is [stray](tolerance).
+
+mod tolerance;
 
 use std::time::Duration;
 
+use tolerance::Tolerance;
 use walpost_core::time::Moment;
 
 const INITIAL_REQUESTS: usize = 8;
 
 /// After a decrease, the limit grows by only one request a round trip for this long.
 const RECOVERY: Duration = Duration::from_mins(1);
+
+/// After this long without a decrease, the next throttled request tests again whether one helps.
+const TOLERANCE_LIFETIME: Duration = Duration::from_mins(10);
 
 /// For this many timeouts after a decrease, the limit grows only if that is safe even for a single worker.
 const CAUTIOUS_TIMEOUTS: u32 = 40;
@@ -44,6 +50,7 @@ pub(crate) struct Limit {
     /// The time of the last start or answer.
     active_at: Moment,
     is_slow: bool,
+    tolerance: Tolerance,
 }
 
 impl Limit {
@@ -57,6 +64,7 @@ impl Limit {
             quick_start: None,
             active_at: Moment::since_origin(Duration::ZERO),
             is_slow: false,
+            tolerance: Tolerance::default(),
         }
     }
 
@@ -82,6 +90,7 @@ impl Limit {
     /// `open` includes this message.
     pub(crate) fn succeeded(&mut self, started_at: Moment, open: usize, now: Moment) {
         let Some(Requests { timeout, messages }) = self.requests else { return };
+        self.tolerance.succeeded();
         let latency = now.since(started_at);
         let is_quick = latency < timeout / 4;
         self.active_at = now;
@@ -118,7 +127,13 @@ impl Limit {
     }
 
     pub(crate) fn throttled(&mut self, started_at: Moment, now: Moment) {
-        self.lower(self.max, started_at, now);
+        let Some(requests) = self.requests.filter(|_| self.lowered_at <= Some(started_at)) else { return };
+        if self.lowered_at.is_some_and(|at| now.since(at) >= TOLERANCE_LIFETIME) {
+            self.tolerance = Tolerance::default();
+        }
+        if !self.tolerance.absorb(self.current, requests.messages) {
+            self.lower(self.max, started_at, now);
+        }
     }
 
     /// Halves the limit, to at most `max_requests`, unless that has happened since this request started.

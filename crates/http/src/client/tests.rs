@@ -63,14 +63,19 @@ async fn reuses_a_connection_for_its_lifetime_and_limits_the_body() {
 }
 
 #[tokio::test]
-async fn one_failure_replaces_all_forgotten_connections() {
+async fn request_on_a_forgotten_connection_is_repeated_once_on_a_new_one() {
     static FORGOTTEN: AtomicUsize = AtomicUsize::new(0);
     let client = client_of(|connection| (connection > FORGOTTEN.load(Ordering::Relaxed)).then(|| numbered(connection)));
     let client = client.await;
     tokio::try_join!(connection_used(&client), connection_used(&client), connection_used(&client)).unwrap();
     FORGOTTEN.store(3, Ordering::Relaxed);
-    assert!(matches!(connection_used(&client).await, Err(Error::Exchange(_))));
     assert_eq!(connection_used(&client).await.unwrap(), "04");
+    FORGOTTEN.store(6, Ordering::Relaxed);
+    // The first request fails on connections 4 and 5. The second fails on a new one, so it is not repeated.
+    for _ in 0..2 {
+        assert!(matches!(connection_used(&client).await, Err(Error::Exchange(_))));
+    }
+    assert_eq!(connection_used(&client).await.unwrap(), "07");
 }
 
 #[tokio::test]

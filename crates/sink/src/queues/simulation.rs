@@ -306,3 +306,39 @@ fn backlog_of_retries_raises_the_limit() {
     world.serve(|_, now| now.after(20 * TICK), |world| world.unsettled.is_empty());
     assert!(world.queues.limit.current() > 32);
 }
+
+/// Returns the delivered and the throttled requests of 300 round trips. `is_throttled` gets each request's place in its
+/// round trip.
+fn throttle(mut is_throttled: impl FnMut(usize) -> bool) -> (usize, usize) {
+    let mut world = World::adaptive(64);
+    let mut throttled = 0;
+    for _ in 0..300 {
+        world.write((world.keys.len() as u64..).take(100 - world.unsettled.len()));
+        world.now = world.now.after(20 * TICK);
+        world.turn();
+        for (place, number) in std::mem::take(&mut world.open).into_iter().enumerate() {
+            let error = is_throttled(place).then_some(ErrorKind::Throttled(Duration::ZERO));
+            throttled += usize::from(error.is_some());
+            world.answer(number, error);
+        }
+    }
+    (world.stored.len(), throttled)
+}
+
+#[test]
+fn stray_throttling_keeps_most_of_the_rate() {
+    let mut runner = TestRunner::deterministic();
+    let (unthrottled, _) = throttle(|_| false);
+    for percent in [1, 5, 10] {
+        let (delivered, _) = throttle(|_| runner.rng().next_u32() % 100 < percent);
+        assert!(2 * delivered > unthrottled, "{percent}%: {delivered} of {unthrottled}");
+    }
+}
+
+#[test]
+fn server_at_its_capacity_has_to_throttle_few_requests() {
+    for capacity in [4, 16, 40] {
+        let (delivered, throttled) = throttle(|place| place >= capacity);
+        assert!(delivered > 150 * capacity && 5 * throttled < delivered, "{capacity}: {throttled} of {delivered}");
+    }
+}

@@ -63,7 +63,7 @@ pub(super) fn error(options: &Options, error: &Error) -> SendError {
         }
         Error::Connect { .. } | Error::ConnectTimeout(_) => (ErrorKind::Unreachable, "check that the receiver runs"),
         Error::ResponseTimeout(_) => (ErrorKind::TimedOut, "make the receiver answer sooner, or raise timeout_ms"),
-        // A pooled connection can close just as it is reused, and a handler can crash on one event.
+        // The network can fail, and a handler can crash on one event.
         Error::Exchange(_) | Error::Request(_) => {
             (ErrorKind::Ambiguous, "see the receiver's log, and check that sink.webhook.http2 matches its protocol")
         }
