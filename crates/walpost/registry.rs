@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::Client;
-pub(crate) use client::{FetchError, Server};
+pub(crate) use client::{Authorization, FetchError, Server};
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::{PendingSchema, RouteError, codes};

@@ -67,3 +67,27 @@ fn mutual_tls_needs_both_certificates() {
     events.assert_numbers(&[(id, 1)]);
     stop(relay);
 }
+
+#[test]
+#[ignore = "slow: waits for two holds"]
+fn rotated_file_needs_no_restart() {
+    let basic = format!("Basic {}", BASE64_STANDARD.encode("new:new"));
+    for (mode, keys, header) in
+        [(Mode::Wal, "token = FILE", "Bearer new"), (Mode::Poll, "username = FILE, password = FILE", &basic)]
+    {
+        let mut events = Events::new("registry_rotation", mode);
+        let registry = StubRegistry::start().unwrap();
+        let id = registry.register("Placed", &numbered());
+        registry.require(header);
+        let file = events.walpost.folder().join("secret");
+        std::fs::write(&file, "old").unwrap();
+        let keys = keys.replace("FILE", &format!("'${{file:{}}}'", file.display()));
+        events.use_registry(&registry.url(), &format!("{BY_TYPE}, {keys}"));
+        events.insert_number("Placed", 1);
+        let relay = events.start();
+        wait_until_held(&relay, "registry_unavailable");
+        std::fs::write(&file, "new\n").unwrap();
+        events.assert_numbers(&[(id, 1)]);
+        stop(relay);
+    }
+}

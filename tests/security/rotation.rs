@@ -1,11 +1,12 @@
-//! A running relay picks up a new PostgreSQL password from each kind of source.
+//! A running relay picks up a new PostgreSQL login from each kind of source.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use walpost_testkit::relay::{Relay, toml_string};
+use walpost_testkit::servers::shared_kafka;
 
-use super::{address, assert_no_secret, guarded, set_source_url};
+use super::{address, assert_no_secret, guarded, guarded_postgres, set_source_url};
 use crate::rig::{LIMIT, Rig, eventually};
 
 /// Cuts the stream while the credentials are wrong, calls `repair`, and expects the same process to publish again.
@@ -52,6 +53,53 @@ fn uses_rotated_password_without_restart() {
         let relay = rig.start_streaming();
         rig.sql(&format!("ALTER ROLE {role} PASSWORD 'pearl-two'"));
         assert_recovers(&rig, relay, || write("pearl-two"));
+    }
+}
+
+#[test]
+#[ignore = "slow: starts many processes or waits for timers"]
+fn follows_a_url_file_to_a_new_user() {
+    for variant in ["wal", "poll", "library", "exactly_once", "password_file"] {
+        let mut rig = Rig::empty_on(guarded_postgres().endpoint(), shared_kafka(), variant);
+        rig.add_table("public.outbox", "order", &[]);
+        rig.configure(|config| config.outbox_key("layout", "'walpost'"));
+        match variant {
+            "poll" => rig.configure(|config| config.set("source", "mode", "'poll'")),
+            "library" => rig.configure(|config| config.set("source", "engine", "'library'")),
+            "exactly_once" => rig.keep_all_in_kafka(),
+            _ => {}
+        }
+        let group = rig.database.name().to_owned();
+        rig.sql(&format!("CREATE ROLE {group}"));
+        rig.call(&["init", "--with-outbox", "--with-enqueue", "--grant-to", &group]).assert_success();
+        let [url_file, password_file] = ["url", "password"].map(|name| rig.walpost.folder().join(name));
+        set_source_url(&mut rig, &format!("${{file:{}}}", url_file.display()));
+        if variant == "password_file" {
+            rig.configure(|config| config.set("source", variant, &format!("{password_file:?}")));
+        }
+        let mut relay = None;
+        for lease in 1..=3 {
+            let user = format!("{group}_{lease}");
+            let password = format!("pearl-{lease}");
+            rig.sql(&format!("CREATE ROLE {user} LOGIN REPLICATION PASSWORD '{password}' IN ROLE {group}"));
+            let login = if variant == "password_file" { user } else { format!("{user}:{password}") };
+            fs::write(&url_file, address(&rig, &login, if lease < 3 { "127.0.0.1" } else { "localhost" })).unwrap();
+            fs::write(&password_file, password).unwrap();
+            relay.get_or_insert_with(|| rig.start());
+            // The sessions of the first user outlive it, and those of the second are ended.
+            if lease == 3 {
+                rig.sql(&format!(
+                    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+                     WHERE datname = current_database() AND (usename IS NULL OR usename = '{group}_2')"
+                ));
+            }
+            rig.sql(&format!("DROP ROLE IF EXISTS {group}_{}", lease - 1));
+            rig.sql("SELECT walpost.enqueue('order', 'k', 'E', '1')");
+            rig.call(&["wait"]).assert_success();
+        }
+        let ended = relay.unwrap().stop(LIMIT).unwrap();
+        ended.assert_said(0, &["[source_address_changed]"]);
+        assert_no_secret(&ended);
     }
 }
 

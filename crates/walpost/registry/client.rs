@@ -1,5 +1,7 @@
 //! The one call of the registry's REST API that walpost needs: `GET /subjects/{subject}/versions/{version}`.
 
+use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,9 +30,28 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub(crate) struct Server {
     /// Has no credentials and no query.
     pub(crate) url: Uri,
-    /// Marked as sensitive, so `Debug` hides it.
-    pub(crate) authorization: Option<HeaderValue>,
+    pub(crate) authorization: Option<Authorization>,
     pub(crate) tls_files: TlsFiles,
+}
+
+/// The header from startup, and a function that builds it from the current secret files.
+pub(crate) struct Authorization {
+    pub(crate) first: HeaderValue,
+    pub(crate) reread: Box<dyn Fn() -> Option<HeaderValue> + Send + Sync + RefUnwindSafe>,
+}
+
+impl PartialEq for Authorization {
+    fn eq(&self, other: &Self) -> bool {
+        self.first == other.first
+    }
+}
+
+impl Eq for Authorization {}
+
+impl fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("***")
+    }
 }
 
 /// Why a subject has no encoder. Each variant holds the whole message.
@@ -189,7 +210,9 @@ impl Client {
         let mut request = Request::get(format!("{base}/subjects/{subject}/versions/{version}"))
             .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json")
             .body(Bytes::new())?;
-        request.headers_mut().extend(server.authorization.clone().map(|value| (AUTHORIZATION, value)));
+        if let Some(Authorization { first, reread }) = &server.authorization {
+            request.headers_mut().insert(AUTHORIZATION, reread().unwrap_or_else(|| first.clone()));
+        }
         let http = self.http.take().map_or_else(|| HttpClient::new(&server.url, &server.tls_files), Ok)?;
         let response = http.send(request, LIMITS).await?;
         self.http = Some(http);

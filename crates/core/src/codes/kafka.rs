@@ -13,6 +13,8 @@ section! {
     PARTITION_STALLED = "partition_stalled":
         "The named partition does not acknowledge records, but others do. It has no leader, too few in-sync replicas \
          or a slow broker.";
+    KAFKA_CLIENT_STUCK = "kafka_client_stuck":
+        "Records did not reach a healthy partition, usually of a recreated topic. The relay replaces its client.";
     KAFKA_IDEMPOTENCE_REFUSED = "kafka_idempotence_refused":
         "The cluster denies or lacks idempotent writes, which the relay needs.";
     KAFKA_LOGIN_FAILED = "kafka_login_failed":

@@ -56,6 +56,8 @@ section! {
         "`source.password_command` did not print a password. Run it by hand.";
     PASSWORD_RELOAD_FAILED = "password_reload_failed":
         "The password file cannot be reread; the previous password is used.";
+    SOURCE_ADDRESS_CHANGED = "source_address_changed":
+        "The file behind `source.url` now names another server or database. Restart the relay to use it.";
     PASSFILE_IGNORED = "passfile_ignored": "The libpq password file is ignored.";
     LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored": "A libpq environment variable is ignored.";
     LIBRARY_ENGINE_WEAKER = "library_engine_weaker":

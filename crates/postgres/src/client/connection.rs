@@ -15,6 +15,7 @@ mod service;
 pub(crate) mod tls_options;
 pub(crate) mod unreachable;
 mod url;
+pub(crate) mod url_reload;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -154,6 +155,7 @@ pub struct ConnectionSettings {
     endpoints: Vec<Endpoint>,
     user: String,
     passwords: Passwords,
+    url_reload: Reload,
     database: String,
     tls: TlsSettings,
     connect_timeout: Duration,
@@ -181,6 +183,7 @@ impl ConnectionSettings {
             endpoints: vec![endpoint],
             user: user.into(),
             passwords: Passwords::default(),
+            url_reload: Reload::default(),
             database: database.into(),
             tls: TlsSettings::default(),
             connect_timeout: Self::DEFAULT_CONNECT_TIMEOUT,

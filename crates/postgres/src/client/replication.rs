@@ -58,6 +58,7 @@ impl Session {
 
     /// Like [`connect`](Self::connect), for callers that apply their own timeout.
     pub(crate) async fn open(settings: &ConnectionSettings, endpoint: &Endpoint, options: &str) -> Result<Self, Error> {
+        let settings = &settings.with_current_login();
         attempt::connect(settings, endpoint, |attempt| Self::open_once(settings, endpoint, options, attempt)).await
     }
 

@@ -114,6 +114,7 @@ impl Session {
         endpoint: &Endpoint,
         statement_timeout: Duration,
     ) -> Result<Self, Error> {
+        let settings = &settings.with_current_login();
         let config = config(settings, statement_timeout);
         let log_in = |attempt| transport::log_in(settings, endpoint, config.clone(), attempt);
         let (client, connection, endpoint) = attempt::connect(settings, endpoint, log_in).await?;

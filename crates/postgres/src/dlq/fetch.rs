@@ -86,7 +86,7 @@ impl RowReader {
                 }
             }),
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
-                let role = quote_identifier(self.connection.user());
+                let role = quote_identifier(self.connection.with_current_login().user());
                 Ok(Some(Err(format!("{error}; run: GRANT SELECT ON {table} TO {role}"))))
             }
             Err(error) if is_refusal(&error) => Ok(Some(Err(error.to_string()))),

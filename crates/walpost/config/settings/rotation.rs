@@ -1,27 +1,25 @@
-//! Makes each connection to PostgreSQL and Kafka use the current password, so that a rotation needs no restart.
+//! Makes each connection use the current credentials, so that a rotation needs no restart.
 
 use std::path::Path;
 
 use walpost_postgres::ConnectionSettings;
+use walpost_postgres::internal::with_url_reload;
 
 use super::KafkaSettings;
 use crate::config::environment::Process;
-use crate::config::value::Property;
+use crate::config::value::{Property, Text};
 use crate::config::{interpolate, raw};
 
-/// Adds the password's source to the settings: `password_command`, `password_file`, or a `${file:…}` in `url`.
-pub(super) fn apply(source: &raw::Source, connection: ConnectionSettings) -> ConnectionSettings {
+/// Adds the login's sources to the settings: `password_command`, `password_file`, or a `${file:…}` in `url`.
+pub(super) fn apply(source: &raw::Source, mut connection: ConnectionSettings) -> ConnectionSettings {
+    if let Some(url) = source.url.value.clone().filter(|url| has_rereadable_files(&url.unexpanded)) {
+        connection = with_url_reload(connection, url.value, move || from_url(&url.unexpanded));
+    }
     if let Some(command) = &source.password_command.value {
         return connection.with_password_command(command.value.as_str());
     }
     if let Some(path) = source.password_file.value.as_ref().map(|path| path.value.clone()) {
         return if can_reread(&path) { connection.with_password_reload(move || from_file(&path)) } else { connection };
-    }
-    let Some(url) = &source.url.value else { return connection };
-    let has_password = ConnectionSettings::parameter_in(&url.value, "password").is_some();
-    if has_password && has_rereadable_files(&url.unexpanded) {
-        let template = url.unexpanded.clone();
-        return connection.with_password_reload(move || from_url(&template));
     }
     connection
 }
@@ -64,6 +62,11 @@ fn from_file(path: &str) -> Result<String, String> {
 }
 
 fn from_url(template: &str) -> Result<String, String> {
-    let url = interpolate::expand(template, &Process).map_err(|_| "cannot read a file that source.url refers to")?;
-    ConnectionSettings::parameter_in(&url, "password").ok_or_else(|| "source.url no longer has a valid password".into())
+    interpolate::expand(template, &Process).map_err(|_| "cannot read a file that source.url refers to".to_owned())
+}
+
+/// Returns a value with the current content of its files, or else as it was at startup.
+pub(super) fn current(text: &Text) -> String {
+    let expanded = has_rereadable_files(&text.unexpanded).then(|| interpolate::expand(&text.unexpanded, &Process));
+    expanded.and_then(Result::ok).filter(|value| !value.is_empty()).unwrap_or_else(|| text.value.clone())
 }

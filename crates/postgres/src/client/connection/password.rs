@@ -21,7 +21,7 @@ pub(super) struct Passwords {
 
 type ReloadFn = dyn Fn() -> Result<String, String> + Send + Sync + RefUnwindSafe;
 
-/// A function that reads a newer value of the fixed password.
+/// A function that reads a newer value of the fixed password, or of the URL.
 #[derive(Clone, Default)]
 pub(super) struct Reload(pub(super) Option<Arc<ReloadFn>>);
 

@@ -67,7 +67,7 @@ impl Stream {
         endpoint: &Endpoint,
         settings: &StreamSettings,
     ) -> Result<Self, Error> {
-        let current = connection.with_current_password(endpoint).await?;
+        let current = connection.with_current_login().with_current_password(endpoint).await?;
         let config = config(&current, endpoint, settings)?;
         let failed = |error| Error::from_replication(error, Phase::Starting);
         // rustls panics without a default provider if two are compiled in, as they are with the AWS SDK. The call fails

@@ -9,12 +9,12 @@ use hyper::header::HeaderValue;
 use walpost_events::registry::{Encoding, Strategy};
 use walpost_http::{Roots, TlsFiles};
 
-use super::super::files;
+use super::super::{files, rotation};
 use super::Conversion;
 use crate::config::field::Field;
 use crate::config::raw::events::{self as raw, OnMissingSubject, Subject};
 use crate::config::value::Text;
-use crate::registry::{Registry, Server};
+use crate::registry::{Authorization, Registry, Server};
 
 impl Conversion<'_> {
     pub(super) fn encoding(&mut self, section: &raw::Registry) -> Option<Encoding<Registry>> {
@@ -37,26 +37,26 @@ impl Conversion<'_> {
         encoding.map_err(|reason| self.error(&section.record_name, reason)).ok()
     }
 
-    fn authorization(&mut self, section: &raw::Registry) -> Option<HeaderValue> {
+    fn authorization(&mut self, section: &raw::Registry) -> Option<Authorization> {
         let raw::Registry { username, password, token, place, .. } = section;
-        let (field, text) = match &token.value {
+        let (field, name, secret) = match &token.value {
             Some(_) if username.is_set() || password.is_set() => {
                 self.error(token, "[config_conflict] set either token, or username and password");
                 return None;
             }
-            Some(text) => (token, format!("Bearer {}", text.value.trim())),
+            Some(text) => (token, None, text.clone()),
             None if username.is_set() || password.is_set() => {
                 let (name, secret) = self.required(username, *place).zip(self.required(password, *place))?;
-                (username, format!("Basic {}", STANDARD.encode(format!("{}:{}", name.value, secret.value))))
+                (username, Some(name.clone()), secret.clone())
             }
             None => return None,
         };
-        let Some(mut value) = HeaderValue::from_str(&text).ok().filter(|_| !text.ends_with(' ')) else {
+        let Some(first) = header(name.as_ref().map(|name| name.value.clone()), &secret.value) else {
             self.error(field, "the value is empty or has a control character; correct it");
             return None;
         };
-        value.set_sensitive(true);
-        Some(value)
+        let reread = Box::new(move || header(name.as_ref().map(rotation::current), &rotation::current(&secret)));
+        Some(Authorization { first, reread })
     }
 
     fn registry_tls(&mut self, section: &raw::Registry, url: Option<&Uri>) -> TlsFiles {
@@ -80,6 +80,17 @@ impl Conversion<'_> {
             key: path_in(key_file),
         }
     }
+}
+
+/// Returns the header for a user's password, or for a token.
+fn header(username: Option<String>, secret: &str) -> Option<HeaderValue> {
+    let text = match username {
+        Some(name) => format!("Basic {}", STANDARD.encode(format!("{name}:{secret}"))),
+        None => format!("Bearer {}", secret.trim()),
+    };
+    let mut value = HeaderValue::from_str(&text).ok().filter(|_| !text.ends_with(' '))?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 /// The error does not repeat the URL, which may contain a password.
