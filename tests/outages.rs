@@ -14,6 +14,7 @@ mod network;
 mod process;
 mod replicas;
 mod routes;
+mod routine;
 
 use walpost_testkit::relay::Relay;
 

@@ -12,6 +12,7 @@ pub(crate) mod inbox;
 pub(crate) mod message;
 pub(crate) mod raw;
 pub(crate) mod reload;
+mod throttle;
 pub(crate) mod token;
 pub(crate) mod topic_configs;
 
@@ -54,6 +55,7 @@ impl Client {
         let producer: BaseProducer<Context> = settings.producer_config().create_with_context(context)?;
         let producer = Authenticated::new(settings, producer, |producer| producer.client().native_ptr())?;
         let handle = Arc::new(Handle::new(producer, wakeup));
+        handle.report_throttling();
         if !settings.limits_requests_per_connection() {
             handle.raise_requests_per_connection();
         }

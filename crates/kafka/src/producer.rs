@@ -20,6 +20,7 @@ mod retention;
 mod sending;
 mod size_limit;
 mod topic_creation;
+mod watchdog;
 
 use std::time::Duration;
 
@@ -94,6 +95,7 @@ pub struct Producer {
     /// When a stalled partition was last logged.
     stall_logged_at: Option<Instant>,
     probe: Box<Probe>,
+    watchdog: Option<watchdog::Watchdog>,
     reload: Box<Reload>,
     size_limit: Box<size_limit::SizeLimit>,
     retention: Box<RetentionWatch>,
@@ -135,6 +137,7 @@ impl Producer {
             partitioner: Partitioner::of(&settings),
             max_record_bytes: settings.max_record_bytes(),
             probe: Box::new(Probe::new(settings.servers())),
+            watchdog: None,
             reload: Box::new(Reload::new(&settings)),
             size_limit: Box::default(),
             retention: Box::default(),
@@ -174,7 +177,7 @@ impl Producer {
         let mut deliveries = Vec::new();
         self.drain_reports(&mut deliveries);
         // Topic handles and partition count lookups would keep the client alive.
-        drop((self.topics, self.counts));
+        drop((self.topics, self.counts, self.watchdog));
         let client = self.client;
         let ended = tokio::task::spawn_blocking(move || drop(client));
         if timeout_at(deadline + 2 * CLOSE_GRACE, ended).await.is_err() {
@@ -187,6 +190,11 @@ impl Producer {
     /// Returns the number of accepted records whose reports have not been collected.
     pub(crate) fn outstanding(&self) -> usize {
         self.batcher.outstanding()
+    }
+
+    /// Returns about as much as the brokers have lately acknowledged in a few seconds.
+    pub(crate) fn proven_window(&self) -> Window {
+        self.batcher.throughput.window()
     }
 
     /// Sends all records, and collects reports until none is outstanding or the deadline passes.
@@ -280,7 +288,9 @@ impl Producer {
     fn reload_files(&mut self) {
         let is_transactional = self.settings.is_transactional();
         let is_in_use = self.outstanding() > 0 || is_transactional;
-        if self.is_purged || (is_in_use && self.probe.outage().is_none()) {
+        // One broker may reject the old credentials while the connections to the others stay open.
+        let is_working = self.probe.outage().is_none() && self.watchdog.is_none();
+        if self.is_purged || (is_in_use && is_working) {
             return;
         }
         let Some(fresh) = self.reload.poll(&self.settings, &self.client) else { return };

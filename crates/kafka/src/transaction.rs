@@ -429,8 +429,9 @@ impl Sink for Transactional {
         }
     }
 
+    /// A transaction takes all pending records at once, and the brokers must accept them before it times out.
     fn window(&self) -> Window {
-        self.producer.window()
+        self.producer.window().within(self.producer.proven_window())
     }
 
     fn hurry(&mut self) {

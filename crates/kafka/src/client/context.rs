@@ -20,6 +20,7 @@ use crate::bearer;
 use crate::client::classify;
 use crate::client::classify::Undelivered;
 use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
+use crate::client::throttle::Throttle;
 use crate::client::token::Token;
 use crate::settings::Settings;
 
@@ -37,6 +38,7 @@ pub(crate) struct Context {
     is_healthy: AtomicBool,
     has_producer_id: AtomicBool,
     connectivity: Mutex<Connectivity>,
+    throttle: Mutex<Throttle>,
 }
 
 /// The state of the connections to the brokers.
@@ -154,6 +156,15 @@ impl Context {
     /// Returns the reason why the transaction must be aborted, if librdkafka has logged one.
     pub(crate) fn abort_reason(&self) -> Option<String> {
         self.connectivity().abort_reason.clone()
+    }
+
+    pub(crate) fn on_throttle(&self, broker: i32, pause_ms: u64) {
+        self.throttle.lock().unwrap_or_else(PoisonError::into_inner).on_pause(broker, pause_ms);
+    }
+
+    /// Whether a quota explains why requests time out.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.throttle.lock().unwrap_or_else(PoisonError::into_inner).is_active()
     }
 
     fn connectivity(&self) -> std::sync::MutexGuard<'_, Connectivity> {
@@ -339,7 +350,7 @@ impl ClientContext for Context {
         }
         // librdkafka raises no error for a request timeout. It does not raise "all brokers are down" either, as long as
         // one broker has a connection that has yet to time out.
-        if facility == "REQTMOUT" && matches!(level, RDKafkaLogLevel::Warning) {
+        if facility == "REQTMOUT" && matches!(level, RDKafkaLogLevel::Warning) && !self.is_throttled() {
             self.on_timeout(without_thread(text));
         }
         // Failed connections also reach the error callback, which logs them once. Configuration warnings concern
@@ -370,6 +381,10 @@ impl ClientContext for Context {
 
     fn error(&self, error: KafkaError, reason: &str) {
         let code = effective_code(error.rdkafka_error_code().unwrap_or(Code::Unknown), reason);
+        if matches!(code, Code::OperationTimedOut | Code::AllBrokersDown) && self.is_throttled() {
+            debug!(?code, "{reason}");
+            return;
+        }
         let (kind, is_fatal) = {
             let mut connectivity = self.connectivity();
             self.is_healthy.store(false, Ordering::Relaxed);

@@ -5,7 +5,7 @@
 
 #![allow(unsafe_code, reason = "calls into C")]
 
-use std::ffi::{CStr, CString, c_void};
+use std::ffi::{CStr, CString, c_char, c_void};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -78,6 +78,24 @@ impl Handle {
     pub(crate) fn has_events(&self) -> bool {
         // SAFETY: this handle owns its reference to the queue until `drop`.
         unsafe { c::rd_kafka_queue_length(self.events) > 0 }
+    }
+
+    /// Passes the brokers' throttle times to the context. rdkafka has no such callback.
+    pub(crate) fn report_throttling(&self) {
+        unsafe extern "C" fn on_throttle(
+            _: *mut c::rd_kafka_t,
+            _: *const c_char,
+            broker: i32,
+            pause_ms: i32,
+            context: *mut c_void,
+        ) {
+            if let Ok(pause_ms @ 1..) = u64::try_from(pause_ms) {
+                // SAFETY: rdkafka makes the context the client's opaque pointer. Only a poll runs this callback.
+                unsafe { &*context.cast::<Context>() }.on_throttle(broker, pause_ms);
+            }
+        }
+        // SAFETY: as in `set_limit`, this stores one aligned value. Broker threads only compare it with null.
+        unsafe { c::rd_kafka_conf_set_throttle_cb(c::rd_kafka_conf(self.native()).cast_mut(), Some(on_throttle)) };
     }
 
     /// Allows more than five requests in flight per connection. Call it right after creating the client, because a

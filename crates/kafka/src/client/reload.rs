@@ -164,6 +164,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn changed_file_is_loaded_when_only_one_leader_is_silent() {
+        let cluster = MockCluster::new(2).unwrap();
+        cluster.create_topic("orders", 1, 1).unwrap();
+        cluster.partition_leader("orders", 0, Some(2)).unwrap();
+        cluster.broker_down(2).unwrap();
+        let (settings, path) = settings_with_file(&cluster.bootstrap_servers(), "leader");
+        let mut producer = Producer::new(settings).unwrap();
+        producer.publish(Ticket(0), &record()).unwrap();
+        std::fs::write(&path, "renewed").unwrap();
+
+        let withdrawn = drive(&mut producer, |_, deliveries| !deliveries.is_empty()).await;
+        assert_eq!(withdrawn[0].outcome.as_ref().unwrap_err().class, Class::Withdrawn);
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[tokio::test]
     async fn changed_file_withdraws_stuck_records() {
         let cluster = MockCluster::new(1).unwrap();
         cluster.create_topic("orders", 1, 1).unwrap();

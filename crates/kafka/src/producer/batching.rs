@@ -19,6 +19,7 @@ mod queue;
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod throughput;
 mod topic;
 
 use std::cmp::Reverse;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use pacing::Pacing;
 pub(crate) use queue::Entry;
 use queue::Queue;
+use throughput::Throughput;
 use tokio::time::Instant;
 pub(crate) use topic::Destination;
 use topic::Topic;
@@ -80,6 +82,7 @@ struct Load {
 pub(crate) struct Batcher<T> {
     options: Options,
     pacing: Pacing,
+    pub(super) throughput: Throughput,
     topics: Vec<Topic>,
     queues: Vec<Queue<T>>,
     /// The queues that have records and no batch in flight, by their oldest record. May contain outdated entries.
@@ -105,6 +108,7 @@ impl<T> Batcher<T> {
         Self {
             options,
             pacing: Pacing::new(options, now),
+            throughput: Throughput::new(now),
             topics: Vec::new(),
             queues: Vec::new(),
             ready: BinaryHeap::new(),
@@ -158,7 +162,12 @@ impl<T> Batcher<T> {
 
     /// Returns the topic and the number of the partition that has been stalled for longest, and when it sent its batch.
     pub(crate) fn stalled(&self) -> Option<(usize, i32, Instant)> {
-        let queue = &self.queues[*self.in_flight.front().filter(|_| self.is_stalled)?];
+        self.oldest_batch().filter(|_| self.is_stalled)
+    }
+
+    /// Returns the topic and the partition of the oldest batch in flight, and when it was sent.
+    pub(crate) fn oldest_batch(&self) -> Option<(usize, i32, Instant)> {
+        let queue = &self.queues[*self.in_flight.front()?];
         Some((queue.topic(), queue.partition()?, queue.batch()?.sent_at))
     }
 
@@ -352,6 +361,7 @@ impl<T> Batcher<T> {
         self.sent.bytes -= batch.bytes;
         let Some(partition) = written_to else { return };
         self.newest_acknowledged = self.newest_acknowledged.max(batch.number);
+        self.throughput.on_acknowledged(batch.bytes, now);
         self.pacing.on_round_trip(now.saturating_duration_since(batch.sent_at));
         self.topics[topic].on_acknowledged(topic, partition, now, &mut self.queues);
         if is_unassigned {

@@ -120,6 +120,7 @@ impl Probe {
                         client.context().on_answer();
                     }
                 }
+                Ok(Err(_)) if client.context().is_throttled() => self.on_answer(),
                 Ok(Err(error)) => {
                     let cause = self.on_failure(&error, client);
                     if !awaits_answer {

@@ -99,6 +99,7 @@ impl Producer {
         self.apply_counts();
         self.batcher.tick(now);
         self.log_stall(now);
+        self.watch_oldest_batch(now);
         self.flush.take_if(|flush| flush.is_finished());
         while !self.client.context().is_shut()
             && let Some(batch) = self.batcher.next_batch(now, self.flush.is_some())
@@ -130,7 +131,12 @@ impl Producer {
 
     /// Returns when [`send_due`](Self::send_due) has work again, unless another event comes first.
     pub(super) fn next_send_at(&mut self) -> Option<Instant> {
-        self.batcher.deadline(self.flush.is_some()).into_iter().chain(self.counts.refresh_at()).min()
+        self.batcher
+            .deadline(self.flush.is_some())
+            .into_iter()
+            .chain(self.counts.refresh_at())
+            .chain(self.watch_at())
+            .min()
     }
 
     /// Reports the records that have not reached the client as withdrawn.
@@ -148,7 +154,15 @@ impl Producer {
         let now = Instant::now();
         self.client.context().inbox().take(&mut self.collected);
         let now_ms = classify::now_ms();
-        for Report { slot, outcome } in self.collected.drain(..) {
+        for Report { slot, mut outcome } in self.collected.drain(..) {
+            // The producer chose a partition that a recreated topic lacks. The next client looks up the new count.
+            if let Err(error) = &mut outcome
+                && error.code == Code::UnknownPartition
+                && error.partition.is_none()
+                && self.batcher.partition(slot.queue) > Some(0)
+            {
+                error.code = Code::PurgeQueue;
+            }
             if slot.position == 0
                 && outcome.is_ok()
                 && let Some((topic, age)) = self.retention.old_batch(slot.queue, now_ms)

@@ -58,6 +58,17 @@ impl KafkaEndpoint {
         self.create(&topics.iter().map(new).collect::<Vec<_>>(), &names.join(", "))
     }
 
+    /// Like [`KafkaEndpoint::create_topic`], with the only broker of each partition.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`KafkaEndpoint::create_topic`].
+    pub fn create_topic_on(&self, name: &str, brokers: &[i32]) -> Result<()> {
+        let replicas: Vec<&[i32]> = brokers.chunks(1).collect();
+        let partitions = i32::try_from(brokers.len()).unwrap_or(i32::MAX);
+        self.create(&[NewTopic::new(name, partitions, TopicReplication::Variable(&replicas))], name)
+    }
+
     /// Like [`KafkaEndpoint::create_topic`], with a replication factor of `replicas`.
     ///
     /// # Errors
