@@ -108,6 +108,9 @@ configs:
       [[outbox]]
       table = "public.outbox"
 
+      [dead_letter]
+      on_closed_route = "defer"
+
       [sink]
       type = "kafka"
 

@@ -3,6 +3,7 @@
 //! A check reads what it needs from the [`Context`], and returns findings. It changes nothing.
 
 mod context;
+pub(crate) mod delayed;
 pub(crate) mod dlq;
 pub(crate) mod failover;
 mod poll;
@@ -51,7 +52,8 @@ pub(crate) enum User {
 pub(crate) enum Kind {
     /// An error means that the relay cannot run, or would lose events.
     Setup,
-    /// An error means that delivery needs an operator. It does not prevent a start, so only `status` fails.
+    /// An error means that delivery needs an operator. It does not prevent a start, so only `status` and `wait`
+    /// fail.
     Health,
     /// A warning is about a weak setting of a server. The relay logs it, and then shows it as a note.
     Advice,
@@ -122,6 +124,8 @@ list! {
     wal::partitions: Wal, Setup, [Check, Status, Relay];
     dlq::orphans: Wal, Setup, [Check, Status];
     dlq::health: Wal, Health, [Check, Status];
+    delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
+    delayed::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
     poll::setup: Poll, Setup, [Check, Status, Init, Start];
     poll::statuses: Poll, Setup, [Check, Status, Init, Wait, Relay];
     poll::hazards: Poll, Setup, [Check, Status, Init, Relay];
@@ -177,7 +181,7 @@ impl Check {
         let mut findings = (self.run)(context).await?;
         match (self.kind, context.user) {
             (Kind::Advice, User::Status) => findings.retain(is_error),
-            (Kind::Health, user) if user != User::Status => {
+            (Kind::Health, user) if !matches!(user, User::Status | User::Wait) => {
                 for finding in &mut findings {
                     finding.severity = finding.severity.min(Severity::Warning);
                 }

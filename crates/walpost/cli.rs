@@ -244,7 +244,28 @@ struct Init {
     /// For a migration, use `walpost config sql`.
     #[arg(long)]
     dry_run: bool,
+    /// Only let the relay skip this table, which you have removed from the file
+    #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS)]
+    retire: Option<dlq::Outbox>,
+    /// Only stop reporting the rows of this outbox that have missed the stream
+    #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS, conflicts_with = "retire")]
+    accept_gap: Option<dlq::Outbox>,
 }
+
+impl Init {
+    async fn run(&self, settings: config::Settings) -> commands::Outcome {
+        if let Some(table) = &self.retire {
+            return commands::retire(settings, table.0.clone()).await;
+        }
+        if let Some(table) = &self.accept_gap {
+            return commands::accept_gap(settings, table.0.clone()).await;
+        }
+        let options = commands::Init { with_outbox: self.setup.with_outbox, is_dry_run: self.dry_run };
+        commands::init_with(settings, options, self.setup.extras(self.partitioned)).await
+    }
+}
+
+const SETUP_OPTIONS: [&str; 6] = ["dry_run", "partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
 
 #[derive(Debug, Args)]
 struct Setup {
@@ -421,10 +442,7 @@ fn perform(command: Command) -> Exit {
             }
             if drain { commands::drain(settings).await } else { commands::run(settings, until).await }
         }),
-        Command::Init(Init { setup, partitioned, dry_run }) => {
-            let options = commands::Init { with_outbox: setup.with_outbox, is_dry_run: dry_run };
-            with_settings(&setup.config, |settings| commands::init_with(settings, options, setup.extras(partitioned)))
-        }
+        Command::Init(init) => with_settings(&init.setup.config, |settings| init.run(settings)),
         Command::Check(config) => with_settings(&config, commands::check),
         Command::Checkpoint(action) => {
             let (config, action) = match action {

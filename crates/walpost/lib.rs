@@ -15,6 +15,7 @@ pub mod config;
 pub mod debezium;
 mod destinations;
 pub mod exit;
+mod hint;
 mod input;
 mod operations;
 pub mod output;

@@ -1,5 +1,6 @@
 //! The work that the commands and the relay share: setup, backfills, fills, pruning, and the records on which they rely.
 
+pub(crate) mod added_outboxes;
 pub(crate) mod backfill;
 pub(crate) mod coverage;
 pub(crate) mod delivery;

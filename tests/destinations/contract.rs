@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use walpost_testkit::chaos::{Schedule, destination};
-use walpost_testkit::destinations::{self, Nodes, PASSWORD, Server};
+use walpost_testkit::destinations::{self, Nodes, PASSWORD, Sequences, Server};
 use walpost_testkit::proxy::{Cut, Proxy};
 use walpost_testkit::relay::Says as _;
 
@@ -31,6 +31,7 @@ macro_rules! contract {
             in_both_modes!($sink, $(#[$slow])? carries_events_and_serves_the_commands);
             in_both_modes!($sink, $(#[$slow])? rejected_row_parks_only_its_key);
             in_both_modes!($sink, $(#[$slow])? missing_topic_is_held_or_dead_lettered);
+            in_both_modes!($sink, $(#[$slow])? deferred_topic_delays_only_its_own_events);
             in_both_modes!($sink, $(#[$slow])? publishes_older_rows_as_cloudevents);
 
             #[test]
@@ -160,6 +161,25 @@ fn missing_topic_is_held_or_dead_lettered(mode: &str, server: &mut dyn Server) {
     let _relay = shop.rig.start();
     shop.expect(server, 5);
     eventually("the dead letter", || shop.has_dead_letter("[destination_route_closed]"));
+}
+
+fn deferred_topic_delays_only_its_own_events(mode: &str, server: &mut dyn Server) {
+    let mut shop = Shop::open(mode, server, server.port());
+    shop.set("dead_letter", "on_closed_route", r#""defer""#);
+    shop.set("dead_letter", "flood_limit", "2");
+    shop.rig.sql(
+        "SELECT count(walpost.enqueue('late', 'k' || n % 5, 'E', '1', numbered => true)) FROM generate_series(1, 20) n",
+    );
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_route_closed]", LIMIT).unwrap();
+    shop.write(5, "n");
+    shop.expect(server, 5);
+    server.create_topic("outbox.event.late").unwrap();
+    let mut late = Sequences::default();
+    eventually("the deferred events", || {
+        late.add(&server.take("outbox.event.late").unwrap()).unwrap();
+        late.events.len() == 20
+    });
 }
 
 fn publishes_older_rows_as_cloudevents(mode: &str, server: &mut dyn Server) {

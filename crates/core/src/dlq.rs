@@ -12,7 +12,9 @@
 //! The session decides which rows to dead-letter, and a [`DeadLetters`](crate::port::DeadLetters) store keeps them.
 
 pub mod admin;
+pub(crate) mod deferral;
 mod matching;
+pub(crate) mod probes;
 pub(crate) mod reference;
 mod wal_row;
 
@@ -115,7 +117,7 @@ pub struct ParkingKey {
 pub enum Cause {
     /// The row cannot be published, for the given reason. This is a root cause.
     Row(String),
-    /// The row's route is closed, for the given reason. This is a root cause.
+    /// The row's route is closed, for the given reason. This is a root cause, unless the row is deferred.
     Route(String),
     /// The row is parked behind an open dead letter with the same key. It is replayed automatically once no earlier
     /// dead letter blocks it.
@@ -127,9 +129,13 @@ impl Cause {
     #[must_use]
     pub fn is_root(&self) -> bool {
         match self {
-            Self::Row(_) | Self::Route(_) => true,
+            Self::Row(_) | Self::Route(_) => !self.is_deferred(),
             Self::Parked => false,
         }
+    }
+
+    pub(crate) fn is_deferred(&self) -> bool {
+        matches!(self, Self::Route(reason) if deferral::is_deferred(reason))
     }
 }
 
@@ -156,13 +162,10 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// Returns the bytes that count toward [`Policy::parked_bytes`]: the row's size if it is parked, otherwise 0.
+    /// Returns the bytes that count toward [`Policy::parked_bytes`]: the row's size, or 0 for a root.
     #[must_use]
     pub fn parked_bytes(&self) -> u64 {
-        match self.cause {
-            Cause::Parked => self.row.insert.len() as u64,
-            Cause::Row(_) | Cause::Route(_) => 0,
-        }
+        if self.cause.is_root() { 0 } else { self.row.insert.len() as u64 }
     }
 
     /// Returns the approximate size in bytes.

@@ -12,6 +12,13 @@ pub mod codes {
     pub use crate::codes::*;
 }
 
+/// The rows that wait in the DLQ for a route or a file.
+pub mod deferral {
+    pub use crate::dlq::deferral::*;
+    pub use crate::dlq::probes::Probes;
+    pub use crate::router::adoption::Adoption;
+}
+
 /// The rules of `[guard]`.
 pub mod guard {
     pub use crate::guard::*;

@@ -17,7 +17,7 @@
 use std::future::Future;
 
 use crate::diagnostics::failure::Failure;
-use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
+use crate::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey};
 use crate::position::{Checkpoint, Epoch};
 use crate::protocol::frame::{Frame, StatusUpdate};
 use crate::record::Record;
@@ -263,7 +263,7 @@ pub trait Checkpoints {
 ///
 /// The relay writes dead letters and records their outcomes. An operator only *marks* them, which requests a replay or
 /// a drop. A dead letter is *open* until it is sent or dropped. The open dead letters of one
-/// [`ParkingKey`](crate::dlq::ParkingKey) form a queue, in the order in which they were written.
+/// [`ParkingKey`] form a queue, in the order in which they were written.
 ///
 /// A [parked](crate::dlq::Cause::Parked) dead letter has not failed. It only waits behind an earlier one with the same
 /// key, and needs no operator. The store must treat it as marked for replay once every earlier dead letter of its key
@@ -279,6 +279,12 @@ pub trait DeadLetters {
     /// # Errors
     /// Fails if the store cannot be read.
     fn inventory(&mut self) -> impl Future<Output = Result<Inventory, Self::Error>>;
+
+    /// Unstable. Returns whether none of these keys is parked, if that is cheaper to find out than an inventory.
+    #[doc(hidden)]
+    fn are_unparked(&mut self, _keys: &[ParkingKey]) -> impl Future<Output = Result<bool, Self::Error>> {
+        std::future::ready(Ok(false))
+    }
 
     /// Writes dead letters durably and in the given order. Returns for each whether it is new, so that the caller
     /// counts nothing twice.

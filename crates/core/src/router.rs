@@ -12,6 +12,7 @@
 //! topics are shared. A column that needs conversion costs more, because it is parsed into a [Connect
 //! value](crate::connect) and then serialized by a [converter](crate::connect::convert).
 
+pub(crate) mod adoption;
 mod binding;
 mod body;
 mod checks;

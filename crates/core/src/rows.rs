@@ -40,6 +40,8 @@ pub enum Reason {
     Failed,
     /// An earlier row of its key has failed.
     BehindFailedRow,
+    /// It waits in the DLQ for a closed route, or behind a row of its key that does.
+    Deferred,
     /// `dlq drop` selected it.
     Dropped,
     /// `dlq erase` selected it.
@@ -73,7 +75,7 @@ impl Facts {
         match self.in_dlq {
             _ if self.in_table == Reason::Excluded => Reason::Excluded,
             // An erasure holds for every relay, but another relay's dead letter can still be replayed.
-            Some(reason @ (Reason::Failed | Reason::BehindFailedRow)) => reason,
+            Some(reason @ (Reason::Failed | Reason::BehindFailedRow | Reason::Deferred)) => reason,
             _ if self.is_erased => Reason::Erased,
             Some(reason) => reason,
             None => self.in_table,
@@ -82,7 +84,7 @@ impl Facts {
 }
 
 impl Reason {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Unconfirmed,
         Self::OlderTransactionOpen,
         Self::Ready,
@@ -91,6 +93,7 @@ impl Reason {
         Self::Settled,
         Self::Failed,
         Self::BehindFailedRow,
+        Self::Deferred,
         Self::Dropped,
         Self::Erased,
         Self::Excluded,
@@ -115,9 +118,12 @@ impl Reason {
     #[must_use]
     pub fn state(self) -> State {
         match self {
-            Self::Unconfirmed | Self::OlderTransactionOpen | Self::Ready | Self::Scheduled | Self::Retrying => {
-                State::Pending
-            }
+            Self::Unconfirmed
+            | Self::OlderTransactionOpen
+            | Self::Ready
+            | Self::Scheduled
+            | Self::Retrying
+            | Self::Deferred => State::Pending,
             Self::Settled => State::Published,
             Self::Failed => State::Dead,
             Self::BehindFailedRow => State::Parked,
@@ -140,6 +146,7 @@ impl Reason {
             Self::Settled => "acknowledged by the destination",
             Self::Failed => "waiting in the DLQ",
             Self::BehindFailedRow => "parked behind a failed row with the same key",
+            Self::Deferred => "deferred in the DLQ",
             Self::Dropped => "dropped by an operator",
             Self::Erased => "erased by an operator",
             Self::Excluded => "excluded by the publication's row filter or the outbox's filters",

@@ -12,6 +12,7 @@
 pub(crate) mod batching;
 pub(crate) mod by_topic;
 mod cause;
+mod closed_topics;
 pub(crate) mod partition_counts;
 pub(crate) mod partitioner;
 pub(crate) mod probe;
@@ -84,6 +85,9 @@ pub struct Producer {
     collected: Vec<Report>,
     /// Collected reports that have not been returned to the caller.
     pub(crate) reports: Vec<Reported>,
+    defers_closed_routes: bool,
+    /// The reports for [closed topics](closed_topics) that have not been returned to the caller.
+    deferred: Vec<Delivery>,
     /// When to collect the reports in the inbox. `None` while the inbox may be empty.
     collect_at: Option<Instant>,
     /// Whether the client's batch size is one record.
@@ -146,6 +150,8 @@ impl Producer {
             topics: Box::default(),
             collected: Vec::new(),
             reports: Vec::new(),
+            defers_closed_routes: false,
+            deferred: Vec::new(),
             collect_at: None,
             sends_at_once: false,
             is_unflushed: false,
@@ -230,6 +236,7 @@ impl Producer {
 
     /// Converts the collected reports to deliveries.
     fn drain_reports(&mut self, into: &mut Vec<Delivery>) {
+        into.append(&mut self.deferred);
         if self.reports.iter().any(|report| report.outcome.is_ok()) {
             self.probe.on_answer();
         }
@@ -337,7 +344,7 @@ impl Sink for Producer {
         let awaited_lookup = self.awaits_lookup;
         loop {
             self.send_due();
-            if !self.reports.is_empty() {
+            if !self.reports.is_empty() || !self.deferred.is_empty() {
                 self.size_limit.refresh(&self.settings, &self.reports).await;
                 return self.drain_reports(into);
             }

@@ -11,6 +11,7 @@
 
 pub mod admin;
 pub(crate) mod columns;
+pub(crate) mod deferred;
 mod fetch;
 mod headers;
 pub mod orphaned;

@@ -13,9 +13,10 @@ pub mod discovery {
     pub use crate::admin::discovery::*;
 }
 
-/// The current columns of a dead letter's row.
+/// The current columns of a dead letter's row, and the deferred rows.
 pub mod dlq {
     pub use crate::dlq::columns::with_current_columns;
+    pub use crate::dlq::deferred::{WaitingRows, move_behind_backfill, waiting_rows};
 }
 
 /// The events that nothing may publish.
@@ -31,6 +32,11 @@ pub mod dropped {
 /// The server on which a relay stored its transaction IDs.
 pub mod origin {
     pub use crate::origin::*;
+}
+
+/// The tables that setup has added for a relay.
+pub mod outbox_records {
+    pub use crate::outbox_records::*;
 }
 
 /// How each relay last published.

@@ -29,6 +29,7 @@ pub mod internal;
 mod json_fields;
 mod migration;
 mod origin;
+mod outbox_records;
 pub mod poll;
 mod publisher;
 pub mod retention;

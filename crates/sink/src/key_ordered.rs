@@ -101,6 +101,11 @@ impl KeyOrdered {
         self.queues.orders_across_topics = is_on;
     }
 
+    /// Leaves the pace of the attempts at a closed route to the caller, which defers its rows.
+    pub fn defer_closed_routes(&mut self) {
+        self.queues.defers_closed_routes = true;
+    }
+
     /// Waits at most `limit` for the open records, and returns the remaining reports.
     pub async fn close(mut self, limit: Duration) -> Vec<Delivery> {
         self.withdraw_all(limit).await;

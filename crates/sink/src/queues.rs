@@ -53,6 +53,7 @@ pub(crate) struct Queues {
     concurrency: usize,
     limit: Limit,
     pub(crate) orders_across_topics: bool,
+    pub(crate) defers_closed_routes: bool,
     ambiguous_attempts: u32,
     /// The later records of each key whose first one is new, delayed or open.
     successors: HashMap<OrderKey, VecDeque<(Ticket, Arc<Record>)>>,
@@ -90,6 +91,7 @@ impl Queues {
             concurrency,
             limit: Limit::new(concurrency, requests),
             orders_across_topics: false,
+            defers_closed_routes: false,
             ambiguous_attempts: retries.ambiguous_attempts,
             successors: HashMap::new(),
             new: BTreeMap::new(),
@@ -245,6 +247,7 @@ impl Queues {
             self.paused_until = self.paused_until.max(Some(now.after(pause.min(MAX_PAUSE))));
         }
         let class = match kind {
+            ErrorKind::RouteClosed if self.defers_closed_routes => Class::Route,
             ErrorKind::Unfit | ErrorKind::Rejected | ErrorKind::RouteClosed => {
                 self.history.rejected(record, now);
                 if kind == ErrorKind::RouteClosed { Class::Route } else { Class::Row }

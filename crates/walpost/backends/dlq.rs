@@ -5,9 +5,12 @@
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request, TableNames};
+use walpost_core::dlq::{
+    Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
+};
+use walpost_core::internal::deferral::Deferral;
 use walpost_core::port::DeadLetters;
-use walpost_core::router::outbox::{self, Outboxes};
+use walpost_core::router::outbox::{self, Outbox, Outboxes};
 #[cfg(feature = "kafka")]
 use walpost_kafka::{DlqCache, DlqError, DlqTopic, ReadError};
 use walpost_postgres::client::error::Class;
@@ -256,6 +259,23 @@ impl AnyDlq {
         self.owner.record(&sql, &rows).await
     }
 
+    /// Adopts the rows of these outboxes that an instance without them has deferred. Call it before the inventory.
+    pub(crate) async fn adopt(&mut self, outboxes: &[Outbox]) -> Result<(), Error> {
+        match &mut self.store {
+            Store::Table(table) => Ok(table.adopt(outboxes).await?),
+            #[cfg(feature = "kafka")]
+            Store::Topic(_) => Ok(()),
+        }
+    }
+
+    pub(crate) fn deferral(&self) -> Deferral {
+        match &self.store {
+            Store::Table(table) => table.deferral(),
+            #[cfg(feature = "kafka")]
+            Store::Topic(_) => Deferral::default(),
+        }
+    }
+
     /// Returns the table names of the dead letters in the last inventory.
     pub(crate) fn table_names(&self) -> TableNames {
         match &self.store {
@@ -384,7 +404,8 @@ impl Store {
         match dead_letter.store() {
             settings::DlqStoreKind::Postgres => {
                 let connection = settings.source().connection().clone();
-                let table = DlqTable::new(connection, settings.name(), dead_letter.keep_ended());
+                let table = DlqTable::new(connection, settings.name(), dead_letter.keep_ended())
+                    .deferring(dead_letter.defers, !dead_letter.policy().is_parking());
                 Self::Table(table.for_standbys(settings.source().is_for_standbys()))
             }
             #[cfg(feature = "kafka")]
@@ -406,6 +427,14 @@ impl DeadLetters for AnyDlq {
             Store::Table(table) => Ok(table.inventory().await?),
             #[cfg(feature = "kafka")]
             Store::Topic(topic) => Ok(topic.inventory().await?),
+        }
+    }
+
+    async fn are_unparked(&mut self, keys: &[ParkingKey]) -> Result<bool, Error> {
+        match &mut self.store {
+            Store::Table(table) => Ok(table.are_unparked(keys).await?),
+            #[cfg(feature = "kafka")]
+            Store::Topic(topic) => Ok(topic.are_unparked(keys).await?),
         }
     }
 

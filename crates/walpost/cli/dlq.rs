@@ -311,7 +311,7 @@ impl ValueEnum for ColumnValue<CauseKind> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Outbox(TableName);
+pub(super) struct Outbox(pub(super) TableName);
 
 impl FromStr for Outbox {
     type Err = String;

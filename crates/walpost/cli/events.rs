@@ -94,6 +94,9 @@ pub(super) struct Replay {
     until: Option<Timestamp>,
     #[command(flatten)]
     filters: Filters,
+    /// Select only the rows of this table, quoted as in SQL
+    #[arg(long, value_name = "TABLE", conflicts_with = "resume")]
+    outbox: Option<super::dlq::Outbox>,
     /// Send the events to this topic instead of their own
     #[arg(long, value_name = "TOPIC", value_parser = topic)]
     to: Option<String>,
@@ -133,6 +136,7 @@ impl Replay {
             since: self.since.unwrap_or_default().postgres_micros(),
             until: self.until.map(Timestamp::postgres_micros),
             selection: self.filters.into(),
+            outbox: self.outbox.map(|outbox| outbox.0.to_string()),
             to: self.to,
             archive: self.archive,
             by: self.by,

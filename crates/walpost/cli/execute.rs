@@ -7,7 +7,7 @@ use std::time::Duration;
 use walpost_core::diagnostics::code;
 
 use super::ConfigFile;
-use crate::commands::{self, Outcome};
+use crate::commands::Outcome;
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
@@ -69,7 +69,7 @@ where
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
     }
-    commands::hint::set_config_file(&config.path);
+    crate::hint::set_config_file(&config.path);
     finish(command(settings))
 }
 

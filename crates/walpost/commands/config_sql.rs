@@ -28,7 +28,9 @@ pub(crate) fn config_sql(settings: &Settings, with_outbox: bool, extras: Extras)
             let setup = factory::setup(settings, with_outbox);
             let additions = extras.additions(settings, &setup, true);
             wanted.tables = support::tables(settings, additions.coverage != Need::No);
-            Migration::for_wal_mode(&setup, &additions, &wanted)
+            let mut migration = Migration::for_wal_mode(&setup, &additions, &wanted);
+            migration.record_outboxes(settings.name(), &setup.slot, settings.outboxes());
+            migration
         }
     };
     if with_enqueue || (with_outbox && settings.is_polling()) {

@@ -19,14 +19,16 @@ pub(super) use show::text_or_hex;
 pub(super) use table::{age, printable};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
+use walpost_core::internal::deferral;
 use walpost_postgres::dlq::RowReader;
 
 use super::Outcome;
-use super::hint::command;
 use crate::backends::dlq;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
+use crate::operations::added_outboxes;
 use crate::operations::history::{Audit, operator_name};
 use crate::operations::polled::Polled;
 use crate::output;
@@ -226,6 +228,14 @@ async fn show(
     };
     let is_unroutable = entry.record.is_none() && listed.state == "waiting" && listed.cause == "row";
     let suggests_correction = is_unroutable && entry.row.reference.is_none();
+    if listed.reason.as_deref().is_some_and(deferral::is_unlisted) && !added_outboxes::is_listed(settings, &entry.table)
+    {
+        let message = format!(
+            "[outbox_not_configured] cannot show the row without the redaction rules of {}; use the file that lists it",
+            entry.table
+        );
+        return Err(CommandError::usage(printable(&message)));
+    }
     if let Some(mut rows) = rows {
         entry = fetch_row(&mut rows, id, entry).await?;
     }

@@ -18,10 +18,10 @@ use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::long_reads::mark;
 
-use super::hint::{command, quoted};
 use crate::compare::label;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::{command, quoted};
 use crate::operations::rows::dead_letters::may_be_of;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};

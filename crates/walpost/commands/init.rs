@@ -1,15 +1,16 @@
 //! `walpost init`: creates the missing database objects and the first checkpoint.
 
 mod poll;
+pub(super) mod records;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::codes;
 use walpost_postgres::admin::setup::Plan;
 
-use super::hint;
 use crate::checks::{Context, User};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
+use crate::hint;
 use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::setup::{Caller, Extras, Preparation, create_dlq_topic, needs_repair, older_rows};

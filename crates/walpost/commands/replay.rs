@@ -29,7 +29,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::history::{Audit, Entry};
 use crate::operations::setup::SetupError;
-use crate::operations::{long_reads, patterns, selection};
+use crate::operations::{added_outboxes, long_reads, patterns, selection};
 use crate::output;
 
 /// Previews the replay, or runs it if `--yes` was given.
@@ -78,7 +78,11 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
         }
         None => print("dry run, nothing was sent; to apply, add --yes"),
         Some(spool) => {
-            let sent = send_all(settings, options, progress, spool, erasures).await?;
+            let sent = send_all(settings, options, progress.clone(), spool, erasures).await?;
+            if request.includes_unproven && !settings.is_polling() {
+                let sql = settings.connect(sql::BULK_TIMEOUT).await?;
+                added_outboxes::forget_sent(&sql, settings, |rows| request.covers(rows)).await?;
+            }
             print(&format!("resent {}", counted(sent, "event")));
         }
     }

@@ -12,6 +12,7 @@ mod report;
 mod watch;
 
 use delivery::Delivery;
+use walpost_core::internal::codes;
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
@@ -110,7 +111,10 @@ impl Status<'_> {
         }
         let known = [self.findings.clone(), self.warnings.clone(), self.notes.clone()].concat();
         for (severity, message) in self.relay.findings() {
-            if !known.iter().any(|known| has_same_code(known, &message)) {
+            // This command has just looked for these itself, and they can end at any moment.
+            let is_outdated =
+                codes::ROWS_DEFERRED.is_code_of(&message) || codes::OUTBOX_ROWS_SKIPPED.is_code_of(&message);
+            if !is_outdated && !known.iter().any(|known| has_same_code(known, &message)) {
                 self.messages(severity).push(message);
             }
         }

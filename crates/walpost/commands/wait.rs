@@ -6,11 +6,12 @@ use tokio::time::timeout;
 use walpost_core::internal::{Diagnostic, codes};
 
 use super::Outcome;
-use super::hint::command;
-use crate::checks::{self, User};
+use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::delivery::{OpenDeadLetters, Watch, no_relay};
+use crate::operations::polled::refuse_errors;
 use crate::output;
 
 use crate::operations::setup::SetupError;
@@ -88,6 +89,9 @@ impl Waiter {
         // No relay connects to a slot that someone has moved past its events.
         if !is_connected && !is_first {
             self.verify().await?;
+        } else if !self.settings.is_polling() {
+            // The slot also passes the rows that the relay has skipped meanwhile.
+            refuse_errors(&checks::delayed::skipped_rows(&Context::new(&self.settings, User::Wait)).await?)?;
         }
         Ok(Some(open))
     }

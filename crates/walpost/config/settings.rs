@@ -371,6 +371,8 @@ pub struct DeadLetter {
     store: DlqStoreKind,
     topic: String,
     policy: Policy,
+    /// Whether `on_closed_route` is `"defer"`, which the released policy cannot express.
+    pub(crate) defers: bool,
     keep_ended: Duration,
 }
 

@@ -71,6 +71,8 @@ pub(crate) enum Unsettled {
     Backfill,
     /// Dead letters that an operator has marked to be replayed or dropped.
     Marks,
+    /// Rows that wait in the DLQ with this reason.
+    Deferred(String),
     /// The slot has unconfirmed WAL, which was not decoded for this reason.
     Unknown(String),
 }
@@ -146,7 +148,8 @@ impl Watch {
         let mut open = OpenDeadLetters::default();
         if look.oldest.is_none() {
             open = self.dead_letters().await?;
-            look.oldest = open.is_changing.then_some(Unsettled::Marks);
+            look.oldest =
+                open.deferred.clone().map(Unsettled::Deferred).or(open.is_changing.then_some(Unsettled::Marks));
             look.has_advanced |= open.marked < std::mem::replace(&mut self.marked, open.marked);
         }
         Ok((look, open))
@@ -156,7 +159,7 @@ impl Watch {
         let sql = self.take_session().await?;
         let open = match &self.source {
             Some(Source::Table { table, .. }) => OpenDeadLetters::in_table(&sql, table).await?,
-            _ => OpenDeadLetters::in_dlq(&mut self.dlq, &self.settings).await?,
+            _ => OpenDeadLetters::in_dlq(&sql, &mut self.dlq, &self.settings).await?,
         };
         self.sql = Some(sql);
         Ok(open)
@@ -200,6 +203,7 @@ impl fmt::Display for Unsettled {
             Self::Row(id) => write!(f, "row {id} is not published yet"),
             Self::Backfill => f.write_str("a backfill has not finished"),
             Self::Marks => f.write_str("dead letters are waiting to be replayed or dropped"),
+            Self::Deferred(reason) => write!(f, "events are deferred: {reason}"),
             Self::Unknown(reason) => f.write_str(reason),
         }
     }

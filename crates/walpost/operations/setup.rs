@@ -31,7 +31,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
-use crate::operations::{backfill, coverage, destination, patterns, schema_check, support};
+use crate::operations::{added_outboxes, backfill, coverage, destination, patterns, schema_check, support};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -244,6 +244,10 @@ impl Preparation {
         additions.extend(&sql, &mut plan, (&setup, &facts)).await?;
         let support = wanted_support(&sql, settings, &additions).await?;
         support.extend(&sql, &mut plan).await?;
+        // A relay that has nothing to create must not be refused for what a review finds.
+        if caller != Caller::Relay || !plan.steps.is_empty() {
+            added_outboxes::extend(&sql, settings, &mut plan).await?;
+        }
         let expected = factory::wanted(settings);
         let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
         if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {
@@ -317,7 +321,6 @@ impl Preparation {
 
     /// Names the rows that may be missed because the applied plan added tables to an existing slot's publication.
     pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<String> {
-        const FILL: &str = "stop the relay and run: walpost repair --fill --since TIME";
         let mut warnings = Vec::new();
         let added = setup::added_tables(&self.setup, &self.facts);
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
@@ -334,12 +337,16 @@ impl Preparation {
             warnings.push(message);
         }
         let created = self.facts.tables.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
-        let new: Vec<String> = added.iter().chain(created).map(TableName::to_string).collect();
+        let mut new: Vec<String> = added.iter().chain(created).map(TableName::to_string).collect();
+        let records = added_outboxes::records(&self.sql, settings).load().await.unwrap_or_default();
+        for record in records.iter().filter(|record| !record.is_being_skipped) {
+            new.retain(|name| *name != record.columns.table.to_string());
+        }
         if let Some(pid) = self.facts.slot.as_ref().and_then(|slot| slot.active_pid).filter(|_| !new.is_empty()) {
             let message = format!(
                 "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of \
-                 {} unless its configuration lists them; restart it before the application writes there; to publish \
-                 skipped rows, {FILL}",
+                 {} unless its configuration lists them; restart it before the application writes there. With \
+                 dead_letter.on_closed_route = \"defer\", it would keep them",
                 settings.source().slot(),
                 new.join(", ")
             );
@@ -349,7 +356,7 @@ impl Preparation {
     }
 
     /// Runs the plan's statements, and retries while transactions are writing to tables that it publishes.
-    async fn apply_statements(&mut self) -> Result<Applied, SetupError> {
+    async fn apply_statements(&mut self, settings: &Settings) -> Result<Applied, SetupError> {
         let deadline = Instant::now() + writers::LIMIT;
         loop {
             let added = setup::added_tables(&self.setup, &self.facts);
@@ -375,6 +382,7 @@ impl Preparation {
             self.plan = setup::plan(&self.setup, &self.facts, self.checkpoint.as_ref());
             self.additions.extend(&self.sql, &mut self.plan, (&self.setup, &self.facts)).await?;
             self.support.extend(&self.sql, &mut self.plan).await?;
+            added_outboxes::extend(&self.sql, settings, &mut self.plan).await?;
             self.check_obstacles()?;
         }
     }
@@ -404,7 +412,7 @@ impl Preparation {
     pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
-        let applied = self.apply_statements().await?;
+        let applied = self.apply_statements(settings).await?;
         let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {

@@ -13,7 +13,7 @@ use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
 use walpost_postgres::internal::publisher::{self, Publisher};
-use walpost_postgres::internal::{horizon, retention};
+use walpost_postgres::internal::{horizon, outbox_records, retention};
 use walpost_postgres::poll::PolledTable;
 
 use super::history::Audit;
@@ -108,10 +108,14 @@ pub(crate) fn polled_source(table: &TableName) -> String {
 }
 
 fn current(settings: &Settings) -> Publisher {
+    let mut profile = serde_json::json!(Profile::of(settings));
+    if !settings.is_polling() {
+        profile[outbox_records::DEFERS] = settings.dead_letter().defers.into();
+    }
     Publisher {
         relay: settings.name().to_owned(),
         source: source(settings),
-        profile: Profile::of(settings).to_json(),
+        profile: profile.to_string(),
         dlq_topic: readable_topic(settings).filter(|_| settings.dead_letter().is_used()).map(str::to_owned),
         open_dead_letters: 0,
     }

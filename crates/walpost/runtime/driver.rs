@@ -29,7 +29,7 @@ use walpost_core::diagnostics::failure::Failure;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
-use walpost_core::wal::internal::FollowRenames as _;
+use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _};
 use walpost_core::wal::session::{Cause, End, Session};
 
 pub use crate::telemetry::clock::Clock;
@@ -107,6 +107,7 @@ where
     session.follow_renames();
     if let Some(writer) = &workers.letters {
         session.set_dlq_table_names(writer.table_names.clone());
+        session.set_deferral(writer.deferral.clone());
     }
     let Signals { stop, server_gone, recorder } = signals;
     let inputs = Inputs {

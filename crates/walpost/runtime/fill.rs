@@ -45,7 +45,7 @@ use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{Diagnosis, Fill, backfills, dead_letters, impossible, unfinished};
 use crate::operations::history::{Audit, Entry};
 use crate::operations::rows::origin;
-use crate::operations::{orphaned_dlq, patterns};
+use crate::operations::{added_outboxes, orphaned_dlq, patterns};
 use crate::output::counted;
 use crate::runtime::driver::{DlqWriter, Workers};
 use crate::runtime::signals::Stop;
@@ -96,7 +96,7 @@ pub(crate) async fn run(
 ) -> Result<Filled, CommandError> {
     let Plan { settings, diagnosis, analysis, request } = plan;
     let Some(since) = analysis.since else { return Err(impossible(&analysis.obstacles)) };
-    let sink = SelectedSink::open_without_transactions(&settings)
+    let sink = SelectedSink::open_beside_dlq(&settings)
         .map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     let is_own =
         diagnosis.checkpoint_in_this_history().is_some() || matches!(diagnosis.state, StartState::Promoted { .. });
@@ -186,9 +186,13 @@ impl Filling<'_> {
             self.locate_dead_letters(&held).await?;
         }
         let last = self.publish(&held).await?;
+        added_outboxes::skip_gap(&self.diagnosis.sql, &self.settings, self.since).await?;
         self.advance_checkpoint(slot).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
         origin::store_horizon(sql, configured, server, &before_slot, false).await?;
+        if let Some(since) = self.request.since {
+            added_outboxes::forget_sent(sql, configured, |rows| since <= rows.since).await?;
+        }
         Ok((slot.position, last))
     }
 
@@ -270,11 +274,15 @@ self.incomplete(Exit::SlotAhead, &message)
     /// Opens the DLQ store and reads its inventory, if the fill needs it. Parked keys stay parked even with
     /// `--skip-bad`.
     async fn open_dlq(&self) -> Result<Option<(AnyDlq, Inventory)>, CommandError> {
-        let parks = self.settings.session().poison.on_bad_row == OnBadRow::Park;
+        let parks = self.settings.session().poison.on_bad_row == OnBadRow::Park || self.settings.dead_letter().defers;
         if !parks && !self.dlq_policy().needs_store() {
             return Ok(None);
         }
         let mut store = AnyDlq::new(&self.settings);
+        // A table with an unfinished backfill is not filled.
+        let mut filled = self.settings.outboxes().to_vec();
+        filled.retain(|outbox| !self.analysis.deferred.contains(&outbox.table));
+        store.adopt(&filled).await?;
         let inventory = store.inventory().await.map_err(CommandError::from)?;
         Ok(Some((store, inventory)))
     }

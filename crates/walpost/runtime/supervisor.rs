@@ -20,6 +20,7 @@ mod publications;
 mod stream;
 mod synchronous;
 pub(crate) mod takeover;
+mod unlisted;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,9 @@ const STANDBY_RETRY_CEILING: Duration = Duration::from_secs(3);
 /// Runs one session after another, and keeps the state that outlives a connection.
 #[derive(Debug)]
 pub struct Supervisor {
+    /// The settings of the file.
+    configured: Settings,
+    /// The same, without the outboxes whose setup has not run yet.
     settings: Settings,
     session_settings: session::Settings,
     sink: SelectedSink,
@@ -137,6 +141,7 @@ impl Supervisor {
         Self {
             dlq_cache: dlq::AnyDlqCache::new(&settings),
             standby_dlq: None,
+            configured: settings.clone(),
             settings,
             session_settings,
             sink,

@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use walpost_core::internal::codes;
 use walpost_core::time::Moment;
 
 use super::recorder::class_label;
@@ -97,6 +98,9 @@ pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment
             unready.push("[stopping] the relay is draining in-flight records before it exits".to_owned());
         }
         unready.extend(stall_reasons(snapshot, stream, now, limits));
+        if is_held_by_route(stream) {
+            unready.retain(|reason| !codes::SINK_STALLED.is_code_of(reason));
+        }
     }
     Health { dead, unready, state }
 }
@@ -131,7 +135,18 @@ fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Op
 fn held(stream: &StreamSnapshot, now: Moment) -> Option<String> {
     let (failure, since) = (stream.view.trouble.as_ref()?, now.since(stream.held_since?).as_secs());
     let class = class_label(failure.class);
-    Some(format!("[rows_held] rows have been held for {since} s ({class}): {}", failure.reason))
+    let hint = if is_held_by_route(stream) {
+        ". With dead_letter.on_closed_route = \"defer\", only this route's rows would wait"
+    } else {
+        ""
+    };
+    Some(format!("[rows_held] rows have been held for {since} s ({class}): {}{hint}", failure.reason))
+}
+
+fn is_held_by_route(stream: &StreamSnapshot) -> bool {
+    let Some(failure) = &stream.view.trouble else { return false };
+    let closed = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED, codes::DESTINATION_ROUTE_CLOSED];
+    stream.held_since.is_some() && closed.iter().any(|code| code.is_code_of(&failure.reason))
 }
 
 /// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.

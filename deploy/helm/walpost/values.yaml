@@ -21,6 +21,9 @@ config:
   #   url: postgres://walpost@postgres:5432/app?sslmode=verify-full
   outbox:
     - table: public.outbox
+  # Recommended, unless you use exactly-once delivery. Events then wait for a missing topic or a rollout.
+  # dead_letter:
+  #   on_closed_route: defer
   sink:
     type: kafka
     # kafka:

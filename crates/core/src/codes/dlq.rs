@@ -9,13 +9,17 @@ section! {
      `walpost dlq show ID`. If the relay exits with code 11, see [blocked \
      starts](dead-letters.md#when-dead-letters-block-a-start).";
 
+    ROW_DEFERRED = "row_deferred": "The row waits in the DLQ, and is sent automatically once its route opens.";
+    ROWS_DEFERRED = "rows_deferred":
+        "Events are [deferred](dead-letters.md#closed-routes). Open their route, or deploy the file with their outbox.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
              restart.");
     DLQ_PARKED = "dlq_parked": "A row is parked behind a dead letter of the same key.";
     DLQ_PARKED_LIMIT = "dlq_parked_limit":
-        "Parked rows have reached `dead_letter.parked_bytes`. Replay or drop dead letters.",
+        "Parked and deferred rows have reached `dead_letter.parked_bytes` or the limit on keys. Open their routes, or \
+         replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
              restart.");

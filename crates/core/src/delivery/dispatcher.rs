@@ -4,23 +4,26 @@
 //! things:
 //!
 //! - It publishes the row.
-//! - It dead-letters the row, because the row is bad or its key is parked. This decision is final, and parks the key
-//!   for all later rows.
+//! - It dead-letters the row, because the row is bad, its route is closed or its key is parked. This decision is final,
+//!   and parks the key for all later rows.
 //! - It *holds* the row, because dead-lettering it would exceed a DLQ limit.
 //! - It waits briefly, because the row's key is about to be unparked.
 //!
 //! A held or waiting row blocks all later rows. Only replays pass it, because they make room in the DLQ.
 //!
-//! [`admission`] limits how much is pending, [`retry`] and [`by_key`] handle failed deliveries, and [`replay`] queues
-//! marked dead letters.
+//! [`admission`] limits how much is pending, [`retry`], [`by_key`] and [`closed_routes`] handle failed deliveries, and
+//! [`replay`] queues marked dead letters.
 
 mod admission;
 mod by_key;
+mod closed_routes;
 mod replay;
 mod retry;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use closed_routes::{ClosedTopic, MIN_PAUSE};
 use retry::{FatalError, Flow};
 #[cfg(test)]
 pub(crate) use {admission::SPAN, replay::REPLAY_SPAN};
@@ -30,8 +33,8 @@ use super::bisection::{Bisection, Part};
 use super::dlq_tracker::{DlqCommand, DlqTracker, KeyStatus};
 use super::throttle::Throttle;
 use crate::delivery::ledger::{Item, Ledger, Origin, Report};
-use crate::diagnostics::failure::Failure;
-use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request};
+use crate::diagnostics::failure::{Class, Failure};
+use crate::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, Request, deferral};
 use crate::port::{Delivery, Refusal, Ticket, Window};
 use crate::position::Identity;
 use crate::record::Record;
@@ -74,6 +77,7 @@ pub(crate) struct Dispatcher<P> {
     isolates_keys: bool,
     /// The last failure of each record that is retried while other keys go on.
     failing: BTreeMap<Ticket, Failure>,
+    closed_topics: BTreeMap<Arc<str>, ClosedTopic>,
 }
 
 /// A row that must be dead-lettered, but would exceed a DLQ limit.
@@ -89,6 +93,8 @@ struct HeldRow {
 enum Decision {
     Publish,
     DeadLetter(Cause),
+    /// Leave a replay in the DLQ with this reason, because its topic is not due for a probe.
+    Return(DeadLetterId, String),
     Hold(Failure),
     /// Wait until this time for the row's key to be unparked.
     Wait(Moment),
@@ -123,6 +129,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
             retry_limits: RetryLimits::default(),
             isolates_keys: false,
             failing: BTreeMap::new(),
+            closed_topics: BTreeMap::new(),
         }
     }
 
@@ -157,6 +164,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 Decision::Publish => return self.dispatch(self.part_of(ticket), ticket),
                 Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
                 Decision::DeadLetter(cause) => self.begin_dead_letter(ticket, cause),
+                Decision::Return(id, reason) => self.return_replay(ticket, id, reason),
                 Decision::Hold(limit_error) => {
                     self.hold(ticket, limit_error, now);
                     return self.dispatch_replay(now);
@@ -180,9 +188,14 @@ impl<P: Copy + Ord> Dispatcher<P> {
 
     /// Dispatches the next replay ahead of a held or waiting row.
     fn dispatch_replay(&mut self, now: Moment) -> Option<Ticket> {
-        let ticket = self.ledger.next_replay()?;
-        let part = matches!(self.decide(ticket, now), Decision::PublishAlone).then_some(Part::Single);
-        self.dispatch(part, ticket)
+        loop {
+            let ticket = self.ledger.next_replay()?;
+            match self.decide(ticket, now) {
+                Decision::Return(id, reason) => self.return_replay(ticket, id, reason),
+                Decision::PublishAlone => return self.dispatch(Some(Part::Single), ticket),
+                _ => return self.dispatch(None, ticket),
+            }
+        }
     }
 
     /// Returns the next command for the DLQ store. Returns a write only if `allow_writes` is set.
@@ -249,6 +262,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 self.full_until = Some(now.after(FULL_RETRY));
                 self.ledger.record(ticket).into_iter().for_each(|record| self.throttle.refund(record));
             }
+            Refusal::Failed(failure) if failure.class == Class::Route && self.defer(ticket, &failure, now) => {}
             Refusal::Failed(failure) if self.count_attempt(ticket, &failure, was_alone, now) => {
                 self.back_off(failure, now);
             }
@@ -263,11 +277,12 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let item = self.ledger.item(ticket);
         let sent = item.map(|item| (item.identity, item.replay_id()));
         let committed = item.and_then(Item::commit_time).filter(|_| outcome.is_ok());
-        if self.bisection.attempts.has_closed_topics()
+        if (self.bisection.attempts.has_closed_topics() || !self.closed_topics.is_empty())
             && outcome.is_ok()
             && let Some(record) = self.ledger.record(ticket)
         {
             self.bisection.attempts.delivered(record);
+            self.closed_topics.remove(&record.topic);
         }
         let report = match &outcome {
             Ok(()) => self.ledger.acknowledge(ticket),
@@ -278,15 +293,18 @@ impl<P: Copy + Ord> Dispatcher<P> {
             return None;
         }
         self.full_until = None;
+        // A replay is cancelled in flight if an earlier one of its key is deferred. Its dead letter stays open.
+        let is_cancelled = matches!(sent, Some((_, Some(id))) if !self.dlq.is_replaying(id));
         match outcome {
             Ok(()) => {
-                match sent {
+                match sent.filter(|_| !is_cancelled) {
                     Some((_, Some(id))) => self.replay_delivered(id),
                     Some((row, None)) => self.forget_suspect(row),
                     None => {}
                 }
                 self.note_progress(ticket);
             }
+            Err(failure) if self.defer(ticket, &failure, now) => {}
             Err(failure) if self.concerns_one_key(ticket, &failure) => self.key_failed(ticket, failure, now),
             Err(failure) => {
                 // A record with attempts left is retried like one that failed in a batch.
@@ -295,6 +313,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
                 self.update_bisection(ticket, &failure, was_alone);
                 self.handle_failure(ticket, failure, was_alone, false, now);
             }
+        }
+        if is_cancelled {
+            self.ledger.cancel_replay(ticket);
         }
         self.admit_overflow();
         committed
@@ -357,10 +378,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
     fn decide(&self, ticket: Ticket, now: Moment) -> Decision {
         let (identity, made, row) = match self.ledger.item(ticket) {
             Some(Item { identity, made, origin: Origin::Log(row) }) => (identity, made, row),
-            Some(Item { origin: Origin::Letter(id), .. }) if self.bisection.is_suspect_replay(*id) => {
-                return Decision::PublishAlone;
-            }
-            Some(Item { origin: Origin::Letter(_), .. }) | None => return Decision::Publish,
+            Some(Item { origin: Origin::Letter(id), .. }) => return self.decide_replay(ticket, *id, now),
+            None => return Decision::Publish,
         };
         let status = match self.dlq.key_status(ticket, *identity, row, now) {
             // The wait needs a commit, which cannot happen in the middle of a source transaction.
@@ -374,15 +393,29 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let retry = held.and_then(|held| held.retry.as_ref());
         let rejection = retry.map(|(cause, _)| cause).or_else(|| self.bisection.rejection(*identity));
         let cause = match (made, rejection) {
+            (Err(error), _) if deferral::is_unlisted(&error.reason) => Cause::Route(error.reason.clone()),
             _ if status == KeyStatus::Parked => Cause::Parked,
             (Err(error), _) => Cause::Row(error.reason.clone()),
             (Ok(_), Some(cause)) => cause.clone(),
-            (Ok(_), None) => return Decision::Publish,
+            (Ok(_), None) => match self.closed_topic(ticket) {
+                Some(closed) => Cause::Route(closed.reason.clone()),
+                None => return Decision::Publish,
+            },
         };
         match self.dlq.limit_error(&cause, row) {
             None => Decision::DeadLetter(cause),
-            Some(_) if cause.is_root() && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => Decision::PublishAlone,
+            Some(_) if cause != Cause::Parked && retry.is_some_and(|(_, retry_at)| now >= *retry_at) => {
+                Decision::PublishAlone
+            }
             Some(limit_error) => Decision::Hold(limit_error),
+        }
+    }
+
+    fn decide_replay(&self, ticket: Ticket, id: DeadLetterId, now: Moment) -> Decision {
+        match self.closed_topic(ticket) {
+            Some(closed) if now < closed.paused_until => Decision::Return(id, closed.reason.clone()),
+            _ if self.bisection.is_suspect_replay(id) => Decision::PublishAlone,
+            _ => Decision::Publish,
         }
     }
 
@@ -420,6 +453,11 @@ impl<P: Copy + Ord> Dispatcher<P> {
             let cause = self.bisection.rejection(self.ledger.item(ticket)?.identity)?;
             // Wait as long as possible, because another failure would abort the Kafka transaction.
             Some((cause.clone(), now.after(self.backoff.ceiling())))
+        });
+        // The topic may have no deferred row that could probe it.
+        let retry = retry.or_else(|| {
+            let closed = self.closed_topic(ticket)?;
+            Some((Cause::Route(closed.reason.clone()), closed.paused_until.max(now.after(MIN_PAUSE))))
         });
         self.held = Some(HeldRow { ticket, limit_error, retry });
     }

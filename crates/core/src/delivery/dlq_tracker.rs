@@ -27,45 +27,43 @@
 //! Exactly-once mode is simpler, because dead letters commit with the records and the checkpoint. An aborted
 //! transaction leaves nothing behind, so a row may be written while earlier rows are in flight. The counts are exact,
 //! because there is no other writer and no partial write.
-//!
-//! # Stale marks
-//!
-//! The store may return stale marks. The tracker therefore remembers the dead letters that it has sent or dropped, and
-//! ignores their marks. The store returns marks in ID order, so the tracker can forget all IDs below the first one that
-//! a poll returns.
 
+mod inventory;
 mod limit_errors;
 mod open_entries;
 mod queue;
+mod replays;
 mod same_key;
 mod unparking;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
-use limit_errors::{flood_limit_error, parked_limit_error};
+use limit_errors::{flood_limit_error, key_limit_error, parked_limit_error};
 use open_entries::{Footprint, KeyEntries, OpenEntries};
 use queue::Queue;
 pub(crate) use unparking::KeyStatus;
 
 use crate::delivery::ledger::Ledger;
 use crate::diagnostics::failure::{Class, Failure};
-use crate::dlq::{
-    Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, KeyTexts, Marked, ParkingKey, Policy, Request, TableNames,
-    WalRow,
-};
+use crate::dlq::deferral::Deferral;
+use crate::dlq::{Cause, Conclusion, DeadLetterId, Inventory, Marked, ParkingKey, Policy, TableNames, WalRow};
 use crate::port::Ticket;
 use crate::position::{Identity, Place};
 use crate::router::row_fields::RowFields;
-use crate::table::TableName;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
+
+/// No row of another key is deferred while this many keys are parked, because each key stays in memory.
+const MAX_KEYS: usize = 60_000;
+/// The limit is lower in proportion for keys that are longer than this.
+const USUAL_KEY_BYTES: usize = 100;
 
 /// Tracks open dead letters, and queues commands for the DLQ store.
 #[derive(Debug)]
 pub(crate) struct DlqTracker {
     pub(crate) policy: Policy,
     pub(crate) fields: RowFields,
+    pub(crate) deferral: Deferral,
     open: OpenEntries,
     /// The table names under which each relation has, or had, dead letters.
     pub(crate) table_names: TableNames,
@@ -102,6 +100,10 @@ pub(crate) struct DlqTracker {
     /// Whether that description has been requested.
     is_describe_requested: bool,
     inventory: InventoryState,
+    /// Whether the counts may be wrong, so that only a whole inventory will do.
+    needs_whole_inventory: bool,
+    /// The keys whose count has reached zero since the last inventory was requested.
+    emptied_keys: Vec<ParkingKey>,
     /// Whether the last inventory failed and has not been requested again.
     has_inventory_failed: bool,
     /// No command is submitted before this time, because the store failed or was full.
@@ -154,6 +156,7 @@ impl DlqTracker {
         Self {
             policy,
             fields: RowFields::default(),
+            deferral: Deferral::default(),
             table_names: TableNames::new(),
             open: OpenEntries::of(inventory, |_, _, first| KeyEntries {
                 first: Some(first),
@@ -176,6 +179,8 @@ impl DlqTracker {
             unrouted: Vec::new(),
             is_describe_requested: false,
             inventory: InventoryState::Current,
+            needs_whole_inventory: false,
+            emptied_keys: Vec::new(),
             has_inventory_failed: false,
             retry_at: None,
             backoff,
@@ -192,11 +197,14 @@ impl DlqTracker {
     /// Returns an error if dead-lettering this row would exceed a DLQ limit.
     pub(super) fn limit_error(&self, cause: &Cause, row: &WalRow) -> Option<Failure> {
         match cause {
-            Cause::Row(reason) | Cause::Route(reason) if self.open.roots >= self.policy.flood_limit => {
-                Some(flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason))
+            Cause::Row(reason) | Cause::Route(reason) if cause.is_root() => {
+                let is_flooded = self.open.roots >= self.policy.flood_limit;
+                is_flooded.then(|| {
+                    flood_limit_error(self.open.roots, self.uncommitted_writes, self.policy.flood_limit, reason)
+                })
             }
-            Cause::Row(_) | Cause::Route(_) => None,
-            Cause::Parked => {
+            Cause::Route(reason) if self.exceeds_key_limit(row) => Some(key_limit_error(self.parked_keys(), reason)),
+            Cause::Row(_) | Cause::Route(_) | Cause::Parked => {
                 let bytes = self.open.parked_bytes.saturating_add(row.stored_bytes(self.policy.keep));
                 let is_full = bytes > self.policy.parked_bytes && self.open.parked_bytes > 0;
                 is_full.then(|| {
@@ -206,20 +214,37 @@ impl DlqTracker {
         }
     }
 
+    fn exceeds_key_limit(&self, row: &WalRow) -> bool {
+        let Some((key, _)) = self.fields.key_texts(row) else { return false };
+        let bytes = self.parked_keys().saturating_mul(key.len().max(USUAL_KEY_BYTES));
+        bytes >= MAX_KEYS * USUAL_KEY_BYTES && self.key_entries(row).is_none()
+    }
+
+    /// Returns whether any dead letter parks its key. A deferred row does so under every policy.
+    fn is_parking(&self) -> bool {
+        self.policy.is_parking() || self.deferral.is_active
+    }
+
+    /// Returns whether roots are left out of their keys' counts, so that only the other dead letters park a key.
+    fn skips_roots(&self) -> bool {
+        self.deferral.is_active && !self.policy.is_parking()
+    }
+
     /// Queues a row for the DLQ, and parks its key.
     pub(super) fn queue_write(&mut self, ticket: Ticket, identity: Identity, cause: Cause, row: &WalRow) {
-        let waits_for_earlier = cause.is_root() || self.key_entries(row).is_some_and(|entries| entries.is_late);
-        let key = self.parking_key(row);
+        let is_root = cause.is_root();
+        let is_follower = cause == Cause::Parked;
+        let waits_for_earlier = !is_follower || self.key_entries(row).is_some_and(|entries| entries.is_late);
+        let key = self.parking_key(row).filter(|_| !(is_root && self.skips_roots()));
         if let Some(key) = &key {
             self.table_names.entry(row.head.relation_id()).or_default().insert(key.table.clone());
         }
-        let is_root = cause.is_root();
-        let footprint =
-            Footprint { key, is_root, parked_bytes: if is_root { 0 } else { row.stored_bytes(self.policy.keep) } };
+        let parked_bytes = if is_root { 0 } else { row.stored_bytes(self.policy.keep) };
+        let footprint = Footprint { key, is_root, is_deferred: cause.is_deferred(), parked_bytes };
         let place = Place::of(identity, row.commit_time);
         self.open.add(&footprint, ticket, place);
         if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
-            if is_root { entries.cancel_unparking() } else { entries.followers += 1 }
+            if is_follower { entries.followers += 1 } else { entries.cancel_unparking() }
         }
         self.uncommitted_writes += u64::from(self.is_transactional);
         // Keep WAL order: this row may have been in flight when a later row was queued.
@@ -299,43 +324,13 @@ impl DlqTracker {
         true
     }
 
-    /// Handles a confirmed conclusion.
-    pub(crate) fn concluded(&mut self, id: DeadLetterId) {
-        let Some((_, conclusion)) = self.conclusions.confirm(|(other, _)| *other == id) else { return };
-        self.store_answered();
-        let Some(footprint) = self.replays.remove(&id) else { return };
-        self.set_replay_active(&footprint, false);
-        let is_final = conclusion.is_final();
-        if is_final {
-            self.finished.insert(id);
-            self.became_roots.remove(&id);
-        }
-        if self.is_transactional {
-            self.uncommitted_conclusions.insert(id, is_final);
-        }
-        match conclusion {
-            Conclusion::Returned(_) => {
-                self.open.on_replay_failed(&footprint);
-                if !footprint.is_root {
-                    self.became_roots.insert(id);
-                }
-                self.counts.returned += 1;
-                // The dead letter stays open, so it stays counted.
-                return;
-            }
-            Conclusion::Sent => self.counts.replayed += 1,
-            Conclusion::Dropped => self.counts.dropped += 1,
-        }
-        self.uncount(footprint);
-    }
-
     /// Uncounts a dead letter that is no longer open or was counted twice. If it was the last of its key, unparks the
     /// key in exactly-once mode, and otherwise requests an inventory to be sure.
     fn uncount(&mut self, footprint: Footprint) {
         if self.open.remove(&footprint) {
             match self.is_transactional {
                 true => self.open.unpark(footprint.key),
-                false => self.require_inventory(),
+                false => self.verify_emptied(footprint.key),
             }
         }
     }
@@ -345,27 +340,6 @@ impl DlqTracker {
     pub(super) fn committed(&mut self) -> BTreeMap<DeadLetterId, bool> {
         self.uncommitted_writes = self.writes.items.len() as u64;
         std::mem::take(&mut self.uncommitted_conclusions)
-    }
-
-    /// Replaces the counts with an inventory, which covers all commands that the store has answered.
-    ///
-    /// An unknown key in the inventory comes from a write by an earlier connection, whose row has been read again
-    /// since. Such a key is parked only for rows from `next_ticket` on.
-    pub(crate) fn inventoried(&mut self, inventory: Inventory, next_ticket: Ticket) {
-        if self.inventory != InventoryState::Requested {
-            return;
-        }
-        self.inventory = InventoryState::Current;
-        let known = std::mem::take(&mut self.open.keys);
-        let entries_of = |table: &TableName, texts: &KeyTexts, _| {
-            let entries = known.get(table).and_then(|keys| keys.get(texts)).copied();
-            entries.unwrap_or(KeyEntries { is_late: true, ..KeyEntries::since(next_ticket) })
-        };
-        self.open = OpenEntries::of(inventory, entries_of);
-        for QueuedWrite { ticket, place, footprint, .. } in &self.writes.items {
-            self.open.add(footprint, *ticket, *place);
-        }
-        self.store_answered();
     }
 
     /// Handles a store failure. The outcome of all unanswered commands is unknown, so they are resubmitted later.
@@ -388,184 +362,8 @@ impl DlqTracker {
         if self.inventory == InventoryState::Requested {
             self.inventory = InventoryState::Needed;
         }
+        self.needs_whole_inventory |= self.inventory == InventoryState::Needed;
         self.retry_at = Some(moment);
-    }
-
-    /// Handles the start of a poll result whose lowest ID is `first`.
-    ///
-    /// A poll shows that the store is readable. That clears the stall reason only if no command is queued, because only
-    /// a command shows whether the store is writable.
-    ///
-    /// The driver never polls while a replay is active, so every finished dead letter was finished before the poll
-    /// began. A poll never returns an older state than an earlier poll.
-    pub(crate) fn on_poll_result(&mut self, first: Option<DeadLetterId>) {
-        // The store cannot see uncommitted conclusions. Until the commit, an operator may unmark such a dead letter and
-        // mark it again.
-        let uncommitted = self.uncommitted_conclusions.iter().filter(|(_, is_final)| **is_final).map(|(id, _)| *id);
-        self.finished = first.map(|first| self.finished.split_off(&first)).unwrap_or_default();
-        self.finished.extend(uncommitted);
-        if self.writes.items.is_empty()
-            && self.conclusions.items.is_empty()
-            && self.inventory == InventoryState::Current
-        {
-            self.store_answered();
-        }
-        if self.replays.is_empty() {
-            self.paused_keys.clear();
-            self.proven_keys = std::mem::take(&mut self.newly_proven_keys);
-        }
-    }
-
-    /// Forgets which keys are proven, because the sink is being recreated.
-    pub(super) fn on_sink_reset(&mut self) {
-        self.proven_keys.clear();
-        self.newly_proven_keys.clear();
-    }
-
-    /// Accepts a marked dead letter. `failed` is set if its replay already failed in an aborted Kafka transaction; that
-    /// failure is then stored without another attempt.
-    ///
-    /// The dead letters of a key arrive in order and are pipelined like rows. If one fails, the later ones are
-    /// cancelled.
-    ///
-    /// In at-least-once mode, the first replay of a key is sent without the others, for two reasons. It is the record
-    /// that failed before. Also, if the broker rejects a producer's very first record, it cannot detect the sequence
-    /// gap and would accept the next one.
-    pub(super) fn on_marked(&mut self, marked: Marked, failed: Option<&String>) {
-        let Marked { id, request, letter: ref dead_letter, .. } = marked;
-        let has_uncommitted_failure = self.uncommitted_conclusions.get(&id).is_some_and(|is_final| !is_final);
-        if has_uncommitted_failure {
-            // The store still returns the old mark, because the replay's failure is not committed yet.
-            self.pause_key(dead_letter.parking_key.clone());
-        }
-        let is_concluded = self.finished.contains(&id) || self.uncommitted_conclusions.contains_key(&id);
-        if self.replays.contains_key(&id) || is_concluded {
-            return;
-        }
-        if self.is_key_paused(dead_letter) {
-            return;
-        }
-        if request != Request::Drop && self.could_overtake(dead_letter) {
-            return self.pause_key(dead_letter.parking_key.clone());
-        }
-        let (key, became_root) = (dead_letter.parking_key.clone(), self.became_roots.contains(&id));
-        let parked_bytes = if became_root { 0 } else { dead_letter.parked_bytes() };
-        if request != Request::Drop
-            && !self.is_transactional
-            && key.as_ref().is_some_and(|key| !self.proven_keys.contains(key))
-        {
-            self.pause_key(key.clone());
-        }
-        let footprint = Footprint { key, is_root: became_root || dead_letter.cause.is_root(), parked_bytes };
-        self.set_replay_active(&footprint, true);
-        self.replays.insert(id, footprint);
-        let replay = match (request, failed) {
-            (Request::Drop, _) => {
-                if !self.is_transactional && marked.fetched.as_ref().is_some_and(Result::is_err) {
-                    // The dead letter is corrupt, so its key may differ from the one it was counted under.
-                    self.require_inventory();
-                }
-                return self.queue_conclusion(id, Conclusion::Dropped);
-            }
-            (Request::Replay | Request::ReplayChanged, Some(reason)) => Err(reason.clone()),
-            (Request::Replay | Request::ReplayChanged, None) => marked.with_full_row(),
-        };
-        match replay {
-            // Route it with the current configuration, which may have been corrected.
-            Ok(marked) => self.unrouted.push(marked),
-            Err(reason) => drop(self.fail_replay(id, reason)),
-        }
-    }
-
-    /// Concludes a replay as failed, and cancels the later replays of its key. Returns the cancelled IDs.
-    pub(crate) fn fail_replay(&mut self, id: DeadLetterId, reason: String) -> Vec<DeadLetterId> {
-        let key = self.replays.get(&id).and_then(|footprint| footprint.key.clone());
-        self.queue_conclusion(id, Conclusion::Returned(reason));
-        if key.is_none() || !self.policy.is_parking() {
-            return Vec::new();
-        }
-        let is_concluded = |id: &DeadLetterId| self.conclusions.items.iter().any(|(concluded, _)| concluded == id);
-        let others = self.replays.range((Bound::Excluded(id), Bound::Unbounded));
-        let later = others.filter(|(id, footprint)| footprint.key == key && !is_concluded(id));
-        let later: Vec<DeadLetterId> = later.map(|(id, _)| *id).collect();
-        self.unrouted.retain(|marked| !later.contains(&marked.id));
-        for id in &later {
-            if let Some(footprint) = self.replays.remove(id) {
-                self.set_replay_active(&footprint, false);
-            }
-        }
-        self.pause_key(key);
-        later
-    }
-
-    /// Increments or decrements the number of active replays of a key.
-    fn set_replay_active(&mut self, footprint: &Footprint, is_active: bool) {
-        if let Some(entries) = footprint.key.as_ref().and_then(|key| self.open.key_entries_mut(key)) {
-            entries.active_replays =
-                if is_active { entries.active_replays + 1 } else { entries.active_replays.saturating_sub(1) };
-        }
-    }
-
-    /// Returns whether a marked dead letter was accepted, and is neither cancelled nor confirmed as concluded.
-    pub(crate) fn is_replaying(&self, id: DeadLetterId) -> bool {
-        self.replays.contains_key(&id)
-    }
-
-    fn is_key_paused(&self, dead_letter: &DeadLetter) -> bool {
-        dead_letter.parking_key.as_ref().is_some_and(|key| self.paused_keys.contains(key))
-    }
-
-    fn pause_key(&mut self, key: Option<ParkingKey>) {
-        if self.policy.is_parking() {
-            self.paused_keys.extend(key);
-        }
-    }
-
-    /// Returns whether an earlier replay of the same key waits for the description of another relation. This replay
-    /// could then overtake it.
-    fn could_overtake(&self, dead_letter: &DeadLetter) -> bool {
-        let is_other = |other: &DeadLetter| {
-            other.parking_key == dead_letter.parking_key && other.row.relation_id() != dead_letter.row.relation_id()
-        };
-        dead_letter.parking_key.is_some() && self.unrouted.iter().any(|marked| is_other(&marked.letter))
-    }
-
-    /// Queues the conclusion of a marked dead letter.
-    pub(super) fn queue_conclusion(&mut self, id: DeadLetterId, conclusion: Conclusion) {
-        debug_assert!(self.replays.contains_key(&id), "only a marked dead letter can be concluded");
-        if conclusion == Conclusion::Sent {
-            self.newly_proven_keys.extend(self.replays.get(&id).and_then(|footprint| footprint.key.clone()));
-        }
-        self.conclusions.items.push_back((id, conclusion));
-    }
-
-    /// Returns whether a description must be requested to route replays. Returns `true` only once for each request.
-    pub(crate) fn take_describe_request(&mut self) -> bool {
-        !self.unrouted.is_empty() && !std::mem::replace(&mut self.is_describe_requested, true)
-    }
-
-    /// Returns the OID and outbox of the next relation that replays need described.
-    pub(crate) fn undescribed(&self) -> Option<(u32, &TableName)> {
-        self.unrouted.first().map(|marked| (marked.letter.row.relation_id(), &marked.letter.table))
-    }
-
-    /// Returns whether a requested description is outstanding.
-    pub(crate) fn is_awaiting_description(&self) -> bool {
-        self.is_describe_requested
-    }
-
-    /// Returns whether the outstanding description is for this relation.
-    pub(crate) fn awaits_description_of(&self, relation: u32) -> bool {
-        self.is_describe_requested && self.undescribed().is_some_and(|(awaited, _)| awaited == relation)
-    }
-
-    /// Removes and returns the replays that waited for this relation's description.
-    pub(crate) fn take_described(&mut self, relation: u32) -> Vec<Marked> {
-        self.is_describe_requested = false;
-        let unrouted = std::mem::take(&mut self.unrouted).into_iter();
-        let (described, rest) = unrouted.partition(|marked| marked.letter.row.relation_id() == relation);
-        self.unrouted = rest;
-        described
     }
 
     /// Returns whether no write awaits an answer and all conclusions are stored.
@@ -581,11 +379,6 @@ impl DlqTracker {
     /// Returns whether any submitted command is unanswered.
     pub(crate) fn is_awaiting_store(&self) -> bool {
         self.writes.submitted > 0 || self.conclusions.submitted > 0 || self.inventory == InventoryState::Requested
-    }
-
-    /// Returns whether to poll for marks: some dead letter is open, and no replay is active.
-    pub(crate) fn wants_marked(&self) -> bool {
-        self.open.count > 0 && self.replays.is_empty()
     }
 
     /// Returns when to retry the queued commands, if they are waiting for a backoff.
@@ -624,13 +417,6 @@ impl DlqTracker {
     pub(crate) fn is_known(&self, key: &ParkingKey) -> bool {
         let keys = self.open.keys.get(&key.table);
         keys.is_some_and(|keys| keys.contains_key(&(key.key.clone(), key.route.clone())))
-    }
-
-    /// Schedules an inventory. An outstanding request is enough, because it runs after all commands answered so far.
-    fn require_inventory(&mut self) {
-        if self.inventory == InventoryState::Current {
-            self.inventory = InventoryState::Needed;
-        }
     }
 
     fn store_answered(&mut self) {

@@ -262,9 +262,8 @@ impl<P: Copy + Ord> Ledger<P> {
         if self.replays.waiting == 0 {
             return None;
         }
-        let is_match =
-            |ticket: &Ticket| self.entry(*ticket).is_some_and(|entry| entry.is_waiting() && entry.is_replay());
-        (self.cursor..self.next_ticket().0).map(Ticket).find(is_match)
+        let first = self.entries.iter().find(|entry| entry.is_waiting() && entry.is_replay())?;
+        Some(Ticket(first.number))
     }
 
     /// Returns the ticket of this dead letter's replay, if it is waiting.

@@ -19,6 +19,7 @@
 mod messages;
 mod names;
 mod shape;
+mod unlisted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use bytes::Bytes;
 use messages::MessageRouter;
 use names::Names;
 use shape::Shape;
+use unlisted::Unlisted;
 
 use crate::connect::postgres_text::oid;
 use crate::diagnostics::route_error::RouteError;
@@ -55,6 +57,7 @@ pub struct Catalog {
     undescribed: Option<Undescribed>,
     /// The outboxes that read logical decoding messages, each with its index in the configuration.
     messages: Vec<(usize, MessageRouter)>,
+    pub(super) unlisted: Unlisted,
 }
 
 /// A known relation.
@@ -104,6 +107,7 @@ impl Catalog {
             relations: BTreeMap::new(),
             bases: BTreeMap::new(),
             undescribed: None,
+            unlisted: Unlisted::default(),
         }
     }
 
@@ -131,6 +135,7 @@ impl Catalog {
         if index.is_some() && matches!(self.relations.get(&relation.id), Some(Entry::Other)) {
             self.current_names.report_adoption(name.clone());
         }
+        self.unlisted.learn(relation, &name);
         self.watch(relation, name, index);
         match index {
             Some(index) => {

@@ -1,9 +1,12 @@
 //! Unstable: only walpost's own crates may use these items.
 //!
 //! They let a session follow renamed schemas. `wal/catalog/names.rs` explains why it must. They also
-//! reassemble streamed transactions.
+//! reassemble streamed transactions, and defer rows.
 
 pub use super::reassembly::{Committed, Fallback, Reassembler};
+use crate::dlq::ParkingKey;
+use crate::dlq::deferral::{Deferral, UnlistedTable};
+use crate::port::Ticket;
 use crate::table::TableName;
 pub use crate::table::name_lookup::{Location, NameLookup, NameRequest, Schema, Schemas, Snapshot};
 
@@ -20,6 +23,25 @@ pub trait FollowRenames {
 
     /// Returns the renames to log since the last call.
     fn take_renames(&mut self) -> Vec<Rename>;
+}
+
+/// The part of a session's interface that defers rows, and unparks their many keys.
+pub trait DeferRows {
+    /// Passes on what the store has found with its inventory. Call this before the first frame.
+    fn set_deferral(&mut self, deferral: Deferral);
+
+    /// Defers the rows of these tables instead of skipping them. Call this before the first frame.
+    fn defer_tables(&mut self, tables: Vec<UnlistedTable>);
+
+    /// Returns whether a record is the replay of a deferred row.
+    fn is_probe(&self, ticket: Ticket) -> bool;
+
+    /// Call this when the session requests an inventory. If the store finds the returned keys empty, the driver may
+    /// answer with [`unparked`](Self::unparked) instead.
+    fn take_emptied_keys(&mut self) -> Option<Vec<ParkingKey>>;
+
+    /// Reports that those keys have no open dead letter.
+    fn unparked(&mut self, keys: Vec<ParkingKey>);
 }
 
 /// A change of name that an operator should know of.

@@ -54,6 +54,8 @@ pub struct Reassembler {
     outboxes: Outboxes,
     /// The outboxes' OIDs at the start of the connection.
     outbox_oids: BTreeSet<u32>,
+    /// The names, without schemas, of further tables whose rows are kept.
+    pub kept_tables: BTreeSet<String>,
     budget: usize,
     /// PostgreSQL 14 sends Begin and Commit even if a transaction has no published changes.
     sends_empty_transactions: bool,
@@ -94,6 +96,7 @@ impl Reassembler {
         Self {
             outboxes,
             outbox_oids,
+            kept_tables: BTreeSet::new(),
             budget,
             sends_empty_transactions: server_version < 150_000,
             current: None,
@@ -264,6 +267,7 @@ impl Reassembler {
                 let relation = message::relation(&frame).ok_or(Fallback::Unexpected)?;
                 // The schema's name can be stale, so the session's catalog makes the final decision.
                 let may_be_outbox = self.outbox_oids.contains(&relation.id)
+                    || self.kept_tables.contains(relation.name)
                     || self.outboxes.iter().any(|outbox| outbox.fits_table_name(relation.name));
                 self.sequence += 1;
                 let shape = Shape { relation: relation.id, sequence: self.sequence, frame: frame.clone() };

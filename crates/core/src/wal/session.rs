@@ -58,6 +58,7 @@
 mod api;
 mod commit;
 mod decoder;
+mod deferring;
 mod divergence;
 mod outcomes;
 mod renames;

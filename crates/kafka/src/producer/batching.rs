@@ -293,6 +293,18 @@ impl<T> Batcher<T> {
         withdrawn
     }
 
+    /// Removes the records that wait for a topic's lookup. Returns `None` if an earlier one is in flight.
+    pub(crate) fn withdraw_unassigned(&mut self, topic: usize) -> Option<VecDeque<Entry<T>>> {
+        let queue = &mut self.queues[self.topics[topic].unassigned()];
+        if queue.batch().is_some() {
+            return None;
+        }
+        let (entries, bytes) = queue.take(Window::UNLIMITED);
+        self.waiting.records -= entries.len();
+        self.waiting.bytes -= bytes;
+        Some(entries)
+    }
+
     fn append(&mut self, index: usize, entry: Entry<T>, now: impl FnOnce() -> Instant) {
         let queue = &mut self.queues[index];
         if queue.oldest().is_some() {

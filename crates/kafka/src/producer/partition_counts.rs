@@ -34,11 +34,16 @@ const CREATION_POLLS: (Duration, usize) = (Duration::from_millis(50), 100);
 /// A topic's index, and its partition count if the lookup succeeded.
 pub(super) type Answer = (usize, Option<usize>);
 
+/// A topic's index, and the result of its lookup.
+type Lookup = (usize, Result<usize, Code>);
+
 #[derive(Debug, Clone)]
 struct Topic {
     index: usize,
     name: Arc<str>,
     count: Option<usize>,
+    /// The error of the last lookup.
+    error: Option<Code>,
     is_lookup_pending: bool,
     answered_at: Option<Instant>,
 }
@@ -52,8 +57,8 @@ pub(super) struct PartitionCounts {
     running: usize,
     /// How many of them are for topics whose count is unknown.
     running_for_new: usize,
-    sender: UnboundedSender<Answer>,
-    answers: UnboundedReceiver<Answer>,
+    sender: UnboundedSender<Lookup>,
+    answers: UnboundedReceiver<Lookup>,
     refresh_interval: Option<Duration>,
     refresh_at: Option<Instant>,
     /// The settings, if missing topics are created.
@@ -89,7 +94,7 @@ impl PartitionCounts {
     /// Registers a topic and queues its lookup. Topics are numbered from 0.
     pub(super) fn add_topic(&mut self, name: Arc<str>) {
         let index = self.topics.len();
-        self.topics.push(Topic { index, name, count: None, is_lookup_pending: false, answered_at: None });
+        self.topics.push(Topic { index, name, count: None, error: None, is_lookup_pending: false, answered_at: None });
         self.request(index);
     }
 
@@ -99,6 +104,14 @@ impl PartitionCounts {
 
     pub(super) fn shared_name(&self, topic: usize) -> Arc<str> {
         Arc::clone(&self.topics[topic].name)
+    }
+
+    /// Returns why the last lookup found a topic closed, unless this client has seen it open.
+    pub(super) fn refusal(&self, topic: usize) -> Option<Code> {
+        let Topic { count, error, .. } = self.topics[topic];
+        error.filter(|code| {
+            count.is_none() && matches!(code, Code::UnknownTopicOrPartition | Code::TopicAuthorizationFailed)
+        })
     }
 
     /// Queues a lookup, unless one is pending for this topic.
@@ -162,10 +175,12 @@ impl PartitionCounts {
         }
     }
 
-    fn on_answer(&mut self, (index, count): Answer) -> Answer {
+    fn on_answer(&mut self, (index, result): Lookup) -> Answer {
+        let count = result.ok();
         self.running -= 1;
         let topic = &mut self.topics[index];
         self.running_for_new -= usize::from(topic.count.is_none());
+        topic.error = result.err();
         topic.answered_at = Some(Instant::now());
         (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
         if let Some(partitions) = count
@@ -186,13 +201,13 @@ impl PartitionCounts {
 }
 
 /// Looks up one topic after another, until the receiver is dropped.
-fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Answer>) {
+fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Lookup>) {
     for Topic { index, name: topic, .. } in topics {
         let count = match (fetch_count(client, &topic), creator) {
             (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
-                await_count(client, &topic)
+                await_count(client, &topic).ok_or(Code::Unknown)
             }
-            (count, _) => count.ok(),
+            (count, _) => count,
         };
         if answers.send((index, count)).is_err() {
             return;

@@ -55,6 +55,13 @@ impl Producer {
             return Err(Refusal::Full);
         }
         self.apply_counts();
+        // The record must not overtake one that the caller has yet to defer.
+        if !self.deferred.is_empty() {
+            return Err(Refusal::Full);
+        }
+        if self.defers_closed_routes && self.counts.refusal(topic).is_some() {
+            self.counts.request(topic);
+        }
         let destination = self.partitioner.destination(record);
         let queue = self.batcher.queue_for(topic, destination);
         let (is_idle, was_idle) = (self.batcher.is_idle(queue), self.batcher.outstanding() == 0);
@@ -238,7 +245,9 @@ impl Producer {
 
     pub(super) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
         self.awaits_lookup = false;
-        self.batcher.on_lookup(topic, count);
+        if !self.defer_topic(topic) {
+            self.batcher.on_lookup(topic, count);
+        }
     }
 
     /// Converts the error of a failed produce call.

@@ -173,8 +173,10 @@ impl std::fmt::Display for Unpublished {
 impl std::fmt::Display for Plan {
     /// Formats the plan as an SQL script, with the reasons and differences as comments.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // LOCK TABLE works only in a transaction block. It is the last of the schema steps.
-        if self.steps.iter().any(Step::is_lock) {
+        // LOCK TABLE works only in a transaction block.
+        let has_lock = self.steps.iter().any(Step::is_lock);
+        let last_schema_step = self.steps.iter().rfind(|step| step.kind == StepKind::Schema);
+        if has_lock {
             writeln!(f, "BEGIN;\n")?;
         }
         for step @ Step { kind, sql, reason } in &self.steps {
@@ -185,7 +187,7 @@ impl std::fmt::Display for Plan {
                     writeln!(f, "-- {reason} (needs a connection with replication=database):\n-- {sql};\n")?;
                 }
             }
-            if step.is_lock() {
+            if has_lock && Some(step) == last_schema_step {
                 writeln!(f, "COMMIT;\n")?;
             }
         }

@@ -101,6 +101,12 @@ impl SupportTable {
         }
     }
 
+    /// Returns whether this step of a plan creates it.
+    #[must_use]
+    pub fn is_created_by(self, step: &Step) -> bool {
+        step.sql.contains(&format!("CREATE TABLE IF NOT EXISTS walpost.{} (", self.name()))
+    }
+
     /// Returns whether it exists, and the role may read and write it.
     ///
     /// # Errors

@@ -128,7 +128,7 @@ impl<'a> Batch<'a> {
         self.hashes.push(entry.row.reference.as_ref().map(|reference| &reference.sha256[..]));
     }
 
-    /// Returns the parameters of `INSERT_ENTRIES` from `$3` on.
+    /// Returns the parameters of `insert_entries` from `$3` on.
     pub(super) fn parameters(&self) -> [&(dyn ToSql + Sync); 22] {
         [
             &self.timelines,

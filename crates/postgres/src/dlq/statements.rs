@@ -7,12 +7,54 @@
 //!
 //! - A statement names its rows with `id = ANY (…)` instead of leaving that to a join with the table.
 //! - An update tests the state with `NOT IN`, which matches no partial index, so the primary key finds the rows.
+//!   `IS TRUE` does the same for the test of the relay.
 //! - A lookup of one queue uses a range and orders by `queue, id`. With `=` the planner may walk the primary key.
 
 use super::row::COLUMNS;
 
-const OPEN_STATES: &str = "'waiting', 'replay', 'drop'";
-const MARKED_STATES: &str = "'replay', 'drop'";
+pub(super) const IS_OPEN: &str = "state IN ('waiting', 'replay', 'drop')";
+const IS_MARKED: &str = "state IN ('replay', 'drop')";
+pub(super) const IS_DEFERRED: &str = "(cause = 'route' AND starts_with(reason, '[row_deferred] '))";
+/// The entry is neither parked nor deferred.
+pub(super) const HAS_FAILED: &str =
+    "(cause = 'row' OR (cause = 'route' AND NOT starts_with(reason, '[row_deferred] ')))";
+
+/// The most queues among which one poll chooses, so that its cost does not grow with the DLQ.
+const MAX_MARKED_HEADS: u32 = 1000;
+
+/// Which waiting entries block the later ones of their queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Blocking {
+    All,
+    /// Failed rows may be overtaken, but deferred rows and those parked behind them may not.
+    ExceptFailed,
+    None,
+}
+
+impl Blocking {
+    /// Returns the condition that an entry takes part in the order of its queue.
+    pub(super) fn is_queued(self) -> String {
+        match self {
+            Self::All => IS_OPEN.to_owned(),
+            Self::ExceptFailed => format!("{IS_OPEN} AND NOT (state = 'waiting' AND {HAS_FAILED})"),
+            Self::None => IS_MARKED.to_owned(),
+        }
+    }
+
+    /// Returns the condition that an open entry parks its key.
+    fn parks(self) -> String {
+        if self == Self::ExceptFailed { format!("NOT {HAS_FAILED}") } else { "true".to_owned() }
+    }
+
+    /// Returns the subquery for the head of the queue that this expression names.
+    pub(super) fn head_of(self, queue: &str) -> String {
+        format!(
+            "(SELECT id, state, cause, reason FROM walpost.dead_letter
+              WHERE relay = $1 AND {} AND queue BETWEEN {queue} AND {queue} ORDER BY queue, id LIMIT 1)",
+            self.is_queued()
+        )
+    }
+}
 
 /// Stores a batch of entries. `$2` is the `marked_by` of an automatic replay, and the other parameters are arrays.
 ///
@@ -22,7 +64,11 @@ const MARKED_STATES: &str = "'replay', 'drop'";
 ///
 /// A parked entry is marked for replay at once if its queue is empty or the queue's last entry is marked for replay,
 /// unless an earlier entry of this batch is a new failure with the same key.
-pub(super) const INSERT_ENTRIES: &str = "
+pub(super) fn insert_entries(blocking: Blocking) -> String {
+    let is_queued = blocking.is_queued();
+    let parks = blocking.parks();
+    format!(
+        "
 WITH batch AS (
     SELECT entry.*,
            sha256(queue_text) AS queue,
@@ -45,13 +91,13 @@ WITH batch AS (
     LEFT JOIN LATERAL (
         -- With this comparison, the index finds the last entry. The primary key would scan all later entries.
         SELECT queue, state FROM walpost.dead_letter
-        WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')
+        WHERE relay = $1 AND {is_queued}
           AND (queue, id) <= (parked.queue, 9223372036854775807)
         ORDER BY queue DESC, id DESC LIMIT 1
     ) AS last_entry ON last_entry.queue = parked.queue
 ), classified AS (
     SELECT batch.*,
-           cause <> 'parked' AND NOT EXISTS (
+           cause <> 'parked' AND {parks} AND NOT EXISTS (
                SELECT FROM walpost.dead_letter AS stored
                WHERE stored.relay = $1 AND stored.system_identifier = batch.system_identifier
                  AND stored.timeline = batch.timeline AND stored.commit_lsn = batch.commit_lsn
@@ -83,14 +129,19 @@ FROM with_marks ORDER BY batch_index
 ON CONFLICT (relay, system_identifier, timeline, commit_lsn, ordinal) DO UPDATE
 SET attempts = stored.attempts + 1, last_at = now()
 WHERE stored.state IN ('waiting', 'replay', 'drop')
-RETURNING id, timeline, commit_lsn, ordinal, attempts = 1 AS is_new,
-          id < (SELECT coalesce(max(id), 0) FROM walpost.dead_letter) AS is_before_others";
+RETURNING id, timeline, commit_lsn, ordinal, reason, attempts = 1 AS is_new,
+          id < (SELECT coalesce(max(id), 0) FROM walpost.dead_letter) AS is_before_others"
+    )
+}
 
 /// Summarizes the open entries of each key.
 ///
 /// The earliest commit time and the earliest LSN of a key are computed separately, because LSNs of different clusters
 /// are not comparable. A negative ordinal is treated as 0, which at worst parks too many rows.
-pub(super) const PARKED_KEYS: &str = "
+pub(super) fn parked_keys(blocking: Blocking) -> String {
+    let parks = blocking.parks();
+    format!(
+        "
 SELECT queue, outbox_schema, outbox_table, route, key,
        min(id) AS id,
        min(id) FILTER (WHERE state <> 'drop') AS first_kept_id,
@@ -101,46 +152,62 @@ SELECT queue, outbox_schema, outbox_table, route, key,
        greatest(0, (array_agg(ordinal ORDER BY commit_lsn, ordinal))[1]) AS ordinal,
        bool_and(timeline = 0) AS is_filled
 FROM walpost.dead_letter
-WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop') AND (queue IS NOT NULL OR key IS NOT NULL)
+WHERE relay = $1 AND {IS_OPEN} AND {parks} AND (queue IS NOT NULL OR key IS NOT NULL)
 GROUP BY queue, outbox_schema, outbox_table, route, key
-ORDER BY min(id)";
+ORDER BY min(id)"
+    )
+}
+
+/// Returns a row if any of the queues with the texts `$2` has an entry.
+pub(super) fn any_head(blocking: Blocking) -> String {
+    let head = blocking.head_of("sha256(queue_text)");
+    format!("SELECT FROM unnest($2::bytea[]) AS queue_text CROSS JOIN LATERAL {head} AS head LIMIT 1")
+}
 
 /// Counts the open entries.
-pub(super) const TOTALS: &str = "
-SELECT count(*) AS entries,
-       count(*) FILTER (WHERE cause <> 'parked') AS failed_entries,
-       coalesce(sum(octet_length(insert_message)::bigint) FILTER (WHERE cause = 'parked'), 0)::bigint AS parked_bytes
-FROM walpost.dead_letter
-WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
+pub(super) fn totals() -> String {
+    format!(
+        "SELECT count(*) AS entries,
+                count(*) FILTER (WHERE {HAS_FAILED}) AS failed_entries,
+                coalesce(sum(octet_length(insert_message)) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes
+         FROM walpost.dead_letter
+         WHERE relay = $1 AND {IS_OPEN}"
+    )
+}
 
 /// Returns the query for the marked entries that are ready to be processed: at most `$2` entries, and about `$3` bytes.
+/// It also returns the deferred entries in `$4`, as far as there is room.
 ///
-/// The query skips through the index from the head of one queue to the head of the next, so a long queue costs no more
-/// than a short one. If nothing is marked, it stops after the first probe. From each queue whose head is marked, it
-/// takes the entries up to the first unmarked one. The queues share the limit equally.
-pub(super) fn marked(is_overtaking: bool) -> String {
-    let blocking_states = if is_overtaking { MARKED_STATES } else { OPEN_STATES };
+/// The query skips through the index from one queue with a mark to the next, so a long queue costs no more than a short
+/// one, and a queue without marks costs nothing. From each queue whose head is marked, it takes the entries up to the
+/// first unmarked one. The queues share the limit equally. A drop need not wait for a deferred head.
+pub(super) fn marked(blocking: Blocking) -> String {
+    let is_queued = blocking.is_queued();
+    let head = blocking.head_of("marked_queues.queue");
+    let entries = entries_within("ARRAY(SELECT id FROM selected)");
     format!(
-        "WITH RECURSIVE heads AS (
-             (SELECT queue, id, state FROM walpost.dead_letter
-              WHERE relay = $1 AND state IN ({blocking_states}) AND queue IS NOT NULL
-                AND EXISTS (SELECT FROM walpost.dead_letter WHERE relay = $1 AND state IN ({MARKED_STATES}))
+        "WITH RECURSIVE marked_queues AS (
+             (SELECT queue FROM walpost.dead_letter
+              WHERE relay = $1 AND {IS_MARKED} AND queue IS NOT NULL
               ORDER BY queue, id LIMIT 1)
              UNION ALL
-             SELECT next_head.queue, next_head.id, next_head.state
-             FROM heads CROSS JOIN LATERAL (
-                 SELECT queue, id, state FROM walpost.dead_letter
-                 WHERE relay = $1 AND state IN ({blocking_states}) AND queue > heads.queue
+             SELECT next_queue.queue
+             FROM marked_queues CROSS JOIN LATERAL (
+                 SELECT queue FROM walpost.dead_letter
+                 WHERE relay = $1 AND {IS_MARKED} AND queue > marked_queues.queue
                  ORDER BY queue, id LIMIT 1
-             ) AS next_head
+             ) AS next_queue
+         ), heads AS (
+             SELECT queue, head.* FROM marked_queues CROSS JOIN LATERAL {head} AS head
          ), marked_heads AS (
-             SELECT queue, id FROM heads WHERE state IN ({MARKED_STATES}) ORDER BY id LIMIT $2::bigint
-         ), selected AS (
+             SELECT * FROM (SELECT queue, id FROM heads WHERE {IS_MARKED} LIMIT {MAX_MARKED_HEADS}) AS first_heads
+             ORDER BY id LIMIT $2::bigint
+         ), ready AS (
              SELECT front.id
              FROM marked_heads CROSS JOIN LATERAL (
                  SELECT id, bool_and(state <> 'waiting') OVER (ORDER BY id) AS is_unblocked
                  FROM (SELECT id, state FROM walpost.dead_letter AS entry
-                       WHERE relay = $1 AND state IN ({blocking_states})
+                       WHERE relay = $1 AND {is_queued}
                          AND entry.queue BETWEEN marked_heads.queue AND marked_heads.queue
                        ORDER BY queue, id
                        LIMIT greatest(1, $2::bigint / (SELECT count(*) FROM marked_heads))) AS first_entries
@@ -148,28 +215,52 @@ pub(super) fn marked(is_overtaking: bool) -> String {
              WHERE is_unblocked
              UNION ALL
              (SELECT id FROM walpost.dead_letter
-              WHERE relay = $1 AND state IN ({MARKED_STATES}) AND queue IS NULL
+              WHERE relay = $1 AND {IS_MARKED} AND queue IS NULL
               ORDER BY id LIMIT $2::bigint)
              ORDER BY id LIMIT $2::bigint
-         ), sizes AS (
-             SELECT id,
-                    sum(octet_length(insert_message)::bigint + coalesce(octet_length(payload), 0))
-                        OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier_bytes
-             FROM walpost.dead_letter
-             WHERE id = ANY (ARRAY(SELECT id FROM selected))
-         )
-         SELECT entry.state, entry.accepts_changed, entry.marked_at, {COLUMNS}
+         ), selected AS (
+             SELECT id FROM ready
+             UNION ALL
+             SELECT drops.id
+             FROM heads CROSS JOIN LATERAL (
+                 SELECT id FROM walpost.dead_letter
+                 WHERE relay = $1 AND state = 'drop' AND queue BETWEEN heads.queue AND heads.queue
+                 ORDER BY queue, id LIMIT $2::bigint
+             ) AS drops
+             WHERE state = 'waiting' AND {IS_DEFERRED}
+             UNION ALL
+             SELECT unnest($4::bigint[])
+             LIMIT $2::bigint
+         ) {entries}"
+    )
+}
+
+/// Returns the query for the entries in this array of IDs, in order and up to about `$3` bytes.
+pub(super) fn entries_within(ids: &str) -> String {
+    format!(
+        "SELECT entry.state, entry.accepts_changed, entry.marked_at, {COLUMNS}
          FROM walpost.dead_letter AS entry
-         WHERE id = ANY (ARRAY(SELECT id FROM sizes WHERE earlier_bytes IS NULL OR earlier_bytes < $3::bigint))
+         WHERE id = ANY (ARRAY(
+             SELECT id
+             FROM (SELECT id,
+                          sum(octet_length(insert_message)::bigint + coalesce(octet_length(payload), 0))
+                              OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS earlier_bytes
+                   FROM walpost.dead_letter
+                   WHERE id = ANY ({ids}) AND state NOT IN ('sent', 'dropped')) AS sizes
+             WHERE earlier_bytes IS NULL OR earlier_bytes < $3::bigint
+         ))
          ORDER BY id"
     )
 }
 
 /// Stores the outcomes of replays and drops. The state `waiting` stands for a failed replay.
 ///
-/// A parked entry whose replay fails becomes a failed entry. Repeating the call after a lost response changes nothing.
-/// A failed replay clears only the mark that the relay acted on, so a newer request from an operator stays pending.
-pub(super) const CONCLUDE: &str = "
+/// A parked or deferred entry whose replay fails becomes a failed entry, unless the new reason defers it. Repeating the
+/// call after a lost response changes nothing, and neither does a probe that fails as before. A failed replay clears
+/// only the mark that the relay acted on, so a newer request from an operator stays pending.
+pub(super) fn conclude() -> String {
+    format!(
+        "
 UPDATE walpost.dead_letter AS entry
 SET last_at = now(),
     state = CASE WHEN outcome.state <> 'waiting' THEN outcome.state
@@ -178,44 +269,53 @@ SET last_at = now(),
                  ELSE entry.state END,
     attempts = attempts + CASE WHEN outcome.state = 'dropped' THEN 0 ELSE 1 END,
     ended_at = CASE WHEN outcome.state <> 'waiting' THEN now() END,
-    reason = coalesce(outcome.reason, entry.reason),
+    reason = coalesce(new_reason, reason),
     marked_by = CASE WHEN outcome.state <> 'waiting' OR entry.marked_at IS NOT NULL THEN marked_by END,
-    cause = CASE WHEN outcome.state = 'waiting' AND cause = 'parked' THEN 'row' ELSE cause END
+    cause = CASE WHEN outcome.state <> 'waiting' OR {HAS_FAILED} THEN cause
+                 WHEN starts_with(new_reason, '[row_deferred] ') THEN 'route'
+                 ELSE 'row' END
 FROM unnest($2::bigint[], $3::text[], $4::text[], $5::bool[], $6::timestamptz[])
-    AS outcome (id, state, reason, clears_any_mark, marked_at)
-WHERE entry.relay = $1 AND entry.id = outcome.id AND entry.id = ANY ($2)
+    AS outcome (id, state, new_reason, clears_any_mark, marked_at)
+WHERE (entry.relay = $1) IS TRUE AND entry.id = outcome.id AND entry.id = ANY ($2)
   AND entry.state NOT IN ('sent', 'dropped')
-  AND (outcome.state <> 'waiting' OR entry.state <> 'waiting')";
+  AND (outcome.state <> 'waiting' OR entry.state <> 'waiting' OR ({IS_DEFERRED} AND new_reason <> reason))"
+    )
+}
 
-/// Returns the statement that releases the entries parked behind those in `$4`, which were just sent or dropped.
-pub(super) fn release_after_concluded() -> String {
+/// Returns the statement that releases the entries parked behind those in `$4`, which have just stopped blocking.
+pub(super) fn release_after_concluded(blocking: Blocking) -> String {
     release(
+        blocking,
         "queues AS (
              SELECT DISTINCT queue FROM walpost.dead_letter
-             WHERE relay = $1 AND id = ANY ($4::bigint[]) AND queue IS NOT NULL
+             WHERE (relay = $1) IS TRUE AND id = ANY ($4::bigint[]) AND queue IS NOT NULL
          )",
     )
 }
 
 /// Returns the statement that releases parked entries in all queues. This covers a blocking entry that was deleted
 /// manually, or was concluded by a relay version without automatic replay.
-pub(super) fn release_all() -> String {
-    release(&format!(
-        "heads AS (
+pub(super) fn release_all(blocking: Blocking) -> String {
+    let is_queued = blocking.is_queued();
+    release(
+        blocking,
+        &format!(
+            "heads AS (
              (SELECT queue, id, state, cause, marked_at FROM walpost.dead_letter
-              WHERE relay = $1 AND state IN ({OPEN_STATES}) AND queue IS NOT NULL
+              WHERE relay = $1 AND {is_queued} AND queue IS NOT NULL
               ORDER BY queue, id LIMIT 1)
              UNION ALL
              SELECT next_head.*
              FROM heads CROSS JOIN LATERAL (
                  SELECT queue, id, state, cause, marked_at FROM walpost.dead_letter
-                 WHERE relay = $1 AND state IN ({OPEN_STATES}) AND queue > heads.queue
+                 WHERE relay = $1 AND {is_queued} AND queue > heads.queue
                  ORDER BY queue, id LIMIT 1
              ) AS next_head
          ), queues AS (
              SELECT queue FROM heads WHERE state = 'waiting' AND cause = 'parked' AND marked_at IS NULL
          )"
-    ))
+        ),
+    )
 }
 
 /// Returns a statement that marks about `$3` parked entries for replay, with `$2` as their `marked_by`. `queues`
@@ -223,7 +323,8 @@ pub(super) fn release_all() -> String {
 ///
 /// In each queue it stops at the first entry that is waiting after its own failure, is marked for drop, or was unmarked
 /// by an operator. An entry that an operator has marked or unmarked has a `marked_at`.
-fn release(queues: &str) -> String {
+fn release(blocking: Blocking, queues: &str) -> String {
+    let is_queued = blocking.is_queued();
     format!(
         "WITH RECURSIVE {queues}, released AS (
              SELECT front.id
@@ -232,7 +333,7 @@ fn release(queues: &str) -> String {
                         bool_and(state = 'replay' OR (state = 'waiting' AND cause = 'parked' AND marked_at IS NULL))
                             OVER (ORDER BY id) AS is_unblocked
                  FROM (SELECT queue, id, state, cause, marked_at FROM walpost.dead_letter
-                       WHERE relay = $1 AND state IN ({OPEN_STATES}) AND (queue, id) >= (queues.queue, 0)
+                       WHERE relay = $1 AND {is_queued} AND (queue, id) >= (queues.queue, 0)
                        ORDER BY queue, id
                        LIMIT greatest(1, $3::bigint / (SELECT count(*) FROM queues))) AS first_entries
                  WHERE queue = queues.queue

@@ -3,6 +3,9 @@
 //! The session has a statement timeout and commits synchronously, regardless of the role's default. If the connection
 //! is lost, a statement times out or a call is canceled, the next call reconnects.
 
+mod adoption;
+mod probing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -11,13 +14,14 @@ use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::FOLLOWS;
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, Request};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
+use walpost_core::internal::deferral::{Deferral, Probes};
 use walpost_core::port::DeadLetters;
 use walpost_core::table::TableName;
 
 use super::parked::{self, KeyEntries};
 use super::row::{Batch, field};
-use super::statements::{self, CONCLUDE, INSERT_ENTRIES, PARKED_KEYS, PURGE, TOTALS};
+use super::statements::{self, Blocking, PURGE};
 use super::text::{self, Charset};
 use super::{Error, LARGE_ROW, row};
 use crate::admin::failover;
@@ -60,6 +64,12 @@ pub struct DlqTable {
     /// The `marked_at` of each entry that [`DeadLetters::marked`] has returned and that is not concluded yet.
     mark_times: BTreeMap<DeadLetterId, Option<ServerTime>>,
     table_names: TableNames,
+    deferral: Deferral,
+    /// Whether the policy lets rows overtake a failed one.
+    is_overtaking: bool,
+    probes: Probes,
+    /// The time of the first inventory, from which the probes' clock runs.
+    opened_at: Option<Instant>,
 }
 
 /// A statement and its parameters.
@@ -81,6 +91,10 @@ impl DlqTable {
             purged: None,
             mark_times: BTreeMap::new(),
             table_names: TableNames::new(),
+            deferral: Deferral::default(),
+            is_overtaking: false,
+            probes: Probes::default(),
+            opened_at: None,
         }
     }
 
@@ -207,12 +221,14 @@ impl DeadLetters for DlqTable {
     async fn inventory(&mut self) -> Result<Inventory, Error> {
         let relay = self.relay.clone();
         let mut inventory = Inventory::default();
-        let rows = self.execute(&[(PARKED_KEYS, vec![&relay])]).await?;
-        inventory.parked = parked::keys(rows.iter().map(key_entries).collect::<Result<_, _>>()?)?;
+        self.load_deferred().await?;
+        let rows = self.execute(&[(&statements::parked_keys(self.blocking()), vec![&relay])]).await?;
         self.table_names = table_names(&rows)?;
+        // Each row is freed once it is read, because there can be tens of thousands.
+        inventory.parked = parked::keys(rows.into_iter().map(|row| key_entries(&row)).collect::<Result<_, _>>()?)?;
         // Release parked entries only after every entry's key has been validated.
-        self.execute(&[(&statements::release_all(), vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
-        if let Some(row) = self.execute(&[(TOTALS, vec![&relay])]).await?.first() {
+        self.execute(&[(&statements::release_all(self.blocking()), vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
+        if let Some(row) = self.execute(&[(&statements::totals(), vec![&relay])]).await?.first() {
             inventory.letters = count(row, "entries")?;
             inventory.roots = count(row, "failed_entries")?;
             inventory.parked_bytes = count(row, "parked_bytes")?;
@@ -221,21 +237,29 @@ impl DeadLetters for DlqTable {
         Ok(inventory)
     }
 
+    async fn are_unparked(&mut self, keys: &[ParkingKey]) -> Result<bool, Error> {
+        let relay = self.relay.clone();
+        let queues: Vec<Vec<u8>> = keys.iter().map(row::queue).collect();
+        Ok(self.execute(&[(&statements::any_head(self.blocking()), vec![&relay, &queues])]).await?.is_empty())
+    }
+
     async fn set_aside(&mut self, entries: &[DeadLetter]) -> Result<Vec<bool>, Error> {
         if entries.is_empty() {
             return Ok(Vec::new());
         }
         let relay = self.relay.clone();
         let batches = Batch::split(entries, self.charset().await?)?;
+        let insert = statements::insert_entries(self.blocking());
         let mut statements: Vec<Statement<'_>> = Vec::new();
         for batch in &batches {
             let mut parameters: Vec<&(dyn ToSql + Sync)> = vec![&relay, &FOLLOWS];
             parameters.extend(batch.parameters());
-            statements.push((INSERT_ENTRIES, parameters));
+            statements.push((&insert, parameters));
         }
         let mut new = BTreeSet::new();
         let mut is_sequence_behind = false;
         for row in self.execute(&statements).await? {
+            self.probes.add(DeadLetterId(field(&row, "id")?), &reason(&row)?);
             if field(&row, "is_new")? {
                 new.insert(row::identity(&row)?);
                 is_sequence_behind |= field::<bool>(&row, "is_before_others")?;
@@ -258,14 +282,18 @@ impl DeadLetters for DlqTable {
 
     async fn marked(&mut self, limit: usize, is_overtaking: bool) -> Result<Vec<Marked>, Error> {
         let relay = self.relay.clone();
+        let is_overtaking = is_overtaking && !self.deferral.is_active;
+        let statement = statements::marked(if is_overtaking { Blocking::None } else { self.blocking() });
+        let deferred = self.due_deferred(limit).await?;
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-        let statement = statements::marked(is_overtaking);
-        let rows = self.execute(&[(&statement, vec![&relay, &limit, &MAX_MARKED_BYTES])]).await?;
+        let rows = self.execute(&[(&statement, vec![&relay, &limit, &MAX_MARKED_BYTES, &deferred])]).await?;
         self.purge().await;
         let marked = read_marked(&rows, is_overtaking)?;
         self.release_buffers(marked.iter().map(|marked| &marked.letter));
         for row in &rows {
-            self.mark_times.insert(DeadLetterId(field(row, "id")?), field(row, "marked_at")?);
+            let id = DeadLetterId(field(row, "id")?);
+            self.mark_times.insert(id, field(row, "marked_at")?);
+            self.probes.marked(id, &reason(row)?);
         }
         Ok(marked)
     }
@@ -292,19 +320,21 @@ impl DeadLetters for DlqTable {
             let mark_time = self.mark_times.get(id);
             clears_any_mark.push(mark_time.is_none());
             marked_at.push(mark_time.copied().flatten());
-            if outcome.is_final() {
+            if outcome.is_final() || self.blocking() == Blocking::ExceptFailed {
                 ended_ids.push(id.0);
             }
         }
-        let release = statements::release_after_concluded();
+        let conclude = statements::conclude();
+        let release = statements::release_after_concluded(self.blocking());
         let mut transaction: Vec<Statement<'_>> =
-            vec![(CONCLUDE, vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at])];
+            vec![(&conclude, vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at])];
         // This must be a separate statement, so that it sees the new states.
         if !ended_ids.is_empty() {
             transaction.push((&release, vec![&relay, &FOLLOWS, &RELEASE_BATCH, &ended_ids]));
         }
         self.execute(&transaction).await?;
-        for (id, _) in outcomes {
+        for (id, outcome) in outcomes {
+            self.probes.concluded(*id, outcome);
             self.mark_times.remove(id);
         }
         self.purge().await;
@@ -324,7 +354,7 @@ fn state_of(outcome: &Conclusion) -> &'static str {
     }
 }
 
-/// Reads a row of [`PARKED_KEYS`].
+/// Reads a row of [`statements::parked_keys`].
 fn key_entries(row: &Row) -> Result<KeyEntries, Error> {
     let key = match row::parking_key(row, field(row, "id")?) {
         Ok(key) => Ok(key),
@@ -368,7 +398,8 @@ fn marked(row: &Row) -> Result<Marked, Error> {
     };
     let request = match field(row, "state")? {
         "replay" if field(row, "accepts_changed")? => Request::ReplayChanged,
-        "replay" => Request::Replay,
+        // A deferred entry needs no mark.
+        "replay" | "waiting" => Request::Replay,
         "drop" => Request::Drop,
         _ => return Err(Error::Value { id: id.0, field: "state" }),
     };
@@ -381,6 +412,12 @@ fn damaged_message(id: DeadLetterId, column: &str) -> String {
          walpost.dead_letter and replay the entry, or drop it with: walpost dlq drop --id {}",
         id.0
     )
+}
+
+/// Reads an entry's reason, which is empty if it is parked or damaged.
+fn reason(row: &Row) -> Result<String, Error> {
+    let bytes = field::<Option<&str>>(row, "reason")?.and_then(text::read);
+    Ok(String::from_utf8(bytes.unwrap_or_default()).unwrap_or_default())
 }
 
 /// Reads a count, which is never negative.

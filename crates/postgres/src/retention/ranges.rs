@@ -19,6 +19,7 @@ use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::dlq::deferred::unlisted_entries;
 
 use crate::xid;
 
@@ -229,10 +230,12 @@ impl<'a> Ranges<'a> {
         let statements = format!(
             "SET LOCAL statement_timeout = '{LIST_TIMEOUT}'; SET LOCAL row_security = off;
              LOCK TABLE {outbox} IN ACCESS SHARE MODE;
-             WITH unproven AS (
-                 SELECT coalesce(array_agg(hash), '{{}}') AS ids, count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
-                 FROM (SELECT {hash} AS hash FROM {outbox} AS o
-                       WHERE o.tableoid = {leaf} AND {bounds} AND NOT (false{is_proven}) LIMIT {MAX_LISTED}) AS listed
+             WITH listed AS (
+                 SELECT {hash} AS hash FROM {outbox} AS o
+                 WHERE o.tableoid = {leaf} AND {bounds} AND NOT (false{is_proven}) LIMIT {MAX_LISTED}
+             ), unproven AS (
+                 SELECT ARRAY(TABLE listed {except_deferred}) AS ids, count(*) < {MAX_LISTED} AND {has_no_old_writer} AS is_all
+                 FROM listed
              ), replaced AS (
                  DELETE FROM walpost.coverage_range WHERE id = ANY ('{{{replaced}}}') AND (SELECT is_all FROM unproven)
              )
@@ -242,6 +245,7 @@ impl<'a> Ranges<'a> {
              FROM unproven",
             outbox = quote_table(&subject.period.table),
             hash = hashed(&id),
+            except_deferred = self.except_deferred(&subject.period.table).await?,
             leaf = leaf.id,
             bounds = self.bounds(leaf).await?,
             replaced = replaced.join(","),
@@ -253,6 +257,15 @@ impl<'a> Ranges<'a> {
             Err(Error::Server { .. }) => self.begin_without_list(subject, leaf).await.map(|()| None),
             result => result.and(self.count_listed(leaf).await),
         }
+    }
+
+    /// Returns the clause that takes the rows of a formerly unlisted table off a list. They have not missed the stream,
+    /// and their dead letters protect them until they are sent.
+    async fn except_deferred(&self, table: &TableName) -> Result<String, Error> {
+        if inspect::may_write(self.session, "dead_letter").await? != Some(true) {
+            return Ok(String::new());
+        }
+        Ok(format!("EXCEPT ALL SELECT {} FROM {}", hashed("event_id"), unlisted_entries(self.relay, table)))
     }
 
     async fn begin_without_list(&self, subject: &Subject, leaf: &Leaf) -> Result<(), Error> {

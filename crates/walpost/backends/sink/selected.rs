@@ -52,7 +52,20 @@ impl SelectedSink {
             };
             return Ok(Self::Transactional(Box::new(sink)));
         }
-        Self::open_without_transactions(settings)
+        Self::open_beside_dlq(settings)
+    }
+
+    /// Opens the sink of a session that has the relay's DLQ, and may therefore defer rows.
+    pub(crate) fn open_beside_dlq(settings: &Settings) -> Result<Self, Failure> {
+        let mut sink = Self::open_without_transactions(settings)?;
+        match &mut sink {
+            _ if !settings.dead_letter().defers => {}
+            #[cfg(feature = "kafka")]
+            Self::Kafka(producer) => producer.defer_closed_routes(),
+            Self::Destination(destination) => destination.defer_closed_routes(),
+            _ => {}
+        }
+        Ok(sink)
     }
 
     /// Opens the sink of a command that publishes but writes no checkpoint.

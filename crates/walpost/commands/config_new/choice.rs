@@ -7,9 +7,9 @@ use walpost_postgres::internal::discovery::{self, Listed};
 
 use super::library::Library;
 use super::{guess, usage};
-use crate::commands::hint;
 use crate::config::table_name;
 use crate::exit::CommandError;
+use crate::hint;
 use crate::operations::setup::SetupError;
 use walpost_import::tables;
 

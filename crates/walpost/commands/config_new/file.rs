@@ -92,6 +92,7 @@ pub(super) fn write(request: &Request<'_>, outbox: &Outbox<'_>, question: Option
     } else if request.with_backfill {
         backfill::write(&mut draft, outbox, question);
     }
+    dead_letter(&mut draft, request);
     draft
 }
 
@@ -111,7 +112,15 @@ pub(super) fn starter(request: &Request<'_>) -> Draft {
     }
     draft.comment("To write an event, run:");
     draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
+    dead_letter(&mut draft, request);
     draft
+}
+
+fn dead_letter(draft: &mut Draft, request: &Request<'_>) {
+    if !request.is_polling {
+        draft.section("[dead_letter]", "The events of a missing topic wait in the database, and the others flow.");
+        draft.key("on_closed_route", "defer");
+    }
 }
 
 pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {

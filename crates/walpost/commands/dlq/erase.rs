@@ -22,10 +22,10 @@ use super::{audit, poll, printable};
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::commands::counted;
-use crate::commands::hint::{command, quoted};
 use crate::config::settings::DlqStoreKind;
 use crate::config::{Process, Settings};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::{command, quoted};
 use crate::operations::history::{Audit, Entry, operator_name};
 use crate::operations::polled::Polled;
 

@@ -4,7 +4,7 @@ use walpost_core::dlq::admin::{Affected, Filter, Listed, State};
 
 use crate::backends::dlq::Error;
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::commands::hint::quoted;
+use crate::hint::quoted;
 
 /// Returns the options that select the open dead letters in the queue of `affected`.
 pub(super) async fn options(admin: &AnyDlqAdmin, affected: &Affected) -> Result<String, Error> {

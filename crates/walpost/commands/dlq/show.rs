@@ -6,7 +6,7 @@ use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
 
 use super::table::{age, printable};
-use crate::commands::hint::command;
+use crate::hint::command;
 
 /// The maximum number of payload bytes to print.
 const PAYLOAD_BYTES: usize = 2 << 10;

@@ -2,6 +2,7 @@
 
 use walpost_core::diagnostics::code;
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
+use walpost_core::internal::deferral;
 use walpost_core::internal::rows::{self, Reason};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
@@ -10,11 +11,11 @@ use walpost_postgres::poll::{Blocking, PolledTable};
 use super::answer::Answer;
 use super::{Row, Sought};
 use crate::backends::dlq_admin::AnyDlqAdmin;
-use crate::commands::hint::command;
 use crate::compare::label;
 use crate::config::Settings;
+use crate::hint::command;
 use crate::operations::polled::Polled;
-use crate::operations::rows::dead_letters::reason_of;
+use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
 use crate::operations::setup::SetupError;
 
 #[allow(clippy::large_enum_variant, reason = "a command has one")]
@@ -75,6 +76,15 @@ impl<'a> Queue<'a> {
     pub(super) async fn describe(&self, entry: &Entry, answer: &mut Answer) -> Result<(), SetupError> {
         answer.dead_letter = Some(entry.id);
         answer.topic = entry.topic.clone().or(answer.topic.take());
+        if entry.reason == Reason::Deferred
+            && entry.mark != Some(State::Drop)
+            && let Some((route, cause)) = entry.error.as_deref().and_then(deferral::split)
+        {
+            let (code, text) = code::split(cause);
+            answer.reason = format!("{}, waiting for {route} ({})", answer.reason, code.unwrap_or(text));
+            answer.next = Some(command("status"));
+            return Ok(());
+        }
         match entry.reason.state() {
             rows::State::Dead | rows::State::Pending => {
                 if let Some(code) = entry.error.as_deref().and_then(|error| code::split(error).0) {
@@ -110,7 +120,10 @@ impl<'a> Queue<'a> {
     async fn visit(&self, filter: &Filter, mut visit: impl FnMut(Entry)) -> Result<(), SetupError> {
         match self {
             Self::None => {}
-            Self::Dlq(admin) => admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed))).await?,
+            Self::Dlq(admin) => {
+                let mut deferred = DeferredKeys::default();
+                admin.visit(filter, |listed| visit(Entry::of_dead_letter(listed, &mut deferred))).await?;
+            }
             Self::Polled(sql, table) => {
                 for row in table.blocking(sql, filter).await? {
                     visit(Entry::of_polled_row(&table.outbox().table, row));
@@ -122,7 +135,8 @@ impl<'a> Queue<'a> {
 }
 
 impl Entry {
-    fn of_dead_letter(listed: Listed) -> Self {
+    fn of_dead_letter(mut listed: Listed, deferred: &mut DeferredKeys) -> Self {
+        deferred.pass_on_reason(&mut listed);
         let reason = reason_of(&listed);
         let mark = [State::Replay, State::Drop].into_iter().find(|mark| listed.state == mark.word());
         let Listed { id, outbox, event_id, key, route, topic, reason: error, .. } = listed;

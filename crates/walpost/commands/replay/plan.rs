@@ -53,7 +53,8 @@ pub(super) async fn outboxes(
     request: &Request,
 ) -> Result<Vec<Plan>, SetupError> {
     let publications = selection::prepare(sql, settings).await?;
-    let outboxes = request.selection.narrow(sql, settings.outboxes()).await?;
+    let selected = settings.outboxes().iter().filter(|outbox| request.selects(&outbox.table));
+    let outboxes = request.selection.narrow(sql, &selected.cloned().collect()).await?;
     let mut evidence = if request.archive.is_some() { Evidence::Archive } else { Evidence::Progress(None) };
     if !settings.is_polling() && request.archive.is_none() {
         long_reads::mark(sql).await?;

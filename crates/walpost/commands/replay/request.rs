@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use walpost_core::table::TableName;
 
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
@@ -13,10 +14,11 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::history;
 use walpost_postgres::internal::support::SupportTable;
 
-use crate::commands::hint::{command, quoted};
 use crate::commands::resend::Position;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::{command, quoted};
+use crate::operations::added_outboxes::Skipped;
 use crate::operations::history::HIDDEN_KEY;
 use crate::operations::selection::Selection;
 use crate::operations::setup::SetupError;
@@ -39,6 +41,8 @@ pub(crate) struct Request {
     pub(crate) since: i64,
     pub(crate) until: Option<i64>,
     pub(crate) selection: Selection,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) outbox: Option<String>,
     pub(crate) to: Option<String>,
     pub(crate) archive: Option<String>,
     pub(crate) by: Option<String>,
@@ -65,6 +69,22 @@ impl Request {
         self.until.map(Timestamp::from_postgres_micros)
     }
 
+    pub(super) fn selects(&self, table: &TableName) -> bool {
+        self.outbox.as_ref().is_none_or(|name| *name == table.to_string())
+    }
+
+    /// Returns whether it sends all of these rows to their own topics.
+    pub(super) fn covers(&self, rows: &Skipped) -> bool {
+        let Selection { topics, keys, types } = &self.selection;
+        let is_whole = topics.is_empty() && keys.is_empty() && types.is_empty() && self.until.is_none();
+        let is_plain = self.to.is_none() && self.archive.is_none();
+        is_whole
+            && is_plain
+            && self.includes_unproven
+            && self.selects(&rows.table)
+            && self.since() <= rows.replay_start()
+    }
+
     pub(super) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
         let own_topics = [settings.checkpoint().topic(), settings.dead_letter().topic()];
         let (cause, hint) = if self.until.is_some_and(|until| until <= self.since) {
@@ -73,6 +93,8 @@ impl Request {
             ("--to names a topic in which walpost keeps its state", "choose another topic")
         } else if settings.outboxes().is_empty() {
             ("there is no outbox table, and logical messages leave no rows", "reset the consumer's offsets instead")
+        } else if !settings.outboxes().iter().any(|outbox| self.selects(&outbox.table)) {
+            ("--outbox names no table of this file", "correct the name, or use the file that lists the table")
         } else if settings.is_polling() && settings.poll().deletes && self.archive.is_none() {
             ("the relay deletes each published row", "to keep future rows, set poll.after_publish = \"mark\"")
         } else {
@@ -87,6 +109,7 @@ impl Request {
         options.extend(self.until().map(|until| format!("--until {}", until.to_rfc3339())));
         options.extend(self.selection.keys.first().map(|_| format!("--key {HIDDEN_KEY}")));
         let lists = [
+            ("outbox", self.outbox.as_slice()),
             ("topic", self.selection.topics.as_slice()),
             ("type", self.selection.types.as_slice()),
             ("to", self.to.as_slice()),

@@ -8,9 +8,9 @@ use walpost_core::internal::codes;
 
 use super::Source;
 use crate::checks::dlq::DlqStatus;
-use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::hint::command;
 use crate::operations::delivery::{Look, Unsettled, Watch, no_relay};
 
 /// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.

@@ -21,7 +21,7 @@ fn counts(summary: &Summary) -> String {
     let size = HumanBytes(u64::try_from(parked_bytes).unwrap_or_default());
     let oldest = age(oldest.unwrap_or_default());
     format!(
-        "{open} open ({failed} failed, {parked} parked using {size}), keys blocked: {keys}, marked for replay or drop: {marked}, oldest \
+        "{open} open ({failed} failed, {parked} parked or deferred using {size}), keys blocked: {keys}, marked for replay or drop: {marked}, oldest \
          {oldest}"
     )
 }
@@ -46,8 +46,7 @@ mod tests {
 
     #[test]
     fn formats_the_summary_as_text_and_json() {
-        let line =
-            "5 open (2 failed, 3 parked using 1.50 KiB), keys blocked: 2, marked for replay or drop: 3, oldest 2h";
+        let line = "5 open (2 failed, 3 parked or deferred using 1.50 KiB), keys blocked: 2, marked for replay or drop: 3, oldest 2h";
         let object = json!({
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300

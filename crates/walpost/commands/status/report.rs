@@ -14,8 +14,8 @@ use crate::checks::Position;
 use crate::checks::dlq::DlqStatus;
 use crate::commands::counted;
 use crate::commands::dlq::printable;
-use crate::commands::hint::command;
 use crate::config::Settings;
+use crate::hint::command;
 use crate::telemetry::server::wall_clock;
 
 pub(super) fn table(settings: &Settings, status: &Status<'_>) {

@@ -11,9 +11,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::commands::Outcome;
 use crate::commands::dlq::printable;
-use crate::commands::hint::command;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::endpoint::{self, FetchError};
 use crate::output;
 use crate::telemetry::page::DATA_PATH;

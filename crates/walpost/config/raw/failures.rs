@@ -19,8 +19,9 @@ choice! {
 
 choice! {
     /// The policy for a topic that does not accept records.
-    pub(in crate::config) enum OnClosedRoute ("`\"hold\"` or `\"dead_letter\"`") {
+    pub(in crate::config) enum OnClosedRoute ("`\"hold\"`, `\"defer\"` or `\"dead_letter\"`") {
         Hold = "hold",
+        Defer = "defer",
         DeadLetter = "dead_letter",
     }
 }
@@ -66,8 +67,11 @@ section! {
         /// What to do when a topic is missing, is denied by an ACL, or rejects the commit time as a record timestamp.
         ///
         /// - `hold`: pause all delivery until the topic accepts records. In poll mode, only that topic's rows wait.
-        /// - `dead_letter`: dead-letter the topic's rows like bad rows. Choose it if one topic must not block the
-        ///   others.
+        /// - `defer`: keep the topic's rows in the DLQ table, and send them automatically once it accepts records.
+        ///   The rows of an added outbox that this file lacks wait there too. Poll mode treats it as `hold`. It cannot
+        ///   be combined with the `kafka` store, `keep = "reference"`, `on_bad_row = "stop"` or limits for routes
+        ///   under `[retry]`.
+        /// - `dead_letter`: dead-letter the topic's rows like bad rows, which you must then replay.
         on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
         /// How much of its row a dead letter stores.
         ///
@@ -81,14 +85,14 @@ section! {
         /// privilege on it.
         keep: Keep = Keep::Row, "\"reference\"" | "\"row\"";
         /// The maximum number of failed rows that may be open in the DLQ, meaning neither replayed nor dropped. Parked
-        /// rows do not count. At the limit, the relay holds the stream so that a systematic error does not move every
-        /// row to the DLQ. Raise it if you expect more isolated failures.
+        /// and deferred rows do not count. At the limit, the relay holds the stream so that a systematic error does not
+        /// move every row to the DLQ. Raise it if you expect more isolated failures.
         ///
         /// In poll mode, it limits the rows of one topic that an instance marks as dead. Further rows that fail are
         /// retried instead, until the instance restarts or dead rows are replayed or dropped.
         flood_limit: u64 = 100, "1000" | "100";
-        /// The maximum total size of the rows parked behind a dead letter with the same key. At the limit, the relay
-        /// holds the stream. Raise it to get more time to fix a dead letter on a busy key.
+        /// The maximum total size of the parked and deferred rows. At the limit, the relay holds the stream. Raise it to
+        /// get more time to open a route, or to fix a dead letter on a busy key.
         parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";
         /// The number of days (1 to 3653) for which a replayed or dropped dead letter is kept. Raise it for a longer
         /// audit trail.

@@ -76,6 +76,14 @@ impl Settings {
         &self.outboxes.all
     }
 
+    /// Returns these settings without some tables. At least one outbox must remain.
+    pub(crate) fn without_tables(&self, tables: &[TableName]) -> Self {
+        let OutboxSettings { all, mut backfills, time_columns, walpost_layouts, pipelines, .. } = self.outboxes.clone();
+        let all = all.iter().filter(|outbox| !tables.contains(&outbox.table)).cloned().collect();
+        backfills.retain(|backfill| !tables.contains(&backfill.table));
+        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, pipelines), ..self.clone() }
+    }
+
     /// Returns whether any outbox has this kind of input.
     pub(crate) fn reads(&self, input: Input) -> bool {
         self.all_outboxes().iter().any(|outbox| outbox.input() == input)

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use walpost_core::dlq::admin::{Affected, CauseKind, Filter, Selection, State};
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::dlq::waiting_rows;
 use walpost_postgres::poll::PolledTable;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
@@ -24,6 +25,8 @@ pub(crate) struct OpenDeadLetters {
     pub(super) marked: u64,
     /// Whether the relay can process a mark, or an open Kafka transaction hides some.
     pub(super) is_changing: bool,
+    /// The reason of a deferred row, if there is one.
+    pub(super) deferred: Option<String>,
 }
 
 impl OpenDeadLetters {
@@ -37,7 +40,35 @@ impl OpenDeadLetters {
     }
 
     /// `open` keeps the DLQ open between calls, because reading a topic takes long.
-    pub(super) async fn in_dlq(open: &mut Option<AnyDlqAdmin>, settings: &Settings) -> Result<Self, SetupError> {
+    pub(super) async fn in_dlq(
+        sql: &sql::Session,
+        open: &mut Option<AnyDlqAdmin>,
+        settings: &Settings,
+    ) -> Result<Self, SetupError> {
+        let found = Self::count(open, settings).await?;
+        if !settings.dead_letter().is_used_table() {
+            return Ok(found);
+        }
+        // Deferred rows come and go between the queries, so they are ruled out both before and after a count.
+        if let Some(deferred) = Self::deferred(sql, settings).await? {
+            return Ok(deferred);
+        }
+        if found.count == 0 {
+            return Ok(found);
+        }
+        let found = Self::count(open, settings).await?;
+        Ok(Self::deferred(sql, settings).await?.unwrap_or(found))
+    }
+
+    /// Returns the rows that leave the DLQ without an operator, if there are any.
+    async fn deferred(sql: &sql::Session, settings: &Settings) -> Result<Option<Self>, SetupError> {
+        let routes = waiting_rows(sql, settings.name()).await?;
+        let marked = routes.iter().map(|route| route.rows).sum();
+        let deferred = routes.into_iter().find_map(|route| route.reason);
+        Ok((marked > 0).then(|| Self { marked, is_changing: true, deferred, ..Self::default() }))
+    }
+
+    async fn count(open: &mut Option<AnyDlqAdmin>, settings: &Settings) -> Result<Self, SetupError> {
         if !settings.dead_letter().is_used() {
             return Ok(Self::default());
         }
@@ -58,7 +89,7 @@ impl OpenDeadLetters {
             && (count == 0 || !settings.dead_letter().policy().is_parking() || has_unblocked_mark(&admin).await?);
         let is_changing = can_proceed || (admin.is_incomplete() && unreadable.is_empty());
         *open = Some(admin);
-        Ok(Self { count, first, marked, is_changing })
+        Ok(Self { count, first, marked, is_changing, deferred: None })
     }
 
     /// Names the dead letters, if there are any.

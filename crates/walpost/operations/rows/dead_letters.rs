@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::internal::rows::Reason;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, codes, deferral};
 use walpost_core::table::TableName;
 use walpost_postgres::internal::dropped::Recorded;
 
@@ -48,7 +48,9 @@ impl DeadLetters {
     async fn read(admin: Option<&AnyDlqAdmin>, states: Vec<State>, recorded: &Recorded) -> Result<Self, CommandError> {
         let mut all = Self::default();
         let Some(admin) = admin else { return Ok(all) };
-        let keep = |entry: Listed| {
+        let mut deferred = DeferredKeys::default();
+        let keep = |mut entry: Listed| {
+            deferred.pass_on_reason(&mut entry);
             let reason = reason_of(&entry);
             let id = entry.event_id.unwrap_or_default();
             if reason != Reason::Dropped || !recorded.contains(&id) {
@@ -57,6 +59,22 @@ impl DeadLetters {
         };
         admin.visit(&Filter { states, ..Filter::default() }, keep).await?;
         Ok(all)
+    }
+}
+
+/// The reason of each key's deferred row, by outbox, route and key.
+#[derive(Default)]
+pub(crate) struct DeferredKeys(BTreeMap<(TableName, Option<String>, Option<String>), String>);
+
+impl DeferredKeys {
+    /// Gives a parked row the reason of the deferred row before it. Call it in the order of the IDs.
+    pub(crate) fn pass_on_reason(&mut self, entry: &mut Listed) {
+        let key = (entry.outbox.clone(), entry.route.clone(), entry.key.clone());
+        match reason_of(entry) {
+            Reason::Deferred => self.0.extend(entry.reason.clone().map(|reason| (key, reason))),
+            Reason::BehindFailedRow => entry.reason = self.0.get(&key).cloned(),
+            _ => {}
+        }
     }
 }
 
@@ -81,6 +99,8 @@ pub(crate) fn reason_of(entry: &Listed) -> Reason {
         Reason::Settled
     } else if entry.state == State::Dropped.word() {
         Reason::Dropped
+    } else if entry.reason.as_deref().is_some_and(deferral::is_deferred) {
+        Reason::Deferred
     } else if entry.cause == CauseKind::Parked.word() {
         Reason::BehindFailedRow
     } else {

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
-use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, TableNames};
+use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, TableNames};
+use walpost_core::internal::deferral::Deferral;
 use walpost_core::port::{DeadLetters, Ticket};
 
 use crate::backends::dlq::{self, AnyDlq};
@@ -59,6 +60,7 @@ pub struct DlqWriter {
     has_exited: bool,
     /// The table names of the dead letters that were open at the start.
     pub(super) table_names: TableNames,
+    pub(super) deferral: Deferral,
 }
 
 /// A period in which the marked entries could not be read.
@@ -85,7 +87,8 @@ pub(super) enum Failed {
 pub(super) enum Request {
     SetAside(Ticket, Box<DeadLetter>),
     Conclude(DeadLetterId, Conclusion),
-    TakeInventory,
+    /// With keys, it is enough to find that those are no longer parked.
+    TakeInventory(Option<Vec<ParkingKey>>),
 }
 
 /// One call to the store.
@@ -93,7 +96,7 @@ pub(super) enum Request {
 enum Call {
     SetAside(Vec<Ticket>, Vec<DeadLetter>),
     Conclude(Vec<(DeadLetterId, Conclusion)>),
-    TakeInventory,
+    TakeInventory(Option<Vec<ParkingKey>>),
     Poll(bool),
 }
 
@@ -104,6 +107,7 @@ pub(super) enum Response {
     SetAside(Vec<(Ticket, bool)>),
     Concluded(Vec<DeadLetterId>),
     Inventory(Inventory),
+    Unparked(Vec<ParkingKey>),
     Marked(Vec<Marked>),
 }
 
@@ -123,7 +127,8 @@ impl DlqWriter {
     /// Like [`start`](Self::start), for a store whose inventory has been taken.
     pub(crate) fn of(store: AnyDlq, is_overtaking: bool) -> Self {
         let table_names = store.table_names();
-        Self { table_names, ..Self::start(store, is_overtaking, dlq::Error::with_remedy) }
+        let deferral = store.deferral();
+        Self { table_names, deferral, ..Self::start(store, is_overtaking, dlq::Error::with_remedy) }
     }
 
     pub(super) fn with_poll_interval<L: DeadLetters + 'static>(
@@ -163,6 +168,7 @@ impl DlqWriter {
             unread: None,
             has_exited: false,
             table_names: TableNames::new(),
+            deferral: Deferral::default(),
         }
     }
 
@@ -239,7 +245,7 @@ impl DlqWriter {
                 }
                 Call::Conclude(conclusions)
             }
-            Request::TakeInventory => Call::TakeInventory,
+            Request::TakeInventory(keys) => Call::TakeInventory(keys),
         })
     }
 
@@ -253,8 +259,12 @@ impl DlqWriter {
                 // If any entries were marked, there may be more.
                 if marked.is_empty() { self.schedule_poll() } else { self.poll_at = Instant::now() }
             }
-            Ok(Response::Inventory(_)) => self.unread = None,
-            Ok(Response::Concluded(_)) => self.ended_at = Some(Instant::now()),
+            Ok(Response::Inventory(_) | Response::Unparked(_)) => self.unread = None,
+            Ok(Response::Concluded(_)) => {
+                self.ended_at = Some(Instant::now());
+                // A probe may have succeeded after the last poll.
+                self.poll_at = Instant::now();
+            }
             Ok(Response::SetAside(_)) => {
                 if self.ended_at.is_some_and(|ended_at| ended_at.elapsed() < self.poll_interval) {
                     self.poll_at = Instant::now();
@@ -307,7 +317,8 @@ async fn perform<L: DeadLetters>(store: &mut L, call: Call) -> Result<Response, 
             store.conclude(&conclusions).await?;
             Response::Concluded(conclusions.into_iter().map(|(id, _)| id).collect())
         }
-        Call::TakeInventory => Response::Inventory(store.inventory().await?),
+        Call::TakeInventory(Some(keys)) if store.are_unparked(&keys).await? => Response::Unparked(keys),
+        Call::TakeInventory(_) => Response::Inventory(store.inventory().await?),
         Call::Poll(is_overtaking) => Response::Marked(store.marked(POLL_LIMIT, is_overtaking).await?),
     })
 }

@@ -10,7 +10,7 @@ use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
 use walpost_core::protocol::frame::StatusUpdate;
 use walpost_core::time::Moment;
-use walpost_core::wal::internal::{FollowRenames as _, Rename};
+use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _, Rename};
 use walpost_core::wal::session::Action;
 
 use super::Driver;
@@ -71,7 +71,10 @@ impl<S: Source> Driver<'_, S> {
                 }
                 Action::SetAside(ticket, entry) => self.set_aside(sink.as_deref_mut(), ticket, entry, now),
                 Action::Conclude(id, conclusion) => self.conclude(sink.as_deref_mut(), id, conclusion, now),
-                Action::TakeInventory => self.request(Request::TakeInventory),
+                Action::TakeInventory => {
+                    let keys = self.session.take_emptied_keys();
+                    self.request(Request::TakeInventory(keys));
+                }
                 Action::ResetSink => return Some(SinkOperation::Reset),
                 Action::Commit(progress) => {
                     self.recorder.checkpoint_ordered();

@@ -4,7 +4,7 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::Marked;
 use walpost_core::port::{Delivery, Source, Ticket};
 use walpost_core::time::Timestamp;
-use walpost_core::wal::internal::FollowRenames as _;
+use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _};
 
 use super::checkpointer::StoreFailure;
 use super::describer::{self, DescribeError};
@@ -67,6 +67,8 @@ impl<S: Source> Driver<'_, S> {
                     events::delivered(now);
                     self.recorder.delivered();
                 }
+                // The row was logged when it was deferred.
+                Err(failure) if failure.class == Class::Route && self.session.is_probe(delivery.ticket) => {}
                 Err(failure) => self.record_failure(delivery.ticket, failure),
             }
             if let Some(committed) = self.session.delivery_timed(delivery, now) {
@@ -166,6 +168,7 @@ impl<S: Source> Driver<'_, S> {
                 ids.into_iter().for_each(|id| self.session.concluded(id));
             }
             Ok(dlq_writer::Response::Inventory(inventory)) => self.session.inventoried(inventory),
+            Ok(dlq_writer::Response::Unparked(keys)) => self.session.unparked(keys),
             Ok(dlq_writer::Response::Marked(marked)) => self.on_marked(marked),
             Err(failed) => self.on_dlq_failure(failed),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked};
+use walpost_core::internal::deferral;
 use walpost_core::port::Ticket;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
@@ -109,12 +110,13 @@ impl ConclusionLog {
     pub(super) fn record(&mut self, id: DeadLetterId, conclusion: &Conclusion, now: Moment) {
         self.tick(now);
         self.started_at.get_or_insert(now);
+        let label = self.labels.remove(&id).unwrap_or_default();
         match conclusion {
             Conclusion::Sent => self.sent += 1,
             Conclusion::Dropped => self.dropped += 1,
+            Conclusion::Returned(reason) if deferral::is_deferred(reason) => return,
             Conclusion::Returned(_) => self.failed += 1,
         }
-        let label = self.labels.remove(&id).unwrap_or_default();
         if self.total() <= LINES_PER_INTERVAL {
             event_log::concluded(id, conclusion, label);
         }

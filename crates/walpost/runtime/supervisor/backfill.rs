@@ -29,6 +29,7 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::dlq::move_behind_backfill;
 use walpost_postgres::internal::erased::ErasedIds;
 use walpost_postgres::internal::reads::estimated_rows;
 use walpost_postgres::snapshot::{Cursor, Ordered, RowFilter, Table, place_of};
@@ -45,9 +46,9 @@ use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
 use crate::operations::backfill::{Pending, restart_statement};
-use crate::operations::coverage;
 use crate::operations::history::Audit;
 use crate::operations::rows::discarded;
+use crate::operations::{added_outboxes, coverage};
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
 use crate::telemetry::events;
@@ -238,6 +239,10 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
             restart_statement(settings, table)
         ));
     }
+    if settings.dead_letter().is_used_table() {
+        move_behind_backfill(sql, settings.name(), table).await?;
+    }
+    added_outboxes::forget_sent(sql, settings, |rows| rows.table == *table && rows.since <= *started_at).await?;
     let cursor = cursors.advance_to(Lsn::new(u64::MAX));
     if !claim.save(sql, &cursor, true).await? {
         return Ok(AttemptEnd::CheckpointMoved);

@@ -11,9 +11,11 @@ use std::sync::Arc;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
+use walpost_core::internal::deferral::UnlistedTable;
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::table::TableName;
 use walpost_core::wal::internal::Reassembler;
 use walpost_core::wal::session;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
@@ -38,7 +40,9 @@ use crate::operations::rows::discarded;
 use crate::operations::rows::origin;
 use crate::operations::setup::SetupError;
 use crate::operations::switch;
-use crate::operations::{backfill, coverage, destination, observed, orphaned_dlq, patterns, schema_check};
+use crate::operations::{
+    added_outboxes, backfill, coverage, destination, observed, orphaned_dlq, patterns, schema_check,
+};
 use crate::telemetry::events;
 
 /// A started stream and a claimed checkpoint.
@@ -61,6 +65,9 @@ pub(super) struct Connection {
     pub(super) attachments: Attachments,
     /// The backfill that must finish before streaming starts.
     pub(super) backfill: Option<Box<Pending>>,
+    pub(super) unlisted: Vec<UnlistedTable>,
+    /// The outboxes whose setup has not run yet.
+    pub(super) awaited: Vec<TableName>,
 }
 
 /// The state that was read before anything was acquired.
@@ -112,6 +119,8 @@ impl Supervisor {
     pub(super) async fn connect(&mut self) -> Result<Connection, AttemptEnd> {
         self.prepare().await?;
         let mut observed = self.observe().await?;
+        let awaited = added_outboxes::awaited(&observed.sql, &self.configured).await?;
+        self.settings = self.configured.without_tables(&awaited);
         // Before this relay writes any WAL, so that even the shortest session can pass the sample.
         let sample = origin::sample(&observed.sql, &self.settings).await?;
         self.check_outboxes(&observed).await?;
@@ -119,7 +128,11 @@ impl Supervisor {
         let horizon = origin::horizon(sql, &self.settings, server, stored.as_ref()).await?;
         let attachments = attachments::at_start(sql, &self.settings, horizon, *position, &self.attached);
         let attachments = attachments.await?;
-        let (stream, reassembler) = self.take_slot(&observed).await?;
+        let unlisted = added_outboxes::unlisted(sql, &self.configured).await?;
+        let (stream, mut reassembler) = self.take_slot(&observed).await?;
+        if let Some(reassembler) = &mut reassembler {
+            reassembler.kept_tables = unlisted.iter().map(|unlisted| unlisted.table.table.clone()).collect();
+        }
         self.renew_unused_sink();
         let (sql, walsender) = (Arc::clone(&observed.sql), self.walsender_pid);
         // Before the claim, whose commit would wait for this relay.
@@ -130,19 +143,13 @@ impl Supervisor {
             (self.settings.source().connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
-                destination::adopt(&sql, &self.settings, walsender).await?;
-                let recorded = observed::store_publications(&sql, &self.settings, self.coverage.as_ref());
-                recorded.await?;
-                let claimed = origin::claim(&sql, &self.settings, &observed.server, observed.stored.as_ref());
-                claimed.await?;
-                discarded::record_drops_in_table(&sql, &self.settings).await;
-                // Before the claim, which would hide that there was no checkpoint.
-                let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
-                coverage::update_for_stream(&sql, &self.settings, start, &attachments).await?;
+                self.record_start(&observed, &attachments).await?;
                 let checkpoint = self.take_checkpoint(&mut observed).await?;
                 self.standby_dlq = None;
+                let backfill = self.next_backfill(&sql).await?;
                 // After the claim, the DLQ includes the entries of other instances and of unanswered transactions.
-                Ok::<_, AttemptEnd>((checkpoint, self.take_inventory().await?))
+                let dlq = self.take_inventory(backfill.is_none()).await?;
+                Ok::<_, AttemptEnd>((checkpoint, backfill, dlq))
             });
             tokio::select! {
                 taken = &mut take => Ok((stream, taken?)),
@@ -156,13 +163,11 @@ impl Supervisor {
                 }
             }
         };
-        let (stream, (checkpoint, (dlq_store, inventory))) = taken.map_err(|conflict| self.pause_for(conflict))?;
+        let (stream, (checkpoint, backfill, (dlq_store, inventory))) =
+            taken.map_err(|conflict| self.pause_for(conflict))?;
         let mut beginning = self.session_start(&observed, &checkpoint, inventory);
         self.skip_erased(&observed, &mut beginning).await?;
         let Observed { sql, store, server, .. } = observed;
-        let pending = backfill::pending(&sql, &self.settings, false).await?;
-        let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
-        let backfill = pending.into_iter().next().map(Box::new);
         if backfill.is_some() && reassembler.is_some() {
             // An operator restarted the backfill after the protocol was chosen.
             return Err(AttemptEnd::CheckpointMoved);
@@ -179,7 +184,31 @@ impl Supervisor {
             sample,
             attachments,
             backfill,
+            unlisted,
+            awaited,
         })
+    }
+
+    /// Records that this instance publishes from now on.
+    async fn record_start(&self, observed: &Observed, attachments: &Attachments) -> Result<(), AttemptEnd> {
+        let sql = &observed.sql;
+        added_outboxes::keep_skipped(sql, &self.settings).await?;
+        destination::adopt(sql, &self.settings, self.walsender_pid).await?;
+        let recorded = observed::store_publications(sql, &self.settings, self.coverage.as_ref());
+        recorded.await?;
+        let claimed = origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref());
+        claimed.await?;
+        discarded::record_drops_in_table(sql, &self.settings).await;
+        // Before the claim, which would hide that there was no checkpoint.
+        let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
+        coverage::update_for_stream(sql, &self.settings, start, attachments).await?;
+        Ok(())
+    }
+
+    async fn next_backfill(&self, sql: &sql::Session) -> Result<Option<Box<Pending>>, AttemptEnd> {
+        let pending = backfill::pending(sql, &self.settings, false).await?;
+        let pending: Vec<Pending> = pending.into_iter().collect::<Result<_, _>>().map_err(AttemptEnd::Unpublished)?;
+        Ok(pending.into_iter().next().map(Box::new))
     }
 
     /// Creates the missing objects once, if `source.create` is set.
@@ -401,11 +430,15 @@ impl Supervisor {
     }
 
     /// Opens the DLQ store and reads its inventory, if the policy uses one.
-    async fn take_inventory(&self) -> Result<(Option<AnyDlq>, Inventory), AttemptEnd> {
+    async fn take_inventory(&self, will_stream: bool) -> Result<(Option<AnyDlq>, Inventory), AttemptEnd> {
         if !self.session_settings.poison.needs_store() {
             return Ok((None, Inventory::default()));
         }
         let mut dlq_store = self.open_dlq();
+        // The rows of a backfill are older than the deferred ones, and go first.
+        if will_stream {
+            dlq_store.adopt(self.settings.all_outboxes()).await.map_err(|error| self.classify_dlq_error(error))?;
+        }
         let inventory = dlq_store.inventory().await.map_err(|error| self.classify_dlq_error(error))?;
         Ok((Some(dlq_store), inventory))
     }

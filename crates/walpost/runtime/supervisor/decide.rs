@@ -79,8 +79,8 @@ pub(super) enum AttemptEnd {
     Backfilled,
     /// A partition was attached to an outbox. The relay closed its stream, because only a new stream includes it.
     PartitionAttached,
-    /// The relay closed its stream to go on with the other pgoutput protocol.
-    ProtocolChanged,
+    /// The relay closed its stream to go on with the other pgoutput protocol, or with other unlisted tables.
+    StreamChanged,
     /// A backfill cannot go on without an operator.
     BackfillFailed(CommandError),
     /// An automatic fill has finished.
@@ -101,7 +101,7 @@ impl AttemptEnd {
             | Self::Backfilled
             | Self::Filled
             | Self::PartitionAttached
-            | Self::ProtocolChanged
+            | Self::StreamChanged
             | Self::BackfillFailed(_) => "stopped",
             Self::Postgres(_) => "postgres",
             Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
@@ -294,7 +294,7 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
             reasons.splice(..0, [state.message(), what.to_owned()]);
             Decision::End(Err(CommandError::with_messages(Exit::of_start(&state), &reasons)))
         }
-        AttemptEnd::Backfilled | AttemptEnd::Filled | AttemptEnd::PartitionAttached | AttemptEnd::ProtocolChanged => {
+        AttemptEnd::Backfilled | AttemptEnd::Filled | AttemptEnd::PartitionAttached | AttemptEnd::StreamChanged => {
             Decision::Reconnect
         }
         AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),

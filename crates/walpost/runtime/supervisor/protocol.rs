@@ -81,7 +81,7 @@ impl Supervisor {
     }
 
     /// Applies the change of protocol that a closed connection asked for. Returns whether there was one.
-    pub(super) async fn switch_protocol(&mut self, switch: &Switch, sql: &sql::Session) -> bool {
+    pub(super) fn switch_protocol(&mut self, switch: &Switch) -> bool {
         match switch.change.get() {
             None => return false,
             Some(Change::FallBack { position, reason }) => {
@@ -103,6 +103,11 @@ impl Supervisor {
                        the server decodes it";
         let finding = Finding::warning("source.streaming", message, LARGE_TRANSACTION_REMEDY);
         self.recorder.status().show_findings("protocol", Vec::from_iter(self.fallback_position.map(|_| finding)));
+        true
+    }
+
+    /// Waits briefly until the closed connection has released the slot.
+    pub(super) async fn await_release(&self, sql: &sql::Session) {
         let released = async {
             while let Ok(Some(slot)) = inspect::slot_state(sql, self.settings.source().slot()).await
                 && slot.active_pid == self.walsender_pid
@@ -112,6 +117,5 @@ impl Supervisor {
         };
         // The next attempt reports a walsender that lingers.
         let _ = timeout(RELEASE_TIMEOUT, released).await;
-        true
     }
 }

@@ -27,7 +27,7 @@ use super::bypasses::BypassWatch;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::operations::coverage::Occasion;
-use crate::operations::{coverage, observed, patterns};
+use crate::operations::{added_outboxes, coverage, observed, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
@@ -137,6 +137,10 @@ pub(super) async fn report_earlier_changes(
     if let Some(before) = observed::publications(sql, settings, &now).await? {
         let changes = now.changes_since(&before);
         late.retain(|member| changes.iter().any(|(table, _)| **table == member.table));
+    }
+    // The record of a table shows whether it had rows when it was added.
+    for record in added_outboxes::records(sql, settings).load().await?.iter().filter(|record| record.was_added) {
+        late.retain(|member| !(member.is_added && member.table == record.columns.table));
     }
     events::late_members(&late, settings.outboxes());
     for member in late {

@@ -9,6 +9,7 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::port::Sink;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::wal::internal::DeferRows as _;
 use walpost_core::wal::session::{Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
@@ -20,6 +21,7 @@ use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
 use super::protocol::{Reassembled, Switch};
+use super::unlisted::{Unlisted, Watched};
 use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
@@ -44,17 +46,23 @@ impl Supervisor {
             server,
             sample,
             attachments,
+            unlisted,
+            awaited,
             ..
         } = connection;
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
+        let unlisted = Unlisted::new(&sql, self.configured.clone(), unlisted, awaited, &beginning);
         let mut session = self.new_session(beginning);
+        if self.settings.dead_letter().defers {
+            session.defer_tables(unlisted.tables.clone());
+        }
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, &server, &attachments, sample);
         let attached_before = self.attached.len();
         let switch = Switch::default();
-        let stream = Reassembled::new(stream, reassembler, &sql, &switch);
+        let stream = unlisted.watch(Reassembled::new(stream, reassembler, &sql, &switch));
         let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon, &attachments).await;
         let has_passed_attachment = self.attached.len() > attached_before;
         if !has_passed_attachment {
@@ -71,10 +79,14 @@ impl Supervisor {
         }
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
-        let has_switched = self.switch_protocol(&switch, &sql).await && conflict.is_none() && !self.stop.is_asked();
+        let has_changed = self.switch_protocol(&switch) || unlisted.has_changed();
+        if has_changed {
+            self.await_release(&sql).await;
+        }
+        let has_switched = has_changed && conflict.is_none() && !self.stop.is_asked();
         match main_cause(driven, is_fenced, lost_sink, gap) {
             AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. } if has_switched => {
-                AttemptEnd::ProtocolChanged
+                AttemptEnd::StreamChanged
             }
             AttemptEnd::Session { cause: Cause::Stopped, .. } if has_passed_attachment && !self.stop.is_asked() => {
                 AttemptEnd::PartitionAttached
@@ -147,7 +159,7 @@ impl Supervisor {
     async fn drive(
         &mut self,
         session: &mut Session,
-        stream: Reassembled<'_>,
+        stream: Watched<'_, Reassembled<'_>>,
         workers: Workers,
         sql: &sql::Session,
         horizon: &mut HorizonKeeper<'_>,
@@ -180,7 +192,9 @@ impl Supervisor {
         let mut gap = None;
         let coverage = &mut self.coverage;
         let bypasses = &mut self.bypasses;
-        let can_resume_streaming = stream.switch.await_resumption(sql, source.slot(), self.fallback_position);
+        let switch = stream.stream.switch;
+        let unlisted = stream.unlisted;
+        let can_resume_streaming = switch.await_resumption(sql, source.slot(), self.fallback_position);
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}
@@ -189,13 +203,13 @@ impl Supervisor {
                 }
                 attached = attachments::watch(sql, &self.settings, attachments, &status) => self.attached.push(attached),
                 () = can_resume_streaming => {}
+                () = unlisted.changed() => {}
                 never = self.maintenance.run(sql, &self.settings, &status) => match never {},
                 never = horizon.run(&status) => match never {},
             }
             horizon.prepare_stop().await;
         };
         let signals = Signals { stop: stopped_or_gap, server_gone, recorder: &mut self.recorder };
-        let switch = stream.switch;
         let room = || switch.room(self.session_settings.max_bytes);
         let driven =
             drive_within(session, monitor.wrap(stream), &mut self.sink, workers, signals, self.clock, room).await;

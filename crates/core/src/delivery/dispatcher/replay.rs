@@ -2,9 +2,10 @@
 
 use super::Dispatcher;
 use super::admission::max_span;
+use crate::codes;
 use crate::delivery::ledger::{Item, Origin};
 use crate::diagnostics::route_error::RouteError;
-use crate::dlq::{DeadLetter, Marked, Request};
+use crate::dlq::{Cause, Conclusion, DeadLetter, Marked, Request, deferral};
 use crate::record::Record;
 use crate::time::Moment;
 
@@ -15,6 +16,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
     /// Accepts marked dead letters. Replays that find no room stay marked in the store, which returns them again.
     pub(crate) fn replay(&mut self, marked: Vec<Marked>, now: Moment) {
         self.dlq.on_poll_result(marked.iter().map(|marked| marked.id).min());
+        if marked.iter().all(|marked| marked.letter.cause != Cause::Parked) {
+            self.dlq.deferral.adopted.clear();
+        }
         let has_entries = self.ledger.span() < max_span(self.capacity).saturating_add(REPLAY_SPAN);
         for marked in marked.into_iter().filter(|marked| has_entries || marked.request == Request::Drop) {
             self.on_marked(marked);
@@ -48,6 +52,15 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     let waiting: Vec<_> = described.filter(|later| self.dlq.is_replaying(later.id)).collect();
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
                     return Some(pending.reason);
+                }
+                // The instance that deferred an unlisted table's row could not apply its filters.
+                Err(RouteError::Filtered) if dead_letter.record.is_none() && self.dlq.may_defer(id) => {
+                    self.dlq.queue_conclusion(id, Conclusion::Dropped);
+                }
+                Err(RouteError::Rejected(error))
+                    if codes::OUTBOX_NOT_CONFIGURED.is_code_of(&error.reason) && self.dlq.may_defer(id) =>
+                {
+                    self.fail_replay(id, deferral::unlisted_reason(&dead_letter.table));
                 }
                 Err(error) => self.fail_replay(id, error.into_released().reason),
             }

@@ -228,11 +228,7 @@ impl<P: Copy + Ord> Dispatcher<P> {
         now: Moment,
     ) {
         match disposition {
-            Disposition::FailReplay(id) => {
-                self.ledger.cancel_replay(ticket);
-                self.fail_replay(id, failure.reason.clone());
-                self.note_progress(ticket);
-            }
+            Disposition::FailReplay(id) => self.return_replay(ticket, id, failure.reason.clone()),
             Disposition::DeadLetter(cause) => {
                 let Some(Item { origin: Origin::Log(row), .. }) = self.ledger.item(ticket) else { return };
                 match self.dlq.limit_error(&cause, row) {

@@ -18,12 +18,17 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
     Failure::new(
         Class::Row,
         format!(
-            "[dlq_parked_limit] delivery is held at a row whose key is parked: dead_letter.parked_bytes is {limit} \
-             and parked dead letters already use {bytes} bytes; list them with `walpost dlq list` and replay or drop \
-             them, or raise dead_letter.parked_bytes{}",
+            "[dlq_parked_limit] delivery is held at a row that must wait in the DLQ: dead_letter.parked_bytes is \
+             {limit} and parked or deferred rows already use {bytes} bytes; list them with `walpost dlq list`, and \
+             open their routes, replay or drop them, or raise dead_letter.parked_bytes{}",
             uncommitted_hint(uncommitted_writes)
         ),
     )
+}
+
+pub(super) fn key_limit_error(keys: usize, reason: &str) -> Failure {
+    let message = format!("[dlq_parked_limit] delivery is held, because {keys} keys already wait in the DLQ: {reason}");
+    Failure::new(Class::Row, message)
 }
 
 /// Extends the hint when uncommitted dead letters count toward a limit. If one transaction exceeds the limit by itself,

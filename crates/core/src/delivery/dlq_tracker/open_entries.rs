@@ -13,6 +13,7 @@ use crate::time::Moment;
 pub(super) struct Footprint {
     pub(super) key: Option<ParkingKey>,
     pub(super) is_root: bool,
+    pub(super) is_deferred: bool,
     pub(super) parked_bytes: u64,
 }
 
@@ -114,6 +115,10 @@ impl OpenEntries {
     pub(super) fn on_replay_failed(&mut self, footprint: &Footprint) {
         self.roots += u64::from(!footprint.is_root);
         self.parked_bytes = self.parked_bytes.saturating_sub(footprint.parked_bytes);
+        self.cancel_unparking(footprint);
+    }
+
+    pub(super) fn cancel_unparking(&mut self, footprint: &Footprint) {
         if let Some(entries) = footprint.key.as_ref().and_then(|key| self.key_entries_mut(key)) {
             entries.cancel_unparking();
         }

@@ -40,7 +40,7 @@ impl DlqTracker {
     }
 
     fn open_key(&self, row: &WalRow) -> Option<(&TableName, &KeyTexts, &KeyEntries)> {
-        if self.open.keys.is_empty() || !self.policy.is_parking() {
+        if self.open.keys.is_empty() || !self.is_parking() {
             return None;
         }
         let texts = self.fields.key_texts(row)?;

@@ -7,6 +7,8 @@
 //! To break the cycle, the stream pauses once. If a key has few dead letters and all of them are about to leave the
 //! DLQ, its next row waits until the key is unparked. This typically takes tens of milliseconds. The wait has a time
 //! limit, and the stream never waits for an operator or for a failed store.
+//!
+//! The rows of a table also wait while its [adopted](crate::dlq::deferral) rows are being sent, without a time limit.
 
 use std::time::Duration;
 
@@ -41,6 +43,9 @@ pub(crate) enum KeyStatus {
 impl DlqTracker {
     /// Returns how the dead letters of its key affect a row. Does not parse the row if no key is parked.
     pub(crate) fn key_status(&self, ticket: Ticket, identity: Identity, row: &WalRow, now: Moment) -> KeyStatus {
+        if self.open.count > 0 && self.deferral.adopted.contains(&row.head.table) {
+            return KeyStatus::Unparking { until: now.after(MAX_WAIT), needs_commit: false };
+        }
         let place = Place::of(identity, row.commit_time);
         let Some(entries) = self.key_entries(row).filter(|entries| entries.blocks(ticket, &place)) else {
             return KeyStatus::Free;
@@ -73,6 +78,7 @@ impl DlqTracker {
 
     /// Stops all rows from waiting for their keys to be unparked.
     pub(crate) fn cancel_all_unparking(&mut self) {
+        self.deferral.adopted.clear();
         self.open
             .keys
             .values_mut()

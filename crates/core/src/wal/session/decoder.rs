@@ -12,7 +12,7 @@ use crate::delivery::ledger::{Item, Ledger, Origin};
 use crate::diagnostics::failure::Failure;
 use crate::diagnostics::route_error::{PendingSchema, RouteError};
 use crate::diagnostics::row_error::RowError;
-use crate::dlq::{DeadLetter, OnBadRow, WalRow};
+use crate::dlq::{DeadLetter, OnBadRow, WalRow, deferral};
 use crate::position::{Identity, SettledRows, Timeline};
 use crate::protocol::frame::{Keepalive, XLogData};
 use crate::protocol::lsn::Lsn;
@@ -366,8 +366,15 @@ impl Decoder {
         let is_settled = self.was_settled(identity, frame);
         let lookup = self.catalog.outbox_of(insert.relation).ok_or(ProtocolError::UnknownRelation(insert.relation))?;
         let Lookup::Outbox { outbox, binding, head } = lookup else {
-            self.counters.other_inserts += u64::from(!open.is_skipped);
-            return Ok(None);
+            let Some(head) = self.catalog.unlisted.layout(insert.relation).filter(|_| !open.is_skipped && !is_settled)
+            else {
+                self.counters.other_inserts += u64::from(!open.is_skipped);
+                return Ok(None);
+            };
+            self.counters.events += 1;
+            let made = Err(RowError::new(deferral::unlisted_reason(&head.table)));
+            let row = WalRow { head, commit_time: open.commit_time, insert: frame.data.clone() };
+            return Ok(Some(Item { identity, made, origin: Origin::Log(row) }));
         };
         if open.is_skipped {
             self.divergence_check.iter_mut().for_each(|check| check.on_row(open.commit_time));

@@ -110,7 +110,8 @@ impl Session {
     #[doc(hidden)]
     #[must_use]
     pub fn is_rejection(&self, failure: &Failure) -> bool {
-        let rejects_routes = self.settings.poison.on_closed_route == dlq::OnClosedRoute::DeadLetter;
+        let rejects_routes = self.settings.poison.on_closed_route == dlq::OnClosedRoute::DeadLetter
+            || self.dispatcher.dlq.deferral.is_configured;
         failure.class == Class::Row || (failure.class == Class::Route && rejects_routes)
     }
 

@@ -3,26 +3,20 @@
 use std::time::Duration;
 
 use super::super::row::field;
+use super::super::statements::{HAS_FAILED, IS_OPEN};
 use super::Error;
 use crate::client::sql::Session;
-
-// An entry is open until it is sent or dropped.
-const SUMMARY: &str = "
-SELECT count(*) AS entries, count(*) FILTER (WHERE cause <> 'parked') AS failed_entries, count(DISTINCT queue) AS keys,
-       coalesce(sum(octet_length(insert_message)::bigint) FILTER (WHERE cause = 'parked'), 0)::bigint AS parked_bytes,
-       count(*) FILTER (WHERE state <> 'waiting') AS marked, extract(epoch FROM now() - min(first_at))::float8 AS age
-FROM walpost.dead_letter WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
 
 /// Totals over a relay's open dead letters, which are those that have not been sent or dropped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Summary {
     /// The number of open entries.
     pub letters: i64,
-    /// The entries that failed, as opposed to being parked. `dead_letter.flood_limit` limits this number.
+    /// The entries that failed, as opposed to being parked or deferred. `dead_letter.flood_limit` limits this number.
     pub roots: i64,
     /// The number of distinct keys.
     pub keys: i64,
-    /// The size of the parked rows. `dead_letter.parked_bytes` limits this number.
+    /// The size of the parked and deferred rows. `dead_letter.parked_bytes` limits this number.
     pub parked_bytes: i64,
     /// The entries with a pending replay or drop.
     pub marked: i64,
@@ -35,7 +29,14 @@ pub struct Summary {
 /// # Errors
 /// The table is missing or cannot be read, the session has ended, or the server did not answer in time.
 pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
-    let row = session.query_one(SUMMARY, &[&relay]).await?;
+    let query = format!(
+        "SELECT count(*) AS entries, count(*) FILTER (WHERE {HAS_FAILED}) AS failed_entries, count(DISTINCT queue) AS keys,
+                coalesce(sum(octet_length(insert_message)) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes,
+                count(*) FILTER (WHERE state <> 'waiting') AS marked,
+                extract(epoch FROM now() - min(first_at))::float8 AS age
+         FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN}"
+    );
+    let row = session.query_one(&query, &[&relay]).await?;
     let age: Option<f64> = field(&row, "age")?;
     Ok(Summary {
         letters: field(&row, "entries")?,

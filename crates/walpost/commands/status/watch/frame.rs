@@ -4,7 +4,7 @@ use indicatif::HumanBytes;
 use std::time::Duration;
 
 use crate::commands::dlq::age;
-use crate::commands::hint::command;
+use crate::hint::command;
 use crate::telemetry::page::report::{Details, Gauges, Level, Point, Report, Topic};
 
 /// The number of points in a chart, which covers 80 seconds.

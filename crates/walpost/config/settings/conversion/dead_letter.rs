@@ -43,12 +43,37 @@ impl Conversion<'_> {
             raw::OnBadRow::Stop => OnBadRow::Stop,
         };
         let on_closed_route = on_closed_route(file);
+        let defers = self.defers(file);
         let keep = match section.keep.value {
             raw::Keep::Row => Keep::Row,
             raw::Keep::Reference => Keep::Reference,
         };
         let policy = Policy { on_bad_row, on_closed_route, flood_limit: flood_limit?, parked_bytes, keep };
-        Some(DeadLetter { store: store?, topic: topic?, policy, keep_ended: keep_ended? }).filter(|_| parked_bytes > 0)
+        Some(DeadLetter { store: store?, topic: topic?, policy, defers, keep_ended: keep_ended? })
+            .filter(|_| parked_bytes > 0)
+    }
+
+    /// Returns whether rows are deferred, and rejects the settings with which they could not be.
+    fn defers(&mut self, file: &raw::File) -> bool {
+        let section = &file.dead_letter;
+        if section.on_closed_route.value != raw::OnClosedRoute::Defer || file.source.mode.value == raw::poll::Mode::Poll
+        {
+            return false;
+        }
+        let conflict = if store_choice(file) == DlqStoreChoice::Kafka {
+            "needs the DLQ table, but the store of the dead letters or of the checkpoint is \"kafka\""
+        } else if section.keep.value == raw::Keep::Reference {
+            "stores whole rows, but dead_letter.keep is \"reference\""
+        } else if section.on_bad_row.value == raw::OnBadRow::Stop {
+            "can turn a bad row into a dead letter, but dead_letter.on_bad_row is \"stop\""
+        } else if has_route_limit(&file.retry) {
+            "retries forever, but [retry] has a limit for routes"
+        } else {
+            return true;
+        };
+        let reason = format!("[config_conflict] \"defer\" {conflict}; remove one of the two settings");
+        self.error(&section.on_closed_route, reason);
+        false
     }
 
     pub(super) fn retry_limits(&mut self, file: &raw::File) -> RetryLimits {
@@ -145,7 +170,7 @@ fn uses_dlq(file: &raw::File) -> bool {
 
 fn on_closed_route(file: &raw::File) -> OnClosedRoute {
     match file.dead_letter.on_closed_route.value {
-        raw::OnClosedRoute::Hold if !has_route_limit(&file.retry) => OnClosedRoute::Hold,
+        raw::OnClosedRoute::Hold | raw::OnClosedRoute::Defer if !has_route_limit(&file.retry) => OnClosedRoute::Hold,
         _ => OnClosedRoute::DeadLetter,
     }
 }

@@ -17,12 +17,12 @@ pub(crate) fn set_config_file(path: &Path) {
 }
 
 /// Returns a complete command line. `arguments` must already be quoted for the shell.
-pub(super) fn command(arguments: &str) -> String {
+pub(crate) fn command(arguments: &str) -> String {
     format!("walpost {arguments}{}", CONFIG_OPTION.get().map_or("", String::as_str))
 }
 
 /// Quotes a word for the shell, if necessary.
-pub(super) fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | ':' | '@' | '+' | ',');
     if !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
         return word.to_owned();

@@ -1,0 +1,113 @@
+//! [Defers](deferral) the records of a closed route, without a bisection and without holding the other routes.
+//!
+//! A sink that isolates keys fails one record at no cost to the others, so the first row of each key is simply tried.
+//!
+//! Kafka's producer needs a reset after a failure. The dispatcher therefore remembers each closed topic, and defers its
+//! rows untried until a probe succeeds. The producer avoids the reset if its metadata shows that the topic is closed,
+//! and then reports the reason of a deferred row itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Dispatcher;
+use super::retry::{Disposition, Flow};
+use crate::delivery::ledger::Item;
+use crate::diagnostics::failure::{Class, Failure};
+use crate::dlq::{Cause, DeadLetterId, deferral};
+use crate::port::Ticket;
+use crate::record::Record;
+use crate::router::internal::TYPE_HEADER;
+use crate::time::Moment;
+use crate::util::quotable::is_quotable;
+
+/// The bounds of the pause after an attempt that has cost a reset. It doubles each time.
+pub(super) const MIN_PAUSE: Duration = Duration::from_secs(2);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+
+/// Topic names come from rows, so their number needs a bound. A forgotten topic is only tried again.
+const MAX_TOPICS: usize = 10_000;
+
+#[derive(Debug)]
+pub(super) struct ClosedTopic {
+    pub(super) reason: String,
+    /// No record of the topic is sent before this time.
+    pub(super) paused_until: Moment,
+    pause: Duration,
+}
+
+impl<P: Copy + Ord> Dispatcher<P> {
+    /// Handles the failure of a record that is waiting again. Returns `false` if deferral does not apply to it.
+    #[cold]
+    pub(super) fn defer(&mut self, ticket: Ticket, failure: &Failure, now: Moment) -> bool {
+        let Some(item @ Item { made: Ok(record), .. }) = self.ledger.item(ticket) else { return false };
+        let replay = item.replay_id();
+        let deferred_by_sink = deferral::split(&failure.reason);
+        let applies = match (failure.class, replay) {
+            (Class::Route, None) => self.dlq.deferral.is_configured,
+            (Class::Route, Some(_)) => self.dlq.deferral.is_active,
+            // The row stays deferred, so that an operator can drop or erase it.
+            (Class::Sink, Some(id)) => self.isolates_keys && self.dlq.is_probe(id),
+            _ => false,
+        };
+        if !applies {
+            return false;
+        }
+        let cause = deferred_by_sink.map_or(failure.reason.as_str(), |(_, cause)| cause);
+        let reason = deferral::reason(&record.topic, event_type(record), cause);
+        if !self.isolates_keys {
+            self.close_topic(Arc::clone(&record.topic), reason.clone(), deferred_by_sink.is_none(), now);
+        }
+        match replay {
+            Some(id) if self.dlq.may_defer(id) => self.return_replay(ticket, id, reason),
+            Some(id) => self.return_replay(ticket, id, cause.to_owned()),
+            None if self.isolates_keys => {
+                self.apply_disposition(ticket, Disposition::DeadLetter(Cause::Route(reason)), failure, now);
+            }
+            // The rows of the topic are deferred in WAL order, as each reaches the front of the queue.
+            None => {}
+        }
+        true
+    }
+
+    fn close_topic(&mut self, topic: Arc<str>, reason: String, needs_reset: bool, now: Moment) {
+        let mut pause = self.closed_topics.remove(&topic).map_or(Duration::ZERO, |closed| closed.pause);
+        if !needs_reset {
+            pause = Duration::ZERO;
+        } else if !self.is_resetting() {
+            pause = (2 * pause).clamp(MIN_PAUSE, MAX_PAUSE);
+            self.flow = Flow::Resetting { is_requested: false };
+            // The brokers have answered, so the other topics need no long backoff.
+            self.backoff.reset();
+        }
+        if self.closed_topics.len() >= MAX_TOPICS {
+            self.closed_topics.pop_first();
+        }
+        self.closed_topics.insert(topic, ClosedTopic { reason, paused_until: now.after(pause), pause });
+    }
+
+    /// Returns the topic of an item, if it is known to be closed and the item may be deferred.
+    pub(super) fn closed_topic(&self, ticket: Ticket) -> Option<&ClosedTopic> {
+        if self.closed_topics.is_empty() {
+            return None;
+        }
+        let item = self.ledger.item(ticket)?;
+        let may_defer = item.replay_id().map_or(self.dlq.deferral.is_configured, |id| self.dlq.may_defer(id));
+        self.closed_topics.get(&item.made.as_ref().ok()?.topic).filter(|_| may_defer)
+    }
+
+    /// Ends a waiting replay, whose dead letter stays open.
+    pub(super) fn return_replay(&mut self, ticket: Ticket, id: DeadLetterId, reason: String) {
+        self.ledger.cancel_replay(ticket);
+        // The failure of an earlier replay of its key may have cancelled it while it was in flight.
+        if self.dlq.is_replaying(id) {
+            self.fail_replay(id, reason);
+        }
+        self.note_progress(ticket);
+    }
+}
+
+/// A record has its type only if the destination's address depends on it.
+fn event_type(record: &Record) -> Option<&str> {
+    let header = record.headers.iter().find(|header| *header.name == *TYPE_HEADER)?;
+    std::str::from_utf8(header.value.as_ref()?).ok().filter(|name| is_quotable(name))
+}

@@ -1,0 +1,75 @@
+//! Deferred rows wait in the DLQ for their route to open, and then leave without an operator.
+//!
+//! The released causes cannot grow, so a deferred row has the cause `route` and a reason of the form
+//! `[row_deferred] ROUTE is closed: CAUSE`. That form is a stored format. An earlier release takes the row for an
+//! ordinary dead letter, and keeps its key parked.
+//!
+//! Only the first row of a key is deferred. The later ones are parked, and follow it automatically.
+//!
+//! A row is also deferred if its table is *unlisted*: setup has recorded the table for the relay, but this instance's
+//! file lacks it. An instance that has the table *adopts* those rows before it streams.
+
+use std::collections::BTreeSet;
+
+use crate::codes;
+use crate::table::TableName;
+
+/// Separates the route from the cause in a reason.
+pub const SEPARATOR: &str = " is closed: ";
+
+/// The start of the reason of an unlisted table's row.
+pub const UNLISTED_PREFIX: &str = "[row_deferred] the outbox ";
+
+/// What a session must know about the deferred rows in its store.
+#[derive(Debug, Clone, Default)]
+pub struct Deferral {
+    /// Whether new rows of a closed route are deferred.
+    pub is_configured: bool,
+    /// Whether the store may hold deferred rows. Those leave by themselves even after the setting has changed.
+    pub is_active: bool,
+    /// The tables whose adopted rows must be sent before any newer row.
+    pub adopted: BTreeSet<TableName>,
+}
+
+/// An unlisted table, and the columns that identify its rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnlistedTable {
+    /// Its name.
+    pub table: TableName,
+    /// The column with the event ID, unless that is a JSON field.
+    pub id_column: Option<String>,
+    /// Likewise for the route.
+    pub route_column: Option<String>,
+    /// Likewise for the key.
+    pub key_column: Option<String>,
+}
+
+/// Returns the reason of a row that waits for a topic, or for the address of one event type.
+#[must_use]
+pub fn reason(topic: &str, event_type: Option<&str>, cause: &str) -> String {
+    let event_type = event_type.map(|name| format!(" with the type {name:?}")).unwrap_or_default();
+    format!("{} the topic {topic:?}{event_type}{SEPARATOR}{cause}", codes::ROW_DEFERRED)
+}
+
+pub(crate) fn unlisted_reason(table: &TableName) -> String {
+    format!("{UNLISTED_PREFIX}{table}{SEPARATOR}the file of the active instance does not list it")
+}
+
+/// Returns whether this is the reason of a deferred row.
+#[must_use]
+pub fn is_deferred(reason: &str) -> bool {
+    codes::ROW_DEFERRED.is_code_of(reason)
+}
+
+/// Returns whether this is the reason of an unlisted table's row.
+#[must_use]
+pub fn is_unlisted(reason: &str) -> bool {
+    reason.starts_with(UNLISTED_PREFIX)
+}
+
+/// Returns the route and the cause in the reason of a deferred row.
+#[must_use]
+pub fn split(reason: &str) -> Option<(&str, &str)> {
+    let (_, text) = crate::diagnostics::code::split(reason);
+    text.split_once(SEPARATOR).filter(|_| is_deferred(reason))
+}

@@ -1,0 +1,32 @@
+//! Returns the records of a missing or denied topic before they reach librdkafka, for a caller that defers them.
+//!
+//! librdkafka would take seconds to report such a topic, and the failure would withdraw the records of all others. The
+//! records instead wait for a lookup of the topic, and fail together if it is closed. That needs no reset.
+
+use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::deferral;
+use walpost_core::port::Delivery;
+
+use super::Producer;
+use crate::client::classify;
+
+impl Producer {
+    /// Unstable. Reports the records of a missing or denied topic as deferred, and goes on with the other topics.
+    #[doc(hidden)]
+    pub fn defer_closed_routes(&mut self) {
+        self.defers_closed_routes = true;
+    }
+
+    /// Fails a topic's records if its last lookup found it closed, and returns whether it did.
+    pub(super) fn defer_topic(&mut self, topic: usize) -> bool {
+        let Some(code) = self.counts.refusal(topic).filter(|_| self.defers_closed_routes) else { return false };
+        let Some(entries) = self.batcher.withdraw_unassigned(topic) else { return false };
+        let name = self.counts.name(topic);
+        for entry in entries {
+            let cause = classify::failure(code, &entry.record.error(code, name).record());
+            let failure = Failure::new(Class::Route, deferral::reason(name, None, &cause.reason));
+            self.deferred.push(Delivery { ticket: entry.ticket, outcome: Err(failure) });
+        }
+        true
+    }
+}

@@ -1,0 +1,222 @@
+//! Records the tables that setup has added for a relay, so that an instance whose file lacks one cannot skip its rows
+//! unnoticed.
+//!
+//! Each record is the member `outbox SCHEMA.TABLE` of `observed` in `walpost.publisher`, which earlier releases leave
+//! alone. Until the relay's first start, that row has the format version 0, so that nobody takes it for an instance.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_postgres::Row;
+use walpost_core::internal::deferral::UnlistedTable;
+use walpost_core::router::internal::Source;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
+
+use crate::admin::support::SupportTable;
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
+use crate::client::server_time::ServerTime;
+use crate::client::sql::{Session, field};
+use crate::xid::NEXT;
+
+const FORMAT_VERSION: i32 = 1;
+
+/// The member of an instance's profile that says whether it defers unlisted tables. An earlier release has none.
+pub const DEFERS: &str = "defers";
+
+const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
+
+/// A table that setup has added.
+#[derive(Debug, Clone)]
+pub struct OutboxRecord {
+    /// What an instance needs to defer its rows.
+    pub columns: UnlistedTable,
+    /// Rows that were committed from this time on have missed the stream.
+    pub skipped_since: Option<Timestamp>,
+    /// The time of the record, if the last instance is of an earlier release and has streamed since without the table.
+    pub ignored_since: Option<Timestamp>,
+    /// Whether a running instance skips the table's rows.
+    pub is_being_skipped: bool,
+    /// Whether the table joined a publication with this record, and has stayed in it.
+    pub was_added: bool,
+}
+
+/// The records of one relay. There are none if the role cannot use `walpost.publisher`.
+#[derive(Debug, Clone, Copy)]
+pub struct OutboxRecords<'a> {
+    /// The session for the queries.
+    pub session: &'a Session,
+    /// The relay's slot.
+    pub slot: &'a SlotName,
+}
+
+impl OutboxRecords<'_> {
+    /// Returns the records, in the order of their names.
+    pub async fn load(self) -> Result<Vec<OutboxRecord>, Error> {
+        if !SupportTable::Publisher.is_usable(self.session).await? {
+            return Ok(Vec::new());
+        }
+        // A release that stores no profile is assumed to lack the tables that were added to its publication.
+        let query = format!(
+            "SELECT outbox.*, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
+                    CASE WHEN is_unlisted AND NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
+                        AS ignored_since,
+                    (is_unlisted AND active AND (profile -> '{DEFERS}')::bool IS NOT TRUE) IS TRUE AS is_being_skipped
+             FROM walpost.publisher
+             LEFT JOIN pg_replication_slots ON slot_name = $1::text
+             CROSS JOIN LATERAL (SELECT substr(key, 8) AS name, value FROM jsonb_each(observed)
+                                 WHERE starts_with(key, 'outbox ') AND value -> 'version' = '{FORMAT_VERSION}') AS member
+             CROSS JOIN jsonb_to_record(member.value) AS outbox (
+                 schema_name text, table_name text, id_column text, route_column text, key_column text,
+                 membership oid, lsn pg_lsn, recorded_at timestamptz, skipped_since timestamptz)
+             CROSS JOIN LATERAL (
+                 SELECT CASE WHEN NOT profile ? 'filters' THEN membership IS NOT NULL
+                             WHEN profile -> 'filters' ? member.name THEN false
+                             ELSE NOT EXISTS (
+                                 SELECT FROM jsonb_object_keys(profile -> 'filters') AS pattern
+                                 WHERE schema_name || '.' || table_name LIKE translate(pattern, '*\"', '%') ESCAPE '')
+                        END AS is_unlisted) AS instance
+             WHERE source = 'slot ' || $1::text ORDER BY member.name"
+        );
+        self.session.query(&query, &[&self.slot.as_str()]).await?.iter().map(read).collect()
+    }
+
+    /// Waits until a record is visible if one of these transactions has written it. The stream can carry a commit
+    /// before other sessions see it, and a migration may insert rows into the table that it adds.
+    pub async fn await_commits(self, xids: &[u32]) -> Result<(), Error> {
+        let query = format!(
+            "SELECT FROM walpost.publisher, unnest($2::oid[]) AS id
+             WHERE source = 'slot ' || $1::text AND NOT xmax = '0'
+               AND NOT pg_visible_in_snapshot(({NEXT} + (id::int8 - {NEXT})::bit(32)::int4)::text::xid8, pg_current_snapshot())"
+        );
+        while SupportTable::Publisher.is_usable(self.session).await?
+            && !self.session.query(&query, &[&self.slot.as_str(), &xids]).await?.is_empty()
+        {
+            sleep(COMMIT_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a table may ever have had a row. This needs no privilege on it.
+    pub async fn was_written(self, table: &TableName) -> Result<bool, Error> {
+        let query = "
+            SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+            CROSS JOIN LATERAL (SELECT pg_class.oid UNION SELECT relid FROM pg_partition_tree(pg_class.oid)) AS part (id)
+            WHERE (nspname, relname) = ($1, $2) AND pg_relation_size(part.id) + pg_stat_get_tuples_inserted(part.id) > 0";
+        Ok(!self.session.query(query, &[&table.schema, &table.table]).await?.is_empty())
+    }
+
+    /// Records that a table's rows have missed the stream since this time, unless an earlier time is recorded.
+    pub async fn mark_skipped(self, table: &TableName, since: Timestamp) -> Result<(), Error> {
+        let earliest = format!("least((observed -> $2 ->> 'skipped_since')::timestamptz, '{}')", since.to_rfc3339());
+        self.set(table, &format!("'skipped_since', {earliest}")).await
+    }
+
+    /// Forgets that a table's rows were skipped.
+    pub async fn clear_skipped(self, table: &TableName) -> Result<(), Error> {
+        self.set(table, "'skipped_since', NULL, 'lsn', pg_current_wal_lsn(), 'recorded_at', now()").await
+    }
+
+    /// Deletes a table's record.
+    pub async fn remove(self, table: &TableName) -> Result<(), Error> {
+        self.update(table, "observed - $2").await
+    }
+
+    async fn set(self, table: &TableName, members: &str) -> Result<(), Error> {
+        self.update(
+            table,
+            &format!("jsonb_set(observed, ARRAY[$2], (observed -> $2) || jsonb_build_object({members}))"),
+        )
+        .await
+    }
+
+    async fn update(self, table: &TableName, observed: &str) -> Result<(), Error> {
+        let update = format!(
+            "UPDATE walpost.publisher SET observed = {observed} WHERE source = 'slot ' || $1::text AND observed ? $2::text"
+        );
+        self.session.query(&update, &[&self.slot.as_str(), &member_name(table)]).await.map(drop)
+    }
+}
+
+/// Returns the statement that records these outboxes, unless they have a record. It must follow their addition to the
+/// publication, in the same transaction. The rows that such a table already has count as skipped.
+#[must_use]
+pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
+    let rows: Vec<String> = outboxes.iter().map(values_of).collect();
+    let variables = format!(
+        "    own_source text := {};
+    has_slot boolean := EXISTS (SELECT FROM pg_replication_slots WHERE 'slot ' || slot_name = own_source);
+    known jsonb;
+    added jsonb := '{{}}';
+    outbox record;
+    membership oid;
+    has_rows boolean;",
+        quote_literal(&format!("slot {slot}"))
+    );
+    let statements = format!(
+        "known := (SELECT observed FROM walpost.publisher WHERE source = own_source);
+FOR outbox IN SELECT * FROM (VALUES
+    {}
+) AS outboxes (member, relation, fields) WHERE known -> member IS NULL LOOP
+    membership := (SELECT max(oid) FROM pg_publication_rel WHERE has_slot AND prrelid = outbox.relation AND age(xmin) <= 0);
+    has_rows := false;
+    IF membership IS NOT NULL THEN
+        EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;
+    END IF;
+    added := added || jsonb_build_object(outbox.member, outbox.fields || jsonb_build_object(
+        'membership', membership, 'lsn', pg_current_wal_lsn(), 'recorded_at', now(),
+        'skipped_since', CASE WHEN has_rows THEN '2000-01-02T00:00:00Z' END));
+END LOOP;
+IF added <> '{{}}' THEN
+    INSERT INTO walpost.publisher AS stored VALUES (own_source, 0, {}, now(), NULL, '{{}}', NULL, 0, added)
+    ON CONFLICT (source) DO UPDATE SET observed = added || stored.observed;
+END IF;
+EXCEPTION WHEN insufficient_privilege THEN
+    RAISE WARNING '[outbox_added_while_streaming] cannot record the outboxes (%), so a relay whose file lacks one skips \
+         its rows', SQLERRM",
+        rows.join(",\n    "),
+        quote_literal(relay)
+    );
+    do_block(&variables, &statements)
+}
+
+fn values_of(outbox: &Outbox) -> String {
+    let Outbox { table, router } = outbox;
+    let options = router.options();
+    let fields = serde_json::json!({
+        "version": FORMAT_VERSION,
+        "schema_name": table.schema,
+        "table_name": table.table,
+        "id_column": whole_column(outbox, &options.table_field_event_id),
+        "route_column": whole_column(outbox, &options.route_by_field),
+        "key_column": whole_column(outbox, &options.table_field_event_key),
+    });
+    let member = quote_literal(&member_name(table));
+    let relation = quote_literal(&quote_table(table));
+    format!("({member}, to_regclass({relation}), {}::jsonb)", quote_literal(&fields.to_string()))
+}
+
+fn whole_column<'a>(outbox: &Outbox, name: &'a str) -> Option<&'a str> {
+    matches!(outbox.router.source(name), Source::Column(_)).then_some(name)
+}
+
+fn member_name(table: &TableName) -> String {
+    format!("outbox {table}")
+}
+
+fn read(row: &Row) -> Result<OutboxRecord, Error> {
+    Ok(OutboxRecord {
+        columns: UnlistedTable {
+            table: TableName { schema: field(row, "schema_name")?, table: field(row, "table_name")? },
+            id_column: field(row, "id_column")?,
+            route_column: field(row, "route_column")?,
+            key_column: field(row, "key_column")?,
+        },
+        skipped_since: field::<Option<ServerTime>>(row, "skipped_since")?.map(|time| time.0),
+        ignored_since: field::<Option<ServerTime>>(row, "ignored_since")?.map(|time| time.0),
+        is_being_skipped: field(row, "is_being_skipped")?,
+        was_added: field(row, "was_added")?,
+    })
+}

@@ -1,0 +1,57 @@
+//! `walpost init --retire` and `--accept-gap`: the explicit steps that give up rows of a recorded outbox.
+
+use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::outbox_records::OutboxRecord;
+
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::{command, quoted};
+use crate::operations::added_outboxes::{is_listed, records};
+use crate::operations::history::Audit;
+
+/// Lets the relay skip a table's rows from now on.
+pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
+    if is_listed(&settings, &table) {
+        return Err(refusal(format!("the file still lists {table}"), "remove its [[outbox]] section first"));
+    }
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    find(&sql, &settings, &table).await?;
+    let entry = Audit::new(&settings, None, &[]).begin("retire", &table.to_string()).await;
+    records(&sql, &settings).remove(&table).await?;
+    entry.finish(0).await;
+    say!("retired {table}; an instance whose file lacks it skips its rows");
+    if settings.dead_letter().defers {
+        let drop = command(&format!("dlq drop --outbox {} --yes", quoted(&table.to_string())));
+        say!("any deferred rows stay in the DLQ; to discard them, run: {drop}");
+    }
+    Ok(Exit::Success)
+}
+
+/// Ends the reports about a table's skipped rows.
+pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    if find(&sql, &settings, &table).await?.is_being_skipped {
+        let cause = format!("the active instance still skips the rows of {table}");
+        return Err(refusal(cause, "restart it with a file that lists the table, or use --retire"));
+    }
+    let entry = Audit::new(&settings, None, &[]).begin("accept gap", &table.to_string()).await;
+    records(&sql, &settings).clear_skipped(&table).await?;
+    entry.finish(0).await;
+    say!("the skipped rows of {table} are no longer reported");
+    Ok(Exit::Success)
+}
+
+async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Result<OutboxRecord, CommandError> {
+    let all = records(sql, settings).load().await?;
+    let found = all.into_iter().find(|record| record.columns.table == *table && !settings.is_polling());
+    found.ok_or_else(|| {
+        refusal(format!("this relay has no record of {table}"), "check the table's name and source.slot")
+    })
+}
+
+fn refusal(cause: String, hint: &str) -> CommandError {
+    CommandError::because(Exit::Usage, Diagnostic::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
+}
