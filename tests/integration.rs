@@ -40,6 +40,7 @@ mod limits;
 mod memory;
 mod migrations;
 mod neighbours;
+mod ordinary;
 mod outages;
 mod packages;
 mod parity;

@@ -28,6 +28,8 @@ pub mod handover;
 #[cfg(feature = "clients")]
 pub mod neighbour;
 #[cfg(feature = "clients")]
+pub mod ordinary;
+#[cfg(feature = "clients")]
 pub mod producer;
 #[cfg(feature = "clients")]
 pub mod proxy;

@@ -31,6 +31,25 @@ impl Config {
         config.set("http", "listen", &toml_string("127.0.0.1:0"))
     }
 
+    /// Reads the file that `config new` prints for a new outbox, which has one key on each line.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let mut config = Self::default();
+        let mut section = "";
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            if line.starts_with('[') && !line.starts_with("[outbox.") {
+                section = line.trim_matches(['[', ']']);
+                continue;
+            }
+            let (key, value) = line.split_once(" = ").ok_or(format!("cannot read the configuration line {line:?}"))?;
+            config = match (section, key) {
+                ("outbox", "table") => config.outbox(value.trim_matches('"'), &[]),
+                ("outbox", _) => config.outbox_key(key, value),
+                _ => config.set(section, key.trim_matches('"'), value),
+            };
+        }
+        Ok(config)
+    }
+
     /// Adds an outbox with these router options. `table` uses SQL syntax.
     #[must_use]
     pub fn outbox(mut self, table: &str, router: &[(&str, &str)]) -> Self {
@@ -45,6 +64,15 @@ impl Config {
     pub fn outbox_key(mut self, key: &str, value: &str) -> Self {
         if let Some(outbox) = self.outboxes.last_mut() {
             outbox.keys.insert(key.to_owned(), value.to_owned());
+        }
+        self
+    }
+
+    /// Adds router options to the most recently added outbox.
+    #[must_use]
+    pub fn router(mut self, options: &[(&str, &str)]) -> Self {
+        if let Some(outbox) = self.outboxes.last_mut() {
+            outbox.router.extend(owned(options));
         }
         self
     }

@@ -15,17 +15,21 @@ use crate::servers::process::{Lifetime, Signal, command, run};
 use crate::servers::scratch::{Scratch, ServerDir, write_file};
 use crate::servers::{Certificates, Error, Need, Result, ports};
 
-/// Default settings, with limits high enough that tests do not hit them.
+/// The settings of every server.
 const SETTINGS: &[(&str, &str)] = &[
     ("listen_addresses", "127.0.0.1"),
     ("wal_level", "logical"),
+    // `mmap` keeps the segments in the data directory, so they are deleted with it even after a kill.
+    ("dynamic_shared_memory_type", "mmap"),
+];
+
+/// Limits high enough that tests do not hit them, and a more detailed log.
+const TUNING: &[(&str, &str)] = &[
     ("max_wal_senders", "60"),
     ("max_replication_slots", "60"),
     ("max_connections", "200"),
     ("max_prepared_transactions", "20"),
-    // `mmap` keeps the segments in the data directory, so they are deleted with it even after a kill.
-    ("dynamic_shared_memory_type", "mmap"),
-    // Saves each new backend from mapping those files.
+    // Saves each new backend from mapping the files of the shared memory segments.
     ("min_dynamic_shared_memory", "16MB"),
     ("log_line_prefix", "%m [%p] %q%a %d "),
     ("log_replication_commands", "on"),
@@ -69,6 +73,7 @@ impl Authentication {
 #[derive(Clone, Debug)]
 pub struct PostgresBuilder {
     programs: Option<PathBuf>,
+    tuning: &'static [(&'static str, &'static str)],
     settings: Vec<(String, String)>,
     hba: Vec<String>,
     authentication: Authentication,
@@ -84,6 +89,7 @@ impl Default for PostgresBuilder {
     fn default() -> Self {
         Self {
             programs: None,
+            tuning: TUNING,
             settings: Vec::new(),
             hba: Vec::new(),
             authentication: Authentication::Trust,
@@ -103,6 +109,13 @@ impl PostgresBuilder {
     pub fn setting(mut self, name: &str, value: &str) -> Self {
         self.settings.push((name.to_owned(), value.to_owned()));
         self
+    }
+
+    /// Keeps PostgreSQL's own limits, logging and `fsync`.
+    #[must_use]
+    pub fn default_settings(mut self) -> Self {
+        self.tuning = &[];
+        self.fsync(true)
     }
 
     /// Adds a line to `pg_hba.conf` before the default lines. The first matching line applies.
@@ -291,7 +304,7 @@ impl PostgresBuilder {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{name} = '{}'", value.replace('\'', "''"));
         };
-        for (name, value) in SETTINGS {
+        for (name, value) in SETTINGS.iter().chain(self.tuning) {
             set(name, value);
         }
         set("port", &port.to_string());
