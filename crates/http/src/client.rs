@@ -152,7 +152,7 @@ impl Client {
                 Ok(response) => return Ok(response),
                 Err(error) if is_unprocessed(&error) && refusals < MAX_REFUSALS => refusals += 1,
                 Err(error) if may_be_stale && !error.is_connect() && Instant::now() < early_until => {
-                    may_be_stale = false
+                    may_be_stale = false;
                 }
                 Err(error) => return Err(convert(&error)),
             }

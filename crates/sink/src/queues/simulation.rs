@@ -314,8 +314,8 @@ fn throttle(mut is_throttled: impl FnMut(usize) -> bool) -> (usize, usize) {
     let mut throttled = 0;
     for _ in 0..300 {
         world.write((world.keys.len() as u64..).take(100 - world.unsettled.len()));
-        world.now = world.now.after(20 * TICK);
         world.turn();
+        world.now = world.now.after(20 * TICK);
         for (place, number) in std::mem::take(&mut world.open).into_iter().enumerate() {
             let error = is_throttled(place).then_some(ErrorKind::Throttled(Duration::ZERO));
             throttled += usize::from(error.is_some());
