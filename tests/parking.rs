@@ -2,6 +2,7 @@
 //! and drop, and what consumers receive.
 
 mod busy;
+mod changed_rows;
 mod failed_replay;
 mod first_record;
 mod invalid_rows;

@@ -8,14 +8,14 @@ use crate::rig::{Rig, eventually};
 use crate::wording;
 
 /// Returns the open dead letters from `walpost dlq list`.
-fn open(rig: &Rig) -> Vec<Value> {
+pub(super) fn open(rig: &Rig) -> Vec<Value> {
     let listed = rig.call(&["dlq", "list", "--json", "--state", "waiting,replay,drop"]);
     listed.assert_success();
     listed.output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// Waits until this many dead letters are open and the replay of the first has failed. Returns that entry's id.
-fn wait_for_failed_replay(rig: &Rig, open_count: usize) -> String {
+pub(super) fn wait_for_failed_replay(rig: &Rig, open_count: usize) -> String {
     let mut id = String::new();
     eventually("the replay of the first entry to fail", || {
         let open = open(rig);

@@ -84,7 +84,7 @@ pub(super) enum Dlq {
     ///
     /// Marks dead letters for replay, and the running relay publishes them in order. Rows that are parked behind them
     /// with the same key follow automatically. Without --yes, the command only shows a preview.
-    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting")))]
+    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting; with --changed also replay")))]
     Replay(Replay),
     /// Drop dead letters, so that they are never published
     ///
@@ -219,9 +219,12 @@ impl Dlq {
                 };
                 (config, commands::Dlq::Show { id, form, fetches: fetch })
             }
-            Self::Replay(Replay { marking, changed }) => {
-                let mark = if changed { Mark::ReplayChanged } else { Mark::Replay };
-                marking.into_action(mark, true, &[State::Waiting])
+            Self::Replay(Replay { marking, changed: false }) => {
+                marking.into_action(Mark::Replay, true, &[State::Waiting])
+            }
+            // After a plain replay has failed, the parked rows are still marked to be sent as they were stored.
+            Self::Replay(Replay { marking, changed: true }) => {
+                marking.into_action(Mark::ReplayChanged, true, &[State::Waiting, State::Replay])
             }
             Self::Drop(marking) => {
                 let states: &[State] = if marking.filters.has_id_or_key() || !marking.ids.is_empty() {

@@ -104,7 +104,8 @@ pub struct Filter {
 pub struct Selection {
     /// Selects the dead letters.
     pub filter: Filter,
-    /// Whether to include later dead letters with the same keys.
+    /// Whether to include later dead letters with the same keys: the waiting ones, and those that are marked for replay
+    /// if the filter lists that state.
     pub with_those_behind: bool,
 }
 

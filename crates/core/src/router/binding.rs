@@ -380,6 +380,10 @@ impl<'r, 'a> Finder<'r, 'a> {
     }
 
     fn missing(&self, name: &str, role: Role) -> RowError {
+        // Checks bind the table as it is now, and give it no OID.
+        if self.relation.id != 0 && self.description.column(name).is_some() {
+            return self.missing_from_row(name, role);
+        }
         let mut reason = format!(
             "[column_missing] column \"{name}\" is missing from table {}: option \"{}\" needs it as {}",
             self.table, role.option, role.purpose
@@ -388,6 +392,22 @@ impl<'r, 'a> Finder<'r, 'a> {
             let separator = if index == 0 { ", but the published columns are" } else { "," };
             // Writing to a String cannot fail.
             let _ = write!(reason, "{separator} \"{}\"", column.name);
+        }
+        RowError::new(reason)
+    }
+
+    /// Explains a column that the table has, and the stream did not send.
+    fn missing_from_row(&self, name: &str, Role { option, purpose }: Role) -> RowError {
+        let mut reason = format!(
+            "[column_missing] column \"{name}\" of {} was added or renamed after this row was written, or was not \
+             published: option \"{option}\" needs it as {purpose}. To send the row as it is now, run: walpost dlq \
+             replay --reason column_missing --changed",
+            self.table
+        );
+        if option == PLACEMENT {
+            reason += ". To send such rows without the column, set \"table.field.additional.missing\" = \"ignore\"";
+        } else if [Role::KEY.option, Role::ROUTE.role.option].contains(&option) {
+            reason += ". Later events of its key do not wait for it";
         }
         RowError::new(reason)
     }

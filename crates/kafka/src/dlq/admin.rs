@@ -130,9 +130,9 @@ impl DlqAdmin {
     pub async fn mark(&mut self, selection: &Selection, mark: Mark, by: &str) -> Result<i64, DlqError> {
         self.catch_up().await?;
         let mut rows: Vec<RowId> = selection::to_mark(&self.reader.index(), selection, mark, now());
-        // The relay may read only some of the marks. If it dropped a key's first dead letter then, it would publish the
-        // parked ones whose marks it has not read.
-        if mark == Mark::Drop {
+        // The relay may read only some of the marks. If it ended a key's first dead letter then, it would publish the
+        // stored copies of the parked ones whose marks it has not read.
+        if matches!(mark, Mark::Drop | Mark::ReplayChanged) {
             rows.reverse();
         }
         let mark_record = MarkRecord { mark, by: format!("{} ({by})", self.settings.client()), at: now() };

@@ -168,14 +168,15 @@ fn selected<'a>(index: &'a Index, selection: &Selection, now: Timestamp) -> Vec<
     let matching = open.filter(|candidate| matches_filter(*candidate, filter, now));
     let mut chosen: Vec<_> = matching.take(limit_of(filter)).collect();
     if *with_those_behind {
-        chosen.extend(waiting_after(index, &chosen));
+        chosen.extend(parked_after(index, &chosen, filter.states.contains(&State::Replay)));
         chosen.sort_by_key(|candidate| candidate.id);
     }
     chosen
 }
 
-/// Returns the other waiting dead letters that follow a chosen one with the same key.
-fn waiting_after<'a>(index: &'a Index, chosen: &[Candidate<'a>]) -> Vec<Candidate<'a>> {
+/// Returns the other waiting dead letters that follow a chosen one with the same key, and on request those that
+/// are marked for replay.
+fn parked_after<'a>(index: &'a Index, chosen: &[Candidate<'a>], with_replays: bool) -> Vec<Candidate<'a>> {
     let mut chosen_ids = BTreeSet::new();
     let mut first_ids = BTreeMap::new();
     for candidate in chosen {
@@ -186,7 +187,7 @@ fn waiting_after<'a>(index: &'a Index, chosen: &[Candidate<'a>]) -> Vec<Candidat
     }
     let mut later = Vec::new();
     for candidate in all(index) {
-        if candidate.state == State::Waiting
+        if (candidate.state == State::Waiting || (with_replays && candidate.state == State::Replay))
             && !chosen_ids.contains(&candidate.id)
             && let Some(key) = candidate.key()
             && let Some(&first_id) = first_ids.get(key)

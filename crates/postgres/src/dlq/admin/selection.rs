@@ -34,7 +34,8 @@ WITH flagged AS (
         ))) IS TRUE AS matches
     FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.state IN ('waiting', 'replay', 'drop')
 ), entries AS (
-    SELECT *, matches OR $15::bool AND queue IS NOT NULL AND state = 'waiting'
+    SELECT *, matches OR $15::bool AND queue IS NOT NULL
+        AND (state = 'waiting' OR state = 'replay' AND (state = ANY ($9)) IS TRUE)
         AND bool_or(matches) OVER (PARTITION BY queue ORDER BY id) AS is_selected
     FROM flagged
 )";
