@@ -1,9 +1,11 @@
 //! Green means that events flow: `check`, `status`, the relay's own findings, `wait` and `run --drain`.
 
 mod agreement;
+mod changes;
 mod drain;
 mod findings;
 mod quiet;
+mod removed_rows;
 mod status;
 mod wait;
 

@@ -1,6 +1,7 @@
 //! The one list of checks, which answers "is all well?" for every command and for the running relay.
 //!
-//! A check reads what it needs from the [`Context`], and returns findings. It changes nothing.
+//! A check reads what it needs from the [`Context`], and returns findings. It changes nothing, except that the
+//! relay stores the counts of its redaction rules.
 
 mod context;
 pub(crate) mod delayed;
@@ -126,7 +127,7 @@ list! {
     dlq::health: Wal, Health, [Check, Status];
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
     delayed::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
-    poll::setup: Poll, Setup, [Check, Status, Init, Start];
+    poll::setup: Poll, Setup, [Check, Status, Init, Relay];
     poll::statuses: Poll, Setup, [Check, Status, Init, Wait, Relay];
     poll::hazards: Poll, Setup, [Check, Status, Init, Relay];
     poll::instances: Poll, Setup, [Check, Status, Init, Start];
@@ -139,6 +140,7 @@ list! {
     records::changes: Database, Setup, [Check, Status];
     records::active_instance: Wal, Setup, [Check, Status, Wait];
     rows::trial: Database, Setup, [Check, Status];
+    rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
     servers::http_address: Host, Setup, [Check];

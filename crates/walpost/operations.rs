@@ -17,6 +17,7 @@ pub(crate) mod polled;
 pub(crate) mod preview;
 pub(crate) mod profile;
 pub(crate) mod prune;
+pub(crate) mod redactions;
 pub(crate) mod rows;
 pub(crate) mod schema_check;
 pub(crate) mod selection;

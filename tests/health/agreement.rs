@@ -48,7 +48,7 @@ const STATES: &[(&str, &str, bool, &str)] = &[
 ];
 
 /// Makes the relay use a role without superuser rights, which has the name of the database.
-fn use_own_role(shop: &mut Shop) {
+pub(super) fn use_own_role(shop: &mut Shop) {
     let name = shop.rig.database.name().to_owned();
     shop.rig.sql(&format!("CREATE ROLE {name} LOGIN REPLICATION"));
     shop.call(&format!("init --grant-to {name}")).assert_success();

@@ -5,6 +5,7 @@ use walpost_testkit::destinations::Reply;
 use walpost_testkit::relay::{Relay, Says as _};
 use walpost_testkit::servers::shared_postgres;
 
+use super::removed_rows::DROP_TRIGGERS;
 use super::{received, shop_and_receiver, start, stop};
 use crate::destinations::Shop;
 use crate::rig::{LIMIT, Rig, eventually, while_locked};
@@ -12,7 +13,7 @@ use crate::telemetry::value;
 
 /// Waits for a finding of the running relay in its log, a metric, its page and `status`.
 #[track_caller]
-fn assert_shown(rig: &Rig, relay: &Relay, code: &str) {
+pub(super) fn assert_shown(rig: &Rig, relay: &Relay, code: &str) {
     relay.wait_for_log(&format!("[{code}]"), LIMIT).unwrap();
     eventually("the metric", || {
         relay.get("/metrics", LIMIT).unwrap().body.says(&format!("walpost_findings{{ … {code}"))
@@ -67,6 +68,7 @@ fn rows_that_are_deleted_before_their_mark_are_reported() {
         ("wal", "check", 0, "note: [outbox_rows_deleted]"),
     ] {
         let (shop, _receiver) = shop_and_receiver(mode);
+        shop.rig.sql(DROP_TRIGGERS);
         let _relay = start(&shop);
         shop.rig.sql(&format!("BEGIN; {WRITE}; COMMIT"));
         eventually("the statistics", || shop.rig.value(has_counts) == "t");
@@ -153,6 +155,7 @@ fn logs_say_what_happened_to_a_rejected_row_and_commands_what_they_wait_for() {
 #[ignore = "slow: waits for the statistics"]
 fn the_relays_own_deletes_and_rolled_back_inserts_are_no_loss() {
     let (mut shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
     let has_deleted = |shop: &Shop, rows| {
         let query = format!("SELECT n_tup_del >= {rows} FROM pg_stat_user_tables WHERE relname = 'outbox'");
         eventually("the statistics", || shop.rig.value(&query) == "t");

@@ -57,7 +57,7 @@ fn the_guide_adds_a_header_in_any_order() {
             }
             rig.call(&["wait"]).assert_success();
             output += &relay.unwrap().stop(LIMIT).unwrap().output;
-            assert_eq!(output.lines().count(), 4, "{mode} {steps:?}: {output}");
+            assert_eq!(output.matches("outbox.event.order").count(), 4, "{mode} {steps:?}: {output}");
             assert!(output.lines().last().unwrap().contains(r#""eu""#), "{mode} {steps:?}: {output}");
         }
     }

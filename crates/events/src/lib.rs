@@ -24,5 +24,5 @@ pub use pipeline::Pipeline;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::freshness::{Commit, Decision, Fetch, Outcome, Policy};
-    pub use crate::redact::matches::Matches;
+    pub use crate::redact::matches::{MAX_KINDS, Matches, Streaks, without_streaks};
 }

@@ -51,7 +51,10 @@ impl<S> Pipeline<S> {
         let mut redaction = redactor.start(spellings);
         let redacted = event.payload.map(|payload| redaction.payload(payload)).transpose()?.flatten();
         let mut record = route(redacted.as_deref().map(str::as_bytes))?;
-        redaction.finish(&mut record.headers)?;
+        let matched = redaction.finish(&mut record.headers)?;
+        if event.payload.is_some() {
+            redactor.matches().add_event(&record.topic, event.event_type, &matched);
+        }
         Ok(record)
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod cipher;
 pub(crate) mod matches;
 pub(crate) mod path;
 mod redaction;
+mod streak;
 #[cfg(test)]
 mod tests;
 

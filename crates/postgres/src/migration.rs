@@ -81,7 +81,7 @@ impl Migration {
             if let Some(error) = poll::setup::mismatch(outbox, options) {
                 return Err(error);
             }
-            migration.outbox(&outbox.table, &poll::setup::reference_table(outbox, options));
+            migration.outbox(&outbox.table, &poll::setup::watched_table(outbox, options));
         }
         migration.table("walpost.poller", &format!("{LEASE_TABLES}\n{POLLER_SETTINGS}"));
         migration.support(wanted, |role| poll::setup::grants(outbox, role));

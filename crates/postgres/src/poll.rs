@@ -32,6 +32,7 @@ mod progress;
 mod prune;
 mod read;
 mod rejected;
+mod removals;
 pub mod setup;
 mod sql;
 mod sweep;

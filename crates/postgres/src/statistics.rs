@@ -22,7 +22,7 @@ const FORMAT_VERSION: i32 = 1;
 const NEVER: i64 = i64::MAX;
 
 // Without track_counts, every read looks like a reset.
-const RESET_AT: &str = "
+pub(crate) const RESET_AT: &str = "
 SELECT CASE WHEN current_setting('track_counts')::bool
             THEN greatest(pg_stat_get_bgwriter_stat_reset_time(), pg_stat_get_db_stat_reset_time(oid), '2000-01-01Z')
             ELSE clock_timestamp() END

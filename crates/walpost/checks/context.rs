@@ -7,6 +7,7 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
+use walpost_events::internal::Matches;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::usage::{Usage, usage};
@@ -36,6 +37,8 @@ const SAMPLED_PAGES: u32 = 1000;
 pub(crate) struct Context {
     pub(crate) configured: Settings,
     pub(crate) user: User,
+    /// The redaction rules of each outbox, which `configured` lacks for some users.
+    pub(super) redactions: Vec<(String, Matches)>,
     sql: OnceCell<sql::Session>,
     expanded: OnceCell<Settings>,
     publications: OnceCell<Vec<Publication>>,
@@ -66,6 +69,7 @@ impl Context {
         Self {
             configured: if routes_only { settings.without_transforms() } else { settings.clone() },
             user,
+            redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
             expanded: OnceCell::new(),
             publications: OnceCell::new(),

@@ -8,12 +8,15 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::codes;
 use walpost_core::poll::BUCKETS;
 use walpost_core::wal::startup::SlotState;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
+use walpost_postgres::client::sql;
+use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::{self, records_settings, stuck_row};
 
 use super::{Checked, Context};
-use crate::operations::observed::Counters;
+use crate::operations::observed::{self, Counters};
 use crate::operations::polled::{self, Polled};
 use crate::operations::schema_check::local_time;
 use crate::operations::trial::statuses;
@@ -89,36 +92,53 @@ pub(super) async fn unused_slot(context: &Context) -> Checked {
     Ok(vec![Finding::warning("source.slot", message, remedy)])
 }
 
-/// Reports that most of the new rows are deleted without having been marked.
+/// Reports unsent rows that were removed. Only a table without walpost's triggers needs the statistics for that.
 pub(super) async fn deleted_rows(context: &Context) -> Checked {
     let polled = context.polled()?;
-    let Some(table) = context.table().await?.filter(|_| !polled.options.deletes) else { return Ok(Vec::new()) };
+    let Some(table) = context.table().await? else { return Ok(Vec::new()) };
     let sql = context.sql().await?;
+    let recorded = internal::recorded_removals(sql, &table).await?;
+    if recorded.is_some() || polled.options.deletes || internal::records_removals(sql, &table).await? {
+        return Ok(Vec::from_iter(recorded));
+    }
     let deadline = Instant::now() + STATISTICS_DELAY;
-    let (lost, is_polled) = loop {
+    loop {
         let Some(counters) = Counters::read(sql, polled).await? else { return Ok(Vec::new()) };
-        // Counting the unsent rows is costly, and can only lower the result.
-        if counters.unmarked_deletes(0).is_none() {
-            return Ok(Vec::new());
-        }
-        let summary = table.summary(sql).await?;
-        let Some(lost) = counters.unmarked_deletes(summary.pending + summary.scheduled) else { return Ok(Vec::new()) };
+        let finding = match unmarked_deletes(sql, polled, &table, counters).await? {
+            None => observed::excess_deletes(sql, polled.settings, &table).await?,
+            finding => finding,
+        };
         // The relay's own marks may not be in the statistics yet.
-        if !counters.is_since_first_poll || Instant::now() >= deadline {
-            break (lost, counters.is_since_first_poll);
+        if finding.is_none() || !counters.is_since_first_poll || Instant::now() >= deadline {
+            return Ok(Vec::from_iter(finding));
         }
         sleep(STATISTICS_INTERVAL).await;
-    };
+    }
+}
+
+/// Reports that most of the new rows are deleted without having been marked.
+async fn unmarked_deletes(
+    sql: &sql::Session,
+    polled: Polled<'_>,
+    table: &PolledTable,
+    counters: Counters,
+) -> Result<Option<Finding>, PostgresError> {
+    // Counting the unsent rows is costly, and can only lower the result.
+    if counters.unmarked_deletes(0).is_none() {
+        return Ok(None);
+    }
+    let summary = table.summary(sql).await?;
+    let Some(lost) = counters.unmarked_deletes(summary.pending + summary.scheduled) else { return Ok(None) };
     let message = format!(
         "{} the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller \
          never sees such rows",
         codes::POLL_ROWS_DELETED
     );
     let remedy = "stop the application, library or job that deletes unsent rows, or use WAL mode";
-    if is_polled {
-        return Ok(vec![Finding::error(subject(polled), message, remedy)]);
+    if counters.is_since_first_poll {
+        return Ok(Some(Finding::error(subject(polled), message, remedy)));
     }
-    Ok(vec![Finding::warning(subject(polled), message, format!("unless an earlier relay deleted them, {remedy}"))])
+    Ok(Some(Finding::warning(subject(polled), message, format!("unless an earlier relay deleted them, {remedy}"))))
 }
 
 /// Reports failed rows, a backlog beyond the guard's level, and due rows that are not moving.

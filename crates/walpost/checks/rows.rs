@@ -11,8 +11,8 @@ use walpost_postgres::internal::sample::ValueSearch;
 use super::{Checked, Context, User, is_error};
 use crate::operations::history;
 use crate::operations::profile::Profile;
-use crate::operations::switch;
 use crate::operations::trial::shown_values;
+use crate::operations::{redactions, switch};
 
 /// Routes the newest rows. For `status`, rows that would fail count once several have become dead letters.
 pub(super) async fn trial(context: &Context) -> Checked {
@@ -40,6 +40,17 @@ async fn may_have_stopped_at_a_row(context: &Context) -> Result<bool, PostgresEr
     let position = context.position().await?;
     let is_idle = position.usage.slot.as_ref().is_some_and(|slot| slot.active_pid.is_none());
     Ok(is_idle && matches!(&position.stored, Ok(Some(stored)) if stored.commit_time.is_some()))
+}
+
+/// Warns about rules that have stopped matching. The relay first stores what it has counted.
+pub(super) async fn redactions(context: &Context) -> Checked {
+    if context.redactions.is_empty() {
+        return Ok(Vec::new());
+    }
+    if matches!(context.user, User::Start | User::Drain) {
+        redactions::record(context.sql().await?, &context.configured, &context.redactions).await?;
+    }
+    redactions::findings(context.sql().await?, &context.configured, &context.redactions).await
 }
 
 /// Warns about values that a filter misses by their spelling, and about those that no relay's include list has.

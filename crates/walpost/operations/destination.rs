@@ -4,6 +4,7 @@
 //! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes;
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -13,6 +14,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
+use crate::operations::observed::{self, ADDRESS_PARTITIONS};
 use crate::operations::switch::{self, source};
 use crate::operations::{backfill, coverage};
 use crate::telemetry::events;
@@ -27,7 +29,23 @@ pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<V
         finding.severity = Severity::Warning;
         finding.remedy.clear();
     }
+    findings.extend(partition_change(sql, settings).await?);
     Ok(findings)
+}
+
+/// Warns that `{partition}` in an address now moves keys.
+async fn partition_change(sql: &sql::Session, settings: &Settings) -> Result<Option<Finding>, PostgresError> {
+    let Some(destination) = settings.destination() else { return Ok(None) };
+    let now = destination.partitions();
+    let before: Option<u32> = observed::load(sql, settings, ADDRESS_PARTITIONS).await?;
+    let Some(before) = before.filter(|before| *before != now) else { return Ok(None) };
+    let message = format!(
+        "{} the setting was {before} and is now {now}, so a consumer that has not caught up can read a key's new events \
+         before its old ones",
+        codes::TOPIC_PARTITIONS_CHANGED
+    );
+    let subject = format!("sink.{}.partitions", settings.sink_type());
+    Ok(Some(Finding::warning(subject, message, "let the consumers read the older events first")))
 }
 
 /// Returns the error for open dead letters in Kafka that this configuration cannot reach.
@@ -84,7 +102,9 @@ pub(crate) async fn adopt(
     if destination::load(sql, &source(settings)).await? != Some(current(settings)) {
         destination::store(sql, &source(settings), &current(settings)).await?;
     }
-    switch::adopt(sql, settings, walsender).await
+    switch::adopt(sql, settings, walsender).await?;
+    let Some(destination) = settings.destination() else { return Ok(()) };
+    observed::store(sql, settings, ADDRESS_PARTITIONS, &destination.partitions()).await
 }
 
 /// Records the sink during setup. A source that is not new keeps the one that it had.

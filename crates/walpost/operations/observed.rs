@@ -10,9 +10,13 @@ use walpost_core::position::Identity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::repair::{self, Changes};
+use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::publisher;
+use walpost_postgres::internal::retention::has_live_pollers;
 use walpost_postgres::internal::statistics::live_rows;
+use walpost_postgres::poll::PolledTable;
+use walpost_postgres::poll::internal::DeleteSurplus;
 
 use super::polled::Polled;
 use super::switch;
@@ -23,6 +27,9 @@ const COUNTERS: &str = "counters";
 const FIRST_PENDING: &str = "first_pending";
 const PARTITIONS: &str = "partitions";
 const PUBLICATIONS: &str = "publications";
+const DELETE_LIMIT: &str = "delete_limit_1";
+pub(super) const ADDRESS_PARTITIONS: &str = "address_partitions_1";
+pub(super) const REDACTIONS: &str = "redactions_1";
 
 /// Fewer rows that disappear may be an error in the statistics, which are estimates.
 const MIN_DELETES: i64 = 10;
@@ -33,7 +40,7 @@ const RESTART_UPDATES: i64 = 100;
 /// The number of partitions of each topic.
 pub(crate) type Partitions = BTreeMap<String, usize>;
 
-async fn load<T: DeserializeOwned>(
+pub(super) async fn load<T: DeserializeOwned>(
     sql: &sql::Session,
     settings: &Settings,
     name: &str,
@@ -41,13 +48,19 @@ async fn load<T: DeserializeOwned>(
     publisher::observed(sql, &switch::source(settings), name).await
 }
 
-async fn store(
+pub(super) async fn store(
     sql: &sql::Session,
     settings: &Settings,
     name: &str,
     value: &(impl Serialize + Sync),
 ) -> Result<(), PostgresError> {
     publisher::observe(sql, &switch::source(settings), name, value).await
+}
+
+/// Returns the SQL by which an operator dismisses a warning that rests on an observation.
+pub(super) fn reset_statement(settings: &Settings, name: &str) -> String {
+    let source = quote_literal(&switch::source(settings));
+    format!("UPDATE walpost.publisher SET observed = observed - '{name}' WHERE source = {source}")
 }
 
 /// Returns a text that changes while the relay works its way through one transaction, which the slot does not show.
@@ -124,6 +137,68 @@ pub(crate) fn partition_changes(before: &Partitions, now: &Partitions) -> Vec<Fi
         findings.push(Finding::warning(format!("topic \"{topic}\""), message, remedy));
     }
     findings
+}
+
+/// Stores how far the deletes may outnumber the marks, unless that is known. `has_polled` is whether the last relay did.
+pub(crate) async fn store_delete_limit(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+    has_polled: bool,
+) -> Result<(), PostgresError> {
+    if settings.poll().deletes {
+        return store(sql, settings, DELETE_LIMIT, &None::<DeleteSurplus>).await;
+    }
+    let now = DeleteSurplus::read(sql, table).await?;
+    let limit: Option<DeleteSurplus> = load(sql, settings, DELETE_LIMIT).await?;
+    if has_polled && limit.is_some_and(|limit| limit.period == now.period) {
+        return Ok(());
+    }
+    store(sql, settings, DELETE_LIMIT, &now.limit(sql, table).await?).await
+}
+
+async fn exceeded_limit(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+) -> Result<Option<DeleteSurplus>, PostgresError> {
+    let Some(mut limit) = load::<DeleteSurplus>(sql, settings, DELETE_LIMIT).await? else { return Ok(None) };
+    let now = DeleteSurplus::read(sql, table).await?;
+    limit.exceeded_by = limit.exceeded_by.max(now.rows - limit.rows);
+    Ok((now.period == limit.period && limit.exceeded_by >= MIN_DELETES).then_some(limit))
+}
+
+/// Stores the excess deletes of an outage before the marks of its backlog hide them. Beside a running poller, they
+/// may only be marks that the statistics do not have yet.
+pub(crate) async fn keep_excess_deletes(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+) -> Result<(), PostgresError> {
+    if let Some(limit) = exceeded_limit(sql, settings, table).await?
+        && !has_live_pollers(sql, &table.outbox().table).await?
+    {
+        store(sql, settings, DELETE_LIMIT, &limit).await?;
+    }
+    Ok(())
+}
+
+/// Warns if more rows were deleted than were ever sent, as after a clean-up job that ran during an outage.
+pub(crate) async fn excess_deletes(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+) -> Result<Option<Finding>, PostgresError> {
+    let Some(DeleteSurplus { exceeded_by: excess, .. }) = exceeded_limit(sql, settings, table).await? else {
+        return Ok(None);
+    };
+    let message = format!(
+        "{} the statistics show {excess} more deleted rows than sent ones. Unless the application cancelled or sent \
+         those events itself, they are lost",
+        codes::POLL_ROWS_DELETED
+    );
+    let remedy = format!("delete only sent rows. To count from now, run: {}", reset_statement(settings, DELETE_LIMIT));
+    Ok(Some(Finding::warning(format!("outbox {}", table.outbox().table), message, remedy)))
 }
 
 /// The changes of a polled table, as PostgreSQL's statistics count them. The field names are part of a stored format.

@@ -2,6 +2,7 @@
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::dlq::OnBadRow;
+use walpost_core::internal::codes;
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
@@ -127,7 +128,8 @@ impl<'a> Polled<'a> {
         let all = plan.findings.iter().chain(&plan.missing_privileges);
         let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
         let is_needed = |target| target != Target::Optional && !(may_create && target == Target::Own);
-        if plan.table.is_some() && plan.steps.iter().any(|step| is_needed(step.target)) {
+        let needs_operator = findings.iter().any(|finding| codes::POLL_STATE_LOST.is_code_of(&finding.sentence));
+        if plan.table.is_some() && !needs_operator && plan.steps.iter().any(|step| is_needed(step.target)) {
             let message = "[poll_not_set_up] columns, indexes or lease tables for poll mode are missing";
             let remedy = "run: walpost init (with --dry-run, it prints the SQL)";
             findings.push(Finding::error(format!("outbox {}", self.outbox.table), message, remedy));

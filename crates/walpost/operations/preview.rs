@@ -9,6 +9,7 @@ use walpost_core::internal::RouteError;
 use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
+use walpost_events::internal::without_streaks;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::error::Phase;
@@ -40,7 +41,7 @@ pub(crate) async fn route(
     let started_at = Instant::now();
     let malformed = |error: ParseError| PostgresError::Protocol { phase: Phase::Query, reason: error.to_string() };
     let routed = loop {
-        let pending = match preview.try_apply(message).map_err(malformed)? {
+        let pending = match without_streaks(|| preview.try_apply(message)).map_err(malformed)? {
             None | Some(Err(RouteError::Filtered)) => break None,
             Some(Ok(record)) => break Some(Ok(record)),
             Some(Err(RouteError::Rejected(error))) => break Some(Err(error)),

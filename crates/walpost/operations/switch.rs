@@ -17,7 +17,7 @@ use walpost_postgres::internal::{horizon, outbox_records, retention};
 use walpost_postgres::poll::PolledTable;
 
 use super::history::Audit;
-use super::observed::Counters;
+use super::observed::{self, Counters};
 use super::polled::Polled;
 use super::profile::Profile;
 use super::rows::{discarded, tables};
@@ -54,10 +54,11 @@ pub(super) async fn adopt(
 ) -> Result<(), PostgresError> {
     let has_polled = previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_none());
     current(settings).store(sql, walsender).await?;
-    match Polled::of(settings) {
-        Some(polled) => Counters::advance(sql, polled, has_polled).await,
-        None => Ok(()),
+    let Some(polled) = Polled::of(settings) else { return Ok(()) };
+    if let Some(table) = polled_table(sql, settings, polled.outbox).await? {
+        observed::store_delete_limit(sql, settings, &table, has_polled).await?;
     }
+    Counters::advance(sql, polled, has_polled).await
 }
 
 /// Returns whether the relay last published in WAL mode.
@@ -278,6 +279,21 @@ async fn old_slot(
     Ok((database.as_deref() == Some(settings.source().connection().database())).then_some(slot))
 }
 
+/// Until the first start in poll mode, copies the drops of a WAL relay with another name. Returns whether that start is
+/// still to come.
+pub(crate) async fn inherit_drops(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &PolledTable,
+) -> Result<bool, PostgresError> {
+    let previous = predecessor(sql, settings, table).await?;
+    let is_first = is_first_poll(sql, table, previous.as_ref()).await?;
+    if let Some(previous) = previous.filter(|previous| is_first && previous.relay != settings.name()) {
+        drop_owner(settings).inherit(sql, &previous.relay).await?;
+    }
+    Ok(is_first)
+}
+
 /// At the first start in poll mode, marks the rows that were dropped or erased in WAL mode as sent, because a poller reads
 /// only the status. Their records stay.
 pub(crate) async fn apply_discards(
@@ -286,12 +302,8 @@ pub(crate) async fn apply_discards(
     table: &PolledTable,
 ) -> Result<(), SetupError> {
     let Polled { settings, outbox, .. } = polled;
-    let previous = predecessor(sql, settings, table).await?;
-    if !is_first_poll(sql, table, previous.as_ref()).await? {
+    if !inherit_drops(sql, settings, table).await? {
         return Ok(());
-    }
-    if let Some(previous) = previous.filter(|previous| previous.relay != settings.name()) {
-        drop_owner(settings).inherit(sql, &previous.relay).await?;
     }
     discarded::record_drops_in_table(sql, settings).await;
     let readable = tables::open(sql, settings, outbox, &[], None).await?;
@@ -312,7 +324,7 @@ pub(crate) async fn apply_discards(
 }
 
 /// Returns the outbox as a poller sees it, if it is set up for polling.
-async fn polled_table(
+pub(crate) async fn polled_table(
     sql: &sql::Session,
     settings: &Settings,
     outbox: &Outbox,

@@ -12,7 +12,7 @@ use walpost_postgres::poll::internal::old_snapshot;
 use super::standbys::Standbys;
 use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
-use crate::operations::observed::Counters;
+use crate::operations::observed::{self, Counters};
 use crate::operations::polled::Polled;
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
@@ -71,6 +71,7 @@ impl Checker {
             let holder = old_snapshot(sql, &table).await?;
             self.status.measurements().old_snapshot = holder;
             Counters::advance(sql, polled, true).await?;
+            observed::store_delete_limit(sql, settings, &table, true).await?;
         }
         Ok(())
     }

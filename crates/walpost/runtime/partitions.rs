@@ -9,7 +9,7 @@ use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
 use crate::operations::observed::{self, Partitions};
-
+use crate::operations::redactions;
 use crate::telemetry::status::SharedStatus;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -18,14 +18,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a write may take, because the last one delays the exit.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// Runs the relay, and records what its producer sees meanwhile.
+/// Runs the relay, and records what its producer sees meanwhile. At the end, it also records the last redactions.
 pub(crate) async fn recording<T>(settings: &Settings, status: &SharedStatus, relay: impl Future<Output = T>) -> T {
     let mut recorder = PartitionRecorder { settings, status, seen: Partitions::new() };
     let outcome = tokio::select! {
         outcome = relay => outcome,
         never = recorder.run() => match never {},
     };
-    recorder.try_to_record().await;
+    tokio::join!(recorder.try_to_record(), redactions::record_last(settings));
     outcome
 }
 

@@ -29,6 +29,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::sink::SelectedSink;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::destination;
+use crate::operations::observed;
 use crate::operations::polled::Polled;
 use crate::operations::rows::origin;
 use crate::operations::setup::SetupError;
@@ -99,6 +100,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             }
             // Before this instance joins, because a running poller shows that the switch has been made.
             switch::apply_discards(&sql, polled, &table).await?;
+            observed::keep_excess_deletes(&sql, polled.settings, &table).await?;
             let membership = Membership::start(polled, &sql, &table).await?;
             destination::adopt(&sql, polled.settings, None).await?;
             origin::advance_sequences(&sql).await?;

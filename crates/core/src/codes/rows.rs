@@ -77,6 +77,8 @@ section! {
     PAYLOAD_TOO_LARGE = "payload_too_large":
         "Such a payload exceeds [a limit](contracts.md#limits) on its size or nesting.";
     REDACTION_FAILED = "redaction_failed": "The payload has another shape than a rule's path expects.";
+    REDACTION_STOPPED = "redaction_stopped":
+        "A rule no longer matches a type of event. If the value was renamed, it goes out in plain text: add a rule.";
     REDACTION_INCOMPLETE = "redaction_incomplete":
         "The rules do not apply to an envelope column, or to a table that has its own `[[outbox]]`.";
     KEY_FILE_INVALID = "key_file_invalid":

@@ -33,6 +33,8 @@ pub(crate) struct Redaction<'a> {
     /// The number of bytes that further replacements may have.
     room: usize,
     match_count: usize,
+    /// Whether each rule has matched.
+    matched: Vec<bool>,
     /// The number of strings around the current document.
     embeddings: usize,
     /// An encryption that applies to the outermost of those strings, because a consumer decrypts only whole strings.
@@ -64,6 +66,7 @@ impl<'a> Redaction<'a> {
             spellings,
             room: MAX_REPLACEMENT_BYTES,
             match_count: 0,
+            matched: vec![false; redactor.paths.len() + redactor.headers.len()],
             embeddings: 0,
             deferred: None,
         }
@@ -87,13 +90,14 @@ impl<'a> Redaction<'a> {
     }
 
     /// Redacts the headers, and adds those that a consumer needs for decryption. Call it after
-    /// [`payload`](Self::payload).
-    pub(crate) fn finish(mut self, headers: &mut Headers) -> Result<(), RowError> {
+    /// [`payload`](Self::payload). Returns whether each rule has matched.
+    pub(crate) fn finish(mut self, headers: &mut Headers) -> Result<Vec<bool>, RowError> {
         let redactor = self.redactor;
         headers.retain(|header| {
             let rule = redactor.header_rule(&header.name);
             if let Some((rule, _)) = rule {
                 redactor.matches.count(rule);
+                self.matched[rule] = true;
             }
             !matches!(&*header.name, SALT_HEADER | KEY_ID_HEADER) && !matches!(rule, Some((_, Action::Drop)))
         });
@@ -109,7 +113,7 @@ impl<'a> Redaction<'a> {
                 headers.push(Header { name: name.into(), value: Some(Bytes::copy_from_slice(value.as_bytes())) });
             }
         }
-        Ok(())
+        Ok(self.matched)
     }
 
     /// Copies a value, and redacts the parts of it that the cursors lead to.
@@ -279,6 +283,7 @@ impl<'a> Redaction<'a> {
                 found.action.get_or_insert(action);
                 self.match_count += 1;
                 self.redactor.matches.count(rule);
+                self.matched[rule] = true;
             }
         }
         sort(&mut found.inner);

@@ -140,3 +140,15 @@ fn display_masks_only_what_a_rule_matches() {
     let masked = redactor(&[("$.a.birth_date", Action::Drop)]).masked(br#"{"a": {"birth_date": 1, "birthDate": 2}}"#);
     assert_eq!(masked.unwrap(), br#"{"a":{"birth_date":"***","birthDate":2}}"#);
 }
+
+#[test]
+fn previews_leave_no_streak_and_kinds_are_bounded() {
+    let redactor = redactor(&[("$.e", Action::Mask)]);
+    let counted = redactor.matches();
+    matches::without_streaks(|| counted.add_event("topic", None, &[true]));
+    assert!(counted.streaks().is_empty());
+    for topic in 0..2 * matches::MAX_KINDS {
+        counted.add_event(&topic.to_string(), None, &[true]);
+    }
+    assert_eq!(counted.streaks().len(), matches::MAX_KINDS);
+}

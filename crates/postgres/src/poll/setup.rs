@@ -5,13 +5,14 @@ mod columns;
 pub(crate) mod enqueue;
 mod indexes;
 mod locking;
+mod lost_state;
 mod numbering;
 mod table;
 
 pub use enqueue::{enqueue_step, has_enqueue};
 use locking::Lock;
-pub(crate) use table::mismatch;
 pub use table::{REFERENCE_COLUMNS, reference_table};
+pub(crate) use table::{mismatch, watched_table};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;

@@ -302,7 +302,8 @@ pub(super) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> Stri
     format!(
         "SELECT FROM (
              SELECT set_config('search_path', NULL, true) AS path FROM pg_trigger
-             WHERE tgrelid IN ({tables}) AND NOT tgisinternal LIMIT 1) AS reset
+             WHERE tgrelid IN ({tables}) AND NOT tgisinternal
+                 AND tgname NOT IN ('walpost_deleted', 'walpost_truncated') LIMIT 1) AS reset
          WHERE path IS NULL"
     )
 }

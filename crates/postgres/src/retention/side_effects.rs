@@ -57,7 +57,8 @@ impl SideEffects {
         let query = format!(
             "SELECT CASE WHEN current_setting('track_counts')::bool
                          THEN {count} - current_setting('walpost.changed_rows')::int8 > {deleted}
-                         ELSE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY ({tables}) AND tgtype & 8 = 8) END",
+                         ELSE EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY ({tables}) AND tgtype & 8 = 8
+                                          AND tgname <> 'walpost_deleted') END",
             count = self.count(),
             tables = self.tables
         );

@@ -18,11 +18,11 @@ use crate::checks::{self, Context, Server, User};
 use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::destination;
 use crate::operations::polled::{Polled, refuse_errors, require_wal};
 use crate::operations::rows::origin;
 use crate::operations::setup::{Extras, SetupError};
 use crate::operations::trial::statuses;
+use crate::operations::{destination, switch};
 
 pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -> Result<(), SetupError> {
     if extras.is_partitioned {
@@ -79,6 +79,10 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, plan.table.is_none()).await?;
+    // A replay may come before the first start.
+    if let Some(table) = switch::polled_table(&sql, polled.settings, polled.outbox).await? {
+        switch::inherit_drops(&sql, polled.settings, &table).await?;
+    }
     report_remaining(polled, &sql, plan.findings).await?;
     super::finish(polled.settings).await;
     Ok(())

@@ -101,6 +101,11 @@ impl Destination {
         parts.join(" ")
     }
 
+    /// Returns the value of `partitions`, which is 0 if the address has no `{partition}`.
+    pub(crate) fn partitions(&self) -> u32 {
+        self.values.text("partitions").and_then(|count| count.parse().ok()).unwrap_or_default()
+    }
+
     /// Returns why no server can accept the client certificate.
     pub(crate) fn certificate_error(&self) -> Option<String> {
         self.values.tls_files().expiry_error()

@@ -77,7 +77,8 @@ impl Session {
     /// Runs statements as one transaction in one round trip, and passes each result row to `visit` as it arrives.
     ///
     /// The planner may use only plain index scans. An outbox swings between no backlog and a large one, so its
-    /// statistics often favour a plan that reads the whole table.
+    /// statistics often favour a plan that reads the whole table. The trigger `walpost_deleted` recognizes walpost's
+    /// own deletes by these two settings.
     pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
         let settings = self.local_settings.as_ref().map_or("SELECT NULL", String::as_str);
         let text = format!(

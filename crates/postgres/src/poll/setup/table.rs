@@ -7,14 +7,16 @@ use super::super::Options;
 use super::super::sql::{Sql, oid_of};
 use super::indexes::{self, Index};
 use super::locking::Lock;
-use super::{Plan, Step, Target, checks, columns, table_grants};
+use super::{Plan, Step, Target, checks, columns, lost_state, table_grants};
 use crate::admin::grants::hide_from_web_roles;
 use crate::admin::inspect::{self, Table};
+use crate::admin::support::CREATE_SCHEMA;
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_table};
+use crate::client::identifier::{do_block, quote_identifier, quote_table};
 use crate::client::sql::{Session, field};
 
 const REFERENCE: &str = include_str!("../../../../../migrations/0009_polling_outbox.sql");
+const TRIGGERS: &str = include_str!("../../../../../migrations/0030_removed_rows.sql");
 const REFERENCE_NAME: &str = r#""public"."outbox""#;
 
 /// The reference table's columns that describe an event.
@@ -52,6 +54,18 @@ pub fn reference_table(outbox: &Outbox, options: &Options) -> String {
     format!("{create_table}\n{}", statements.join(";\n"))
 }
 
+/// Like [`reference_table`], with the triggers that record removed rows. The table works without them, so a role that
+/// may not create their function still gets it.
+pub(crate) fn watched_table(outbox: &Outbox, options: &Options) -> String {
+    let schema = "IF to_regnamespace('walpost') IS NULL THEN\n    CREATE SCHEMA walpost;\nEND IF;\n";
+    let triggers = TRIGGERS.replace(CREATE_SCHEMA, schema).replace(REFERENCE_NAME, &quote_table(&outbox.table));
+    let attempt = format!(
+        "{triggers}EXCEPTION WHEN insufficient_privilege THEN
+    RAISE WARNING 'walpost will not record removed rows: %', SQLERRM"
+    );
+    format!("{};\n{}", reference_table(outbox, options), do_block("", &attempt))
+}
+
 /// Returns an error if the configuration describes another table than the reference table.
 pub(crate) fn mismatch(outbox: &Outbox, options: &Options) -> Option<Finding> {
     let reference = Options::default();
@@ -72,7 +86,7 @@ pub(super) fn create(plan: &mut Plan, outbox: &Outbox, options: &Options) {
         return plan.findings.push(error);
     }
     let reason = format!("creates the outbox table {} and its indexes", outbox.table);
-    let sql = format!("{};\n{}", reference_table(outbox, options), hide_from_web_roles(&outbox.table));
+    let sql = format!("{};\n{}", watched_table(outbox, options), hide_from_web_roles(&outbox.table));
     plan.step(Target::Table, &reason, sql);
 }
 
@@ -88,9 +102,10 @@ pub(super) async fn complete(
         plan.error(outbox, "[outbox_not_a_table] it is a view or a foreign table", "set outbox.table to a table");
         return Ok(());
     }
-    // Only a table that was never polled needs the answer.
+    // Only a table without these columns needs the answer.
     let is_new = [&options.columns.id, &options.columns.status].iter().any(|name| shape.kind_of(name).is_none());
     let has_rows = is_new && inspect::has_rows(session, &outbox.table).await.unwrap_or(true);
+    plan.findings.extend(lost_state::finding(session, outbox, options, shape, has_rows).await?);
     columns::add(plan, outbox, options, shape, has_rows);
     checks::sent_rows(plan, outbox, options, shape, has_rows);
     checks::replica_identity(plan, session, outbox, options).await?;
