@@ -18,6 +18,7 @@ mod contracts;
 mod crash;
 mod dead_letters;
 mod decryption;
+mod deferral;
 mod delivery;
 mod deploy;
 mod describing;

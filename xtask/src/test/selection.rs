@@ -36,7 +36,7 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
             "streaming::",
         ],
     ),
-    (Suite::DeadLetters, &["dead_letters::", "exactly_once::", "parking::", "takeover::"]),
+    (Suite::DeadLetters, &["dead_letters::", "deferral::", "exactly_once::", "parking::", "takeover::"]),
     (Suite::Records, &["adoption::generated::real_libraries::"]),
     (Suite::Commands, &["adoption::", "cli::", "compat::", "health::", "polling::", "protection::", "repair::"]),
     (
@@ -75,6 +75,7 @@ pub(super) const WITH_FEATURES: &[&str] = &[
 const VERSION_DEPENDENT: &[&str] = &[
     "adoption::beside::",
     "adoption::proof::partition_attached_while_streaming",
+    "deferral::added_outbox::rows_",
     "delivery::",
     "describing::catalog_",
     "describing::renames::",

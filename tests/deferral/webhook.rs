@@ -1,0 +1,111 @@
+//! Addresses that answer 404, and what an operator can do beside deferred rows.
+
+use walpost_testkit::destinations::{Server as _, Webhook};
+
+use super::COUNT_OPEN;
+use crate::destinations::Shop;
+use crate::rig::{LIMIT, eventually};
+
+pub(super) const LATE: &str = "outbox.event.late";
+
+pub(super) fn open() -> (Shop, Webhook) {
+    let receiver = Webhook::start().unwrap();
+    let mut shop = Shop::open("wal", &receiver, receiver.port());
+    shop.set("dead_letter", "on_closed_route", "'defer'");
+    (shop, receiver)
+}
+
+pub(super) fn write_late(shop: &Shop, key: &str, payloads: &[&str]) {
+    for payload in payloads {
+        shop.rig.sql(&format!("SELECT walpost.enqueue('late', '{key}', 'E', '{payload}')"));
+    }
+}
+
+#[track_caller]
+pub(super) fn await_open(shop: &Shop, count: u32) {
+    eventually(&format!("{count} open dead letters"), || shop.rig.value(COUNT_OPEN) == count.to_string());
+}
+
+#[track_caller]
+pub(super) fn expect_late(receiver: &Webhook, expected: &[&str]) {
+    let mut payloads = Vec::new();
+    eventually("the deferred events", || {
+        payloads.extend(receiver.take(LATE).unwrap().iter().map(|record| record.value_text()));
+        payloads.len() >= expected.len()
+    });
+    assert_eq!(payloads, expected);
+}
+
+#[test]
+fn deferred_row_parks_its_key_although_failed_rows_do_not() {
+    let (mut shop, receiver) = open();
+    shop.set("dead_letter", "on_bad_row", "'dead_letter'");
+    receiver.limit_size(true).unwrap();
+    let oversized = format!("\"{}\"", "x".repeat(receiver.oversized()));
+    let relay = shop.rig.start();
+    write_late(&shop, "k", &["1", &oversized, "2"]);
+    await_open(&shop, 3);
+    relay.stop(LIMIT).unwrap().assert_success();
+
+    receiver.create_topic(LATE).unwrap();
+    write_late(&shop, "k", &["3"]);
+    let _relay = shop.rig.start();
+    expect_late(&receiver, &["1", "2", "3"]);
+    write_late(&shop, "k", &[&oversized, "4"]);
+    expect_late(&receiver, &["4"]);
+    await_open(&shop, 2);
+    shop.call("wait").assert_said(5, &["2 dead letters"]);
+}
+
+#[test]
+fn only_deferred_rows_leave_by_themselves_and_they_do_under_any_setting() {
+    let (mut shop, receiver) = open();
+    for (setting, count) in [("dead_letter", 1), ("defer", 2)] {
+        shop.set("dead_letter", "on_closed_route", &format!("'{setting}'"));
+        write_late(&shop, setting, &[&count.to_string()]);
+        shop.rig.catch_up();
+        await_open(&shop, count);
+    }
+    let relay = shop.rig.start();
+    shop.call("dlq replay --all --yes").assert_success();
+    eventually("the replays", || shop.rig.value(&format!("{COUNT_OPEN} AND state = 'waiting'")) == "2");
+    relay.stop(LIMIT).unwrap().assert_success();
+
+    shop.set("dead_letter", "on_closed_route", "'hold'");
+    receiver.create_topic(LATE).unwrap();
+    shop.call("run --drain").assert_said(0, &["[dead_letters_open]"]);
+    expect_late(&receiver, &["2"]);
+}
+
+#[test]
+fn deferred_rows_can_be_dropped_and_erased_while_their_route_is_closed() {
+    let (shop, receiver) = open();
+    let _relay = shop.rig.start();
+    write_late(&shop, "k", &["1", "2", "3", "4"]);
+    await_open(&shop, 4);
+    write_late(&shop, "person", &["5", "6"]);
+    await_open(&shop, 6);
+    shop.call("dlq drop --id 3 --yes").assert_success();
+    await_open(&shop, 5);
+    shop.call("dlq erase --key person --yes").assert_success();
+    shop.call("dlq drop --id 1 --yes").assert_success();
+    await_open(&shop, 2);
+    receiver.create_topic(LATE).unwrap();
+    shop.call("wait").assert_success();
+    expect_late(&receiver, &["2", "4"]);
+}
+
+#[test]
+fn new_type_in_an_address_is_a_route_of_its_own() {
+    let (mut shop, receiver) = open();
+    shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/outbox.event.{{type}}'", receiver.port()));
+    let _relay = shop.rig.start();
+    shop.rig
+        .sql("SELECT walpost.enqueue('order', 'k', 'late', '1'); SELECT walpost.enqueue('order', 'k', 'order', '2')");
+    await_open(&shop, 2);
+    shop.rig.sql("SELECT walpost.enqueue('order', 'other', 'order', '3', numbered => true)");
+    shop.expect(&receiver, 1);
+    shop.call("status").assert_said(10, &["[rows_deferred] … \"late\" … 2 events"]);
+    receiver.create_topic(LATE).unwrap();
+    await_open(&shop, 0);
+}
