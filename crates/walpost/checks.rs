@@ -127,6 +127,7 @@ list! {
     dlq::health: Wal, Health, [Check, Status];
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
     delayed::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
+    delayed::retired_outboxes: Wal, Setup, [Check, Status, Start];
     poll::setup: Poll, Setup, [Check, Status, Init, Relay];
     poll::statuses: Poll, Setup, [Check, Status, Init, Wait, Relay];
     poll::hazards: Poll, Setup, [Check, Status, Init, Relay];

@@ -189,7 +189,7 @@ fn rows_from_before_the_publication_and_from_the_gap_of_a_fill_are_reported() {
 #[test]
 #[ignore = "slow: waits for the relay to notice the retirement"]
 fn only_retired_and_unrecorded_tables_are_skipped_without_a_report() {
-    let team = Team::start();
+    let mut team = Team::start();
     team.0.migrate(&team.with_shipping()).unwrap();
     team.0.sql(Role::Owner, "CREATE TABLE audit (LIKE outbox INCLUDING ALL)").unwrap();
     team.0.sql(Role::Owner, "ALTER PUBLICATION walpost ADD TABLE audit").unwrap();
@@ -207,6 +207,12 @@ fn only_retired_and_unrecorded_tables_are_skipped_without_a_report() {
     team.call("dlq drop --outbox public.shipping --yes").assert_success();
     team.write("shipping", "a", 3..=4, 1);
     team.await_health();
+
+    let new = team.with_shipping();
+    team.0.configure(|_| new).unwrap();
+    assert!(team.call("status").output.says("[outbox_added_while_streaming] … retired"));
+    team.call("init").assert_success();
+    team.await_problem(SKIPPED);
 }
 
 #[test]
@@ -220,4 +226,41 @@ fn stored_record_and_deferred_reason_of_version_1_still_open() {
     team.await_problem(&format!("{SKIPPED} … --since 2026-01-02T02:04:05"));
     let stored = team.0.value("SELECT concat_ws(' ', key, route, cause, reason) FROM walpost.dead_letter").unwrap();
     assert!(stored.starts_with("7 a route [row_deferred] the outbox public.shipping is closed: "), "{stored}");
+}
+
+#[test]
+#[ignore = "slow: extends rows_wait_for_a_file_with_their_table_also_after_a_rollback"]
+fn added_pattern_is_deferred_and_a_renamed_outbox_is_no_gap() {
+    let mut team = Team::prepare();
+    let publish_all = "BEGIN; DROP PUBLICATION walpost;
+        CREATE PUBLICATION walpost FOR ALL TABLES WITH (publish = 'insert', publish_via_partition_root); COMMIT";
+    team.0.sql(Role::Administrator, publish_all).unwrap();
+    team.0.create_topic("parcel").unwrap();
+    team.0.start_instances().unwrap();
+    team.write("outbox", ROUTE, 1..=1, 1);
+    let new = team.with_shipping().to_string().replace("table = \"public.shipping", "table_pattern = \"public.ship*");
+    team.0.walpost.configure_as(&new).unwrap();
+    team.call("init").assert_success();
+    team.0.sql(Role::Owner, CREATE_TABLE).unwrap();
+    team.write("shipping", "a", 1..=5, 2);
+    team.await_open(5);
+
+    team.stop();
+    team.0.sql(Role::Owner, "ALTER TABLE outbox RENAME TO events").unwrap();
+    team.0.walpost.configure_as(&new.replace("public.outbox", "public.events")).unwrap();
+    team.call("init").assert_success();
+    team.0.start_instances().unwrap();
+    team.expect("parcel", 5);
+    team.await_health();
+}
+
+#[test]
+#[ignore = "slow: extends rows_wait_for_a_file_with_their_table_also_after_a_rollback"]
+fn erasure_fails_while_the_keys_of_deferred_rows_are_unknown() {
+    let team = Team::start();
+    let new = team.with_shipping().outbox_key("json_fields", "{ person = 'payload:$.person' }");
+    team.0.migrate(&new.outbox_key("key_column", "'person'")).unwrap();
+    team.write("shipping", "a", 1..=1, 1);
+    team.await_open(1);
+    team.call("dlq erase --key 7 --yes").assert_said(11, &["[dlq_erase_incomplete] … public.shipping"]);
 }

@@ -67,6 +67,9 @@ fn rows_that_an_earlier_release_skips_are_reported() {
     shop.expect(&receiver, 2);
     shop.call("status").assert_said(10, &["[outbox_rows_skipped] … shipping"]);
     earlier.stop(LIMIT).unwrap().assert_success();
+    shop.rig.walpost.set_program(&*RELEASE);
+    shop.rig.catch_up();
+    shop.rig.walpost.set_program(&*WALPOST);
     let relay = shop.rig.start_streaming();
     relay.wait_for_log("[outbox_rows_skipped] … shipping", LIMIT).unwrap();
     shop.call("init --accept-gap shipping").assert_success();

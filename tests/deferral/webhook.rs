@@ -1,6 +1,8 @@
 //! Addresses that answer 404, and what an operator can do beside deferred rows.
 
-use walpost_testkit::destinations::{Server as _, Webhook};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use walpost_testkit::destinations::{HttpServer, Reply, Server as _, Webhook};
 
 use super::COUNT_OPEN;
 use crate::destinations::Shop;
@@ -108,4 +110,26 @@ fn new_type_in_an_address_is_a_route_of_its_own() {
     shop.call("status").assert_said(10, &["[rows_deferred] … \"late\" … 2 events"]);
     receiver.create_topic(LATE).unwrap();
     await_open(&shop, 0);
+}
+
+#[test]
+fn parked_row_that_keeps_failing_delays_no_other_route() {
+    static IS_OPEN: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
+    let server = HttpServer::start(|request| match &request.body()[..] {
+        b"1" if IS_OPEN[0].load(Ordering::Relaxed) => Reply::Status(200),
+        b"2" => Reply::Status(502),
+        b"3" if IS_OPEN[1].load(Ordering::Relaxed) => Reply::Status(200),
+        _ => Reply::Status(404),
+    })
+    .unwrap();
+    let (mut shop, _) = open();
+    shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/{{topic}}'", server.port()));
+    let relay = shop.rig.start();
+    write_late(&shop, "k", &["1", "2"]);
+    shop.rig.sql("SELECT walpost.enqueue('later', 'other', 'E', '3')");
+    await_open(&shop, 3);
+    IS_OPEN[0].store(true, Ordering::Relaxed);
+    relay.wait_for_log("answered 502", LIMIT).unwrap();
+    IS_OPEN[1].store(true, Ordering::Relaxed);
+    await_open(&shop, 1);
 }

@@ -3,6 +3,7 @@
 //! The SQL itself tests what exists, so it can run twice and fits every environment.
 
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -99,7 +100,7 @@ impl Migration {
 
     /// Records the outboxes for the relay, after they have joined its publication.
     pub fn record_outboxes(&mut self, relay: &str, slot: &SlotName, outboxes: &[Outbox]) {
-        if !outboxes.is_empty() {
+        if outboxes.iter().any(|outbox| outbox.input() != Input::Messages) {
             self.end += &format!("\n{};\n", outbox_records::record_sql(relay, slot, outboxes));
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_postgres::Row;
 use walpost_core::internal::deferral::UnlistedTable;
+use walpost_core::router::Input;
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -19,6 +20,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
+use crate::retention::coverage::Periods;
 use crate::xid::NEXT;
 
 const FORMAT_VERSION: i32 = 1;
@@ -28,6 +30,19 @@ pub const DEFERS: &str = "defers";
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Whether `profile` lacks the outbox with this `name`, `schema_name` and `table_name`, also as a pattern.
+const PROFILE_LACKS_TABLE: &str = r#"NOT profile -> 'filters' ? name AND NOT EXISTS (
+        SELECT FROM jsonb_object_keys(profile -> 'filters') AS pattern
+        WHERE schema_name || '.' || table_name LIKE translate(pattern, '*"', '%') ESCAPE '')"#;
+
+/// Whether a table that matches `schema_name` and `table_name` may ever have had a row. This needs no privilege on it.
+const WAS_WRITTEN: &str = r"EXISTS (
+        SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+        CROSS JOIN LATERAL (SELECT pg_class.oid UNION SELECT relid FROM pg_partition_tree(pg_class.oid)) AS part (id)
+        WHERE nspname LIKE replace(regexp_replace(schema_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
+          AND relname LIKE replace(regexp_replace(table_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
+          AND relkind IN ('r', 'p') AND pg_relation_size(part.id) + pg_stat_get_tuples_inserted(part.id) > 0)";
+
 /// A table that setup has added.
 #[derive(Debug, Clone)]
 pub struct OutboxRecord {
@@ -35,8 +50,10 @@ pub struct OutboxRecord {
     pub columns: UnlistedTable,
     /// Rows that were committed from this time on have missed the stream.
     pub skipped_since: Option<Timestamp>,
-    /// The time of the record, if the last instance is of an earlier release and has streamed since without the table.
+    /// The time of the record, if the last instance is of an earlier release and has streamed since.
     pub ignored_since: Option<Timestamp>,
+    /// Whether the file of the last instance lacks the table.
+    pub is_unlisted: bool,
     /// Whether a running instance skips the table's rows.
     pub is_being_skipped: bool,
     /// Whether the table joined a publication with this record, and has stayed in it.
@@ -60,8 +77,8 @@ impl OutboxRecords<'_> {
         }
         // A release that stores no profile is assumed to lack the tables that were added to its publication.
         let query = format!(
-            "SELECT outbox.*, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
-                    CASE WHEN is_unlisted AND NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
+            "SELECT outbox.*, is_unlisted, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
+                    CASE WHEN NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
                         AS ignored_since,
                     (is_unlisted AND active AND (profile -> '{DEFERS}')::bool IS NOT TRUE) IS TRUE AS is_being_skipped
              FROM walpost.publisher
@@ -72,12 +89,8 @@ impl OutboxRecords<'_> {
                  schema_name text, table_name text, id_column text, route_column text, key_column text,
                  membership oid, lsn pg_lsn, recorded_at timestamptz, skipped_since timestamptz)
              CROSS JOIN LATERAL (
-                 SELECT CASE WHEN NOT profile ? 'filters' THEN membership IS NOT NULL
-                             WHEN profile -> 'filters' ? member.name THEN false
-                             ELSE NOT EXISTS (
-                                 SELECT FROM jsonb_object_keys(profile -> 'filters') AS pattern
-                                 WHERE schema_name || '.' || table_name LIKE translate(pattern, '*\"', '%') ESCAPE '')
-                        END AS is_unlisted) AS instance
+                 SELECT coalesce({PROFILE_LACKS_TABLE}, membership IS NOT NULL) AS is_unlisted
+             ) AS instance
              WHERE source = 'slot ' || $1::text ORDER BY member.name"
         );
         self.session.query(&query, &[&self.slot.as_str()]).await?.iter().map(read).collect()
@@ -99,13 +112,18 @@ impl OutboxRecords<'_> {
         Ok(())
     }
 
-    /// Returns whether a table may ever have had a row. This needs no privilege on it.
+    /// Returns whether a table, or one of a pattern, may ever have had a row.
     pub async fn was_written(self, table: &TableName) -> Result<bool, Error> {
-        let query = "
-            SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-            CROSS JOIN LATERAL (SELECT pg_class.oid UNION SELECT relid FROM pg_partition_tree(pg_class.oid)) AS part (id)
-            WHERE (nspname, relname) = ($1, $2) AND pg_relation_size(part.id) + pg_stat_get_tuples_inserted(part.id) > 0";
-        Ok(!self.session.query(query, &[&table.schema, &table.table]).await?.is_empty())
+        let query =
+            format!("SELECT {WAS_WRITTEN} FROM (VALUES ($1::text, $2::text)) AS outbox (schema_name, table_name)");
+        self.session.query_value(&query, &[&table.schema, &table.table]).await
+    }
+
+    /// Returns whether a relay began to follow a table after this time, and found rows in it.
+    pub async fn was_followed_late(self, relay: &str, table: &TableName, after: Timestamp) -> Result<bool, Error> {
+        let Some(periods) = Periods::open(self.session, relay).await? else { return Ok(false) };
+        let period = periods.load().await?.into_iter().find(|period| period.table == *table);
+        Ok(period.is_some_and(|period| period.since > after && period.had_rows && !period.is_backfilled))
     }
 
     /// Records that a table's rows have missed the stream since this time, unless an earlier time is recorded.
@@ -141,10 +159,10 @@ impl OutboxRecords<'_> {
 }
 
 /// Returns the statement that records these outboxes, unless they have a record. It must follow their addition to the
-/// publication, in the same transaction. The rows that such a table already has count as skipped.
+/// publication, in the same transaction. If the relay has streamed without a table, the rows in it count as skipped.
 #[must_use]
 pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
-    let rows: Vec<String> = outboxes.iter().map(values_of).collect();
+    let rows: Vec<String> = outboxes.iter().filter(|outbox| outbox.input() != Input::Messages).map(values_of).collect();
     let variables = format!(
         "    own_source text := {};
     has_slot boolean := EXISTS (SELECT FROM pg_replication_slots WHERE 'slot ' || slot_name = own_source);
@@ -161,9 +179,15 @@ FOR outbox IN SELECT * FROM (VALUES
     {}
 ) AS outboxes (member, relation, fields) WHERE known -> member IS NULL LOOP
     membership := (SELECT max(oid) FROM pg_publication_rel WHERE has_slot AND prrelid = outbox.relation AND age(xmin) <= 0);
-    has_rows := false;
     IF membership IS NOT NULL THEN
         EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;
+    ELSE
+        -- The relay knows a renamed table by its OID.
+        SELECT has_slot AND {PROFILE_LACKS_TABLE} AND {WAS_WRITTEN} INTO has_rows
+        FROM walpost.publisher, substr(outbox.member, 8) AS name,
+             jsonb_to_record(outbox.fields) AS names (schema_name text, table_name text)
+        WHERE source = own_source
+          AND NOT jsonb_path_query_array(known, '$.publications.*.relation') @> to_jsonb(coalesce(outbox.relation::int8, 0));
     END IF;
     added := added || jsonb_build_object(outbox.member, outbox.fields || jsonb_build_object(
         'membership', membership, 'lsn', pg_current_wal_lsn(), 'recorded_at', now(),
@@ -216,6 +240,7 @@ fn read(row: &Row) -> Result<OutboxRecord, Error> {
         },
         skipped_since: field::<Option<ServerTime>>(row, "skipped_since")?.map(|time| time.0),
         ignored_since: field::<Option<ServerTime>>(row, "ignored_since")?.map(|time| time.0),
+        is_unlisted: field(row, "is_unlisted")?,
         is_being_skipped: field(row, "is_being_skipped")?,
         was_added: field(row, "was_added")?,
     })

@@ -10,7 +10,7 @@ use super::{Checked, Context, User, is_error};
 use crate::backends::factory;
 use crate::operations::rows::changes;
 use crate::operations::rows::tables::time_column;
-use crate::operations::{backfill, patterns, prune, schema_check};
+use crate::operations::{added_outboxes, backfill, patterns, prune, schema_check};
 
 /// The preflight errors about what the relay stores, which stop its first stream.
 const STORAGE_ERRORS: [Code; 5] = [
@@ -34,10 +34,10 @@ pub(super) async fn bypasses(context: &Context) -> Checked {
 pub(super) async fn publication_gap(context: &Context) -> Checked {
     let subject = factory::subject(&context.configured);
     let missing = inspect::missing_tables(context.sql().await?, &subject.outboxes).await?;
-    let mut is_prepared = true;
+    let mut is_prepared = added_outboxes::awaited(context.sql().await?, &context.configured).await?.is_empty();
     if context.user == User::Status {
         let position = context.position().await?;
-        is_prepared = position.usage.slot.is_some() || matches!(position.stored, Ok(Some(_)));
+        is_prepared &= position.usage.slot.is_some() || matches!(position.stored, Ok(Some(_)));
     }
     let check = if is_prepared { preflight::gap } else { preflight::unprepared };
     Ok(Vec::from_iter(check(context.publications().await?, &missing, &subject)))

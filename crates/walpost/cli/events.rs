@@ -136,7 +136,7 @@ impl Replay {
             since: self.since.unwrap_or_default().postgres_micros(),
             until: self.until.map(Timestamp::postgres_micros),
             selection: self.filters.into(),
-            outbox: self.outbox.map(|outbox| outbox.0.to_string()),
+            outbox: self.outbox.map(|outbox| (outbox.0.schema, outbox.0.table)),
             to: self.to,
             archive: self.archive,
             by: self.by,

@@ -29,7 +29,7 @@ pub(crate) fn config_sql(settings: &Settings, with_outbox: bool, extras: Extras)
             let additions = extras.additions(settings, &setup, true);
             wanted.tables = support::tables(settings, additions.coverage != Need::No);
             let mut migration = Migration::for_wal_mode(&setup, &additions, &wanted);
-            migration.record_outboxes(settings.name(), &setup.slot, settings.outboxes());
+            migration.record_outboxes(settings.name(), &setup.slot, settings.all_outboxes());
             migration
         }
     };

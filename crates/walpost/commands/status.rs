@@ -112,8 +112,13 @@ impl Status<'_> {
         let known = [self.findings.clone(), self.warnings.clone(), self.notes.clone()].concat();
         for (severity, message) in self.relay.findings() {
             // This command has just looked for these itself, and they can end at any moment.
-            let is_outdated =
-                codes::ROWS_DEFERRED.is_code_of(&message) || codes::OUTBOX_ROWS_SKIPPED.is_code_of(&message);
+            let rechecked = [
+                codes::ROWS_DEFERRED,
+                codes::OUTBOX_ROWS_SKIPPED,
+                codes::OUTBOX_TABLE_MISSING,
+                codes::OUTBOX_NOT_PUBLISHED,
+            ];
+            let is_outdated = rechecked.iter().any(|code| code.is_code_of(&message));
             if !is_outdated && !known.iter().any(|known| has_same_code(known, &message)) {
                 self.messages(severity).push(message);
             }

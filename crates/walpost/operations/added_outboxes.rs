@@ -3,7 +3,7 @@
 
 use walpost_core::internal::codes;
 use walpost_core::internal::deferral::UnlistedTable;
-use walpost_core::router::outbox;
+use walpost_core::router::{Input, outbox};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
@@ -16,6 +16,9 @@ use walpost_postgres::internal::support::SupportTable;
 use super::coverage;
 use crate::backends::factory;
 use crate::config::Settings;
+
+/// The operation in the audit trail that deletes a record.
+pub(crate) const RETIRE: &str = "retire";
 
 /// A row's time column can be older than its commit, so a replay of skipped rows starts this much earlier.
 const REPLAY_MARGIN: std::time::Duration = std::time::Duration::from_hours(1);
@@ -74,7 +77,8 @@ pub(super) async fn extend(sql: &sql::Session, settings: &Settings, plan: &mut P
     if recorded.iter().any(|record| !is_listed(settings, &record.columns.table)) {
         plan.differences.retain(|difference| !codes::PUBLICATION_EXTRA_TABLES.is_code_of(&difference.sentence));
     }
-    let mut outboxes = settings.outboxes().to_vec();
+    let mut outboxes = settings.all_outboxes().to_vec();
+    outboxes.retain(|outbox| outbox.input() != Input::Messages);
     outboxes.retain(|outbox| recorded.iter().all(|record| record.columns.table != outbox.table));
     let is_created = plan.steps.iter().any(|step| SupportTable::Publisher.is_created_by(step));
     if outboxes.is_empty() || !(is_created || SupportTable::Publisher.is_usable(sql).await?) {
@@ -89,20 +93,32 @@ pub(super) async fn extend(sql: &sql::Session, settings: &Settings, plan: &mut P
     Ok(())
 }
 
-/// Returns the skipped rows that nobody has sent or given up. An earlier release does not record what it skips, so any
-/// row of a table that it has ignored counts.
+/// Returns the skipped rows that nobody has sent or given up.
 pub(crate) async fn skipped(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
-    let records = records(sql, settings);
     let mut all = Vec::new();
-    for OutboxRecord { columns, mut skipped_since, ignored_since, is_being_skipped, .. } in records.load().await? {
-        if skipped_since.is_none() && ignored_since.is_some() && records.was_written(&columns.table).await? {
-            skipped_since = ignored_since;
-        }
-        if let Some(since) = skipped_since {
-            all.push(Skipped { table: columns.table, since, is_ongoing: is_being_skipped });
+    for record in records(sql, settings).load().await? {
+        if let Some(since) = record.skipped_since.or(skipped_by_earlier_release(sql, settings, &record).await?) {
+            all.push(Skipped { table: record.columns.table, since, is_ongoing: record.is_being_skipped });
         }
     }
     Ok(all)
+}
+
+/// An earlier release does not record what it skips, so any row counts that is older than its file's outbox.
+async fn skipped_by_earlier_release(
+    sql: &sql::Session,
+    settings: &Settings,
+    record: &OutboxRecord,
+) -> Result<Option<Timestamp>, PostgresError> {
+    let Some(since) = record.ignored_since else { return Ok(None) };
+    let records = records(sql, settings);
+    let table = &record.columns.table;
+    let may_have_skipped = if record.is_unlisted {
+        records.was_written(table).await?
+    } else {
+        record.was_added && records.was_followed_late(settings.name(), table, since).await?
+    };
+    Ok(may_have_skipped.then_some(since))
 }
 
 /// Records what an earlier release has skipped. Call it before this instance replaces that one's profile.

@@ -31,7 +31,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
-use crate::operations::{added_outboxes, backfill, coverage, destination, patterns, schema_check, support};
+use crate::operations::{added_outboxes, backfill, coverage, destination, patterns, schema_check, support, switch};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -351,6 +351,12 @@ impl Preparation {
                 new.join(", ")
             );
             warnings.push(message);
+        }
+        if settings.reads(Input::Messages) && matches!(switch::active_instance(&self.sql, settings).await, Ok(Some(_)))
+        {
+            let message = "[outbox_added_while_streaming] the running relay has another file, and skips the messages of \
+                           a prefix that its file lacks; restart it before the application emits them";
+            warnings.push(message.to_owned());
         }
         warnings
     }

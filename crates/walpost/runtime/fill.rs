@@ -186,7 +186,7 @@ impl Filling<'_> {
             self.locate_dead_letters(&held).await?;
         }
         let last = self.publish(&held).await?;
-        added_outboxes::skip_gap(&self.diagnosis.sql, &self.settings, self.since).await?;
+        added_outboxes::skip_gap(&self.diagnosis.sql, &self.diagnosis.configured, self.since).await?;
         self.advance_checkpoint(slot).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
         origin::store_horizon(sql, configured, server, &before_slot, false).await?;

@@ -145,8 +145,8 @@ pub(crate) fn open_dead_letters(count: u64) {
         tracing::warn!(
             code = "stopped_with_dead_letters",
             open = count,
-            "stopping with open dead letters, which only this relay can publish. Before you replace it, replay or drop \
-             them; to list them, run: walpost dlq list"
+            "stopping with open dead letters, which stay for the next instance of this relay. Another relay cannot \
+             publish them; to list them, run: walpost dlq list"
         );
     }
 }

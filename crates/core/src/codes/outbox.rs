@@ -52,9 +52,9 @@ section! {
     OUTBOX_ADDED_AFTER_SLOT = "outbox_added_after_slot":
         "The outbox joined the publication within the slot's retained WAL.";
     OUTBOX_ADDED_WHILE_STREAMING = "outbox_added_while_streaming":
-        "A running relay does not know the new outbox. Restart it.";
+        "An instance whose file lacks this outbox would skip its events. Follow the message.";
     OUTBOX_ROWS_SKIPPED = "outbox_rows_skipped":
-        "Rows of an added outbox have missed the stream. [Send them, or accept the gap](outboxes.md#skipped-rows).";
+        "Rows have missed the stream. [Send them, or accept the gap](outbox-reference.md#skipped-rows).";
     OUTBOX_PUBLISHED_AS_ANCESTOR = "outbox_published_as_ancestor":
         "The outbox is a partition of a published table. Set `outbox.table` to the root.";
     OUTBOX_UNLOGGED = "outbox_unlogged": "The outbox is unlogged or temporary. Make it logged.";

@@ -34,7 +34,7 @@ pub struct Deferral {
 /// An unlisted table, and the columns that identify its rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnlistedTable {
-    /// Its name.
+    /// Its name, or the pattern of several tables.
     pub table: TableName,
     /// The column with the event ID, unless that is a JSON field.
     pub id_column: Option<String>,

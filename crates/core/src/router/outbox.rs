@@ -49,11 +49,18 @@ impl Outbox {
 }
 
 /// Matches a name against a pattern in which `*` stands for any text.
-fn matches(pattern: &str, name: &str) -> bool {
+pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let Some((start, pattern)) = pattern.split_once('*') else { return pattern == name };
     let (middle, end) = pattern.rsplit_once('*').unwrap_or(("", pattern));
     let rest = name.strip_prefix(start).and_then(|rest| rest.strip_suffix(end));
     rest.and_then(|rest| middle.split('*').try_fold(rest, |rest, part| Some(rest.split_once(part)?.1))).is_some()
+}
+
+/// Unstable. Returns whether a table has this name, or matches it as a pattern.
+#[must_use]
+#[doc(hidden)]
+pub fn covers(pattern: &TableName, table: &TableName) -> bool {
+    matches(&pattern.schema, &table.schema) && matches(&pattern.table, &table.table)
 }
 
 /// Unstable. Returns the outbox of a table: its own, or else that of the first pattern that matches.

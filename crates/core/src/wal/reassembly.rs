@@ -29,7 +29,7 @@ use crate::protocol::frame::{Frame, XLogData};
 use crate::protocol::lsn::Lsn;
 use crate::protocol::pgoutput::{Begin, Commit, Kind, Message};
 use crate::router::Input;
-use crate::router::outbox::Outboxes;
+use crate::router::outbox::{Outboxes, matches};
 
 /// Why a transaction must be read with protocol 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ pub struct Reassembler {
     outboxes: Outboxes,
     /// The outboxes' OIDs at the start of the connection.
     outbox_oids: BTreeSet<u32>,
-    /// The names, without schemas, of further tables whose rows are kept.
+    /// The names or patterns, without schemas, of further tables whose rows are kept.
     pub kept_tables: BTreeSet<String>,
     budget: usize,
     /// PostgreSQL 14 sends Begin and Commit even if a transaction has no published changes.
@@ -267,7 +267,7 @@ impl Reassembler {
                 let relation = message::relation(&frame).ok_or(Fallback::Unexpected)?;
                 // The schema's name can be stale, so the session's catalog makes the final decision.
                 let may_be_outbox = self.outbox_oids.contains(&relation.id)
-                    || self.kept_tables.contains(relation.name)
+                    || self.kept_tables.iter().any(|kept| matches(kept, relation.name))
                     || self.outboxes.iter().any(|outbox| outbox.fits_table_name(relation.name));
                 self.sequence += 1;
                 let shape = Shape { relation: relation.id, sequence: self.sequence, frame: frame.clone() };

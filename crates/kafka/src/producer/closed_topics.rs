@@ -3,12 +3,12 @@
 //! librdkafka would take seconds to report such a topic, and the failure would withdraw the records of all others. The
 //! records instead wait for a lookup of the topic, and fail together if it is closed. That needs no reset.
 
+use rdkafka::producer::Producer as _;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::internal::deferral;
 use walpost_core::port::Delivery;
 
 use super::Producer;
-use crate::client::classify;
 
 impl Producer {
     /// Unstable. Reports the records of a missing or denied topic as deferred, and goes on with the other topics.
@@ -23,7 +23,7 @@ impl Producer {
         let Some(entries) = self.batcher.withdraw_unassigned(topic) else { return false };
         let name = self.counts.name(topic);
         for entry in entries {
-            let cause = classify::failure(code, &entry.record.error(code, name).record());
+            let cause = self.client.context().failure(code, &entry.record.error(code, name).record());
             let failure = Failure::new(Class::Route, deferral::reason(name, None, &cause.reason));
             self.deferred.push(Delivery { ticket: entry.ticket, outcome: Err(failure) });
         }

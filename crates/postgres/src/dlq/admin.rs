@@ -19,6 +19,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 
 use super::row::{COLUMNS, field};
+use super::statements::IS_DEFERRED;
 use super::text::{self, Charset};
 use super::{Error, row};
 use crate::client::connection::ConnectionSettings;
@@ -56,13 +57,13 @@ const COUNT: &str = "SELECT count(*) FROM walpost.dead_letter AS entry WHERE {fi
 const SHOW: &str =
     "SELECT {listed}, {columns} FROM walpost.dead_letter AS entry WHERE entry.relay = $1 AND entry.id = $2";
 
-// An entry that is only parked, or is marked for replay, blocks later entries only if it is blocked itself.
+// An entry that is parked, deferred or marked for replay blocks later entries only if it is blocked itself.
 const PREVIEW: &str = "{selected}, classified AS (
     SELECT *,
            queue IS NOT NULL AND NOT is_selected AND state <> 'drop' AS is_other,
            state = 'waiting' AS is_waiting,
            id > max(id) FILTER (WHERE is_selected) OVER (PARTITION BY queue) AS is_later,
-           bool_and(state = 'replay' OR (cause = 'parked' AND marked_at IS NULL))
+           bool_and(state = 'replay' OR is_deferred OR (cause = 'parked' AND marked_at IS NULL))
                FILTER (WHERE NOT is_selected AND state <> 'drop') OVER (PARTITION BY queue ORDER BY id) AS is_unblocked
     FROM entries
 ), counted AS (
@@ -202,7 +203,7 @@ impl DlqAdmin {
 /// Expands the placeholders in a statement.
 fn sql(statement: &str) -> String {
     let mut sql = statement.replace("{selected}", SELECTED).replace("{fits}", MATCHES_FILTER);
-    sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS);
+    sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS).replace("{is_deferred}", IS_DEFERRED);
     for column in ["commit_time", "first_at", "last_at", "marked_at", "ended_at"] {
         let text = format!(
             "coalesce(to_char(entry.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), entry.{column}::text) AS {column}_text"

@@ -37,8 +37,8 @@ pub struct Period {
     /// The position at which the relay must start for the period to be valid. `None` once it has.
     pub awaits_start: Option<Lsn>,
     pub(crate) since_xid: i64,
-    pub(super) had_rows: bool,
-    pub(super) is_backfilled: bool,
+    pub(crate) had_rows: bool,
+    pub(crate) is_backfilled: bool,
 }
 
 /// The periods of one relay.

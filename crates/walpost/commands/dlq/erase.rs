@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Filter, Listed, Mark, Selection, State};
+use walpost_core::internal::deferral::UNLISTED_PREFIX;
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect;
@@ -70,6 +71,7 @@ pub(crate) async fn erase(settings: Settings, options: Erase) -> Outcome {
 async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), CommandError> {
     let mut admin = AnyDlqAdmin::open(settings).await?;
     admin.warnings().iter().for_each(|warning| complain!("{}", printable(warning)));
+    let has_all_keys = reject_unknown_keys(&admin, options).await;
     let mut entries = admin.all(&options.filter()).await?;
     options.warn_about_route(entries.iter().map(|entry| entry.route.as_deref()));
     entries.retain(|entry| options.has_route(entry.route.as_deref()));
@@ -87,7 +89,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     }
     if !options.is_agreed {
         say!("dry run, nothing was erased; to apply, add --yes");
-        return reject_incomplete(&admin);
+        return reject_incomplete(&admin).and(has_all_keys);
     }
     let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
     let history = options.begin(settings, &ids).await;
@@ -100,7 +102,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     let erased = admin.erase_ended(&filter).await?.unsigned_abs();
     history.end(erased, open == 0 && !admin.is_incomplete()).await;
     say!("erased {}", counted(erased, "dead letter"));
-    reject_incomplete(&admin)?;
+    reject_incomplete(&admin).and(has_all_keys)?;
     if open > 0 {
         let message = format!(
             "[dlq_erase_incomplete] {} remained after {:?}: only a running relay can drop an open one, and the marks \
@@ -161,6 +163,20 @@ fn reject_unknown_outbox(settings: &Settings, options: &Erase) -> Result<(), Com
         settings.outbox_names()
     );
     Err(CommandError::usage(printable(&message)))
+}
+
+/// An instance whose file lacks a table cannot read a key that is a JSON field.
+async fn reject_unknown_keys(admin: &AnyDlqAdmin, options: &Erase) -> Result<(), CommandError> {
+    let reason = Some(UNLISTED_PREFIX.to_owned());
+    let unlisted = Filter { key: None, reason, states: State::OPEN.to_vec(), ..options.filter() };
+    let mut tables = BTreeSet::new();
+    admin.visit(&unlisted, |entry| tables.extend(entry.key.is_none().then_some(entry.outbox))).await?;
+    let Some(table) = tables.first() else { return Ok(()) };
+    let message = format!(
+        "[dlq_erase_incomplete] deferred rows of {table} may have this key: the active instance cannot read their keys, \
+         because its file lacks the table; find them by their event IDs, and drop them with: walpost dlq drop --id"
+    );
+    Err(CommandError::with_message(Exit::CheckpointRefused, printable(&message)))
 }
 
 fn reject_incomplete(admin: &AnyDlqAdmin) -> Result<(), CommandError> {

@@ -51,7 +51,9 @@ impl Answer {
         }
         say!("{}  {}: {}", printable(&self.id), self.state, printable(&self.reason));
         let row = match (&self.outbox, &self.time) {
-            (Some(outbox), _) if !self.has_row => Some(format!("no longer in {outbox}")),
+            (Some(outbox), _) if !self.has_row && self.state != State::Pending.word() => {
+                Some(format!("no longer in {outbox}"))
+            }
             (Some(outbox), Some(time)) => Some(format!("{outbox}, {time}")),
             (outbox, _) => outbox.clone(),
         };

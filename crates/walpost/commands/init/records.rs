@@ -9,7 +9,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
-use crate::operations::added_outboxes::{is_listed, records};
+use crate::operations::added_outboxes::{RETIRE, is_listed, records};
 use crate::operations::history::Audit;
 
 /// Lets the relay skip a table's rows from now on.
@@ -19,7 +19,7 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
     }
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     find(&sql, &settings, &table).await?;
-    let entry = Audit::new(&settings, None, &[]).begin("retire", &table.to_string()).await;
+    let entry = Audit::new(&settings, None, &[]).begin(RETIRE, &table.to_string()).await;
     records(&sql, &settings).remove(&table).await?;
     entry.finish(0).await;
     say!("retired {table}; an instance whose file lacks it skips its rows");
@@ -48,7 +48,7 @@ async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Res
     let all = records(sql, settings).load().await?;
     let found = all.into_iter().find(|record| record.columns.table == *table && !settings.is_polling());
     found.ok_or_else(|| {
-        refusal(format!("this relay has no record of {table}"), "check the table's name and source.slot")
+        refusal(format!("this relay has no record of {table}"), "unless it is already retired, check its name")
     })
 }
 

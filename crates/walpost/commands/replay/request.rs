@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
 
 use walpost_core::internal::{Diagnostic, codes};
@@ -41,8 +42,9 @@ pub(crate) struct Request {
     pub(crate) since: i64,
     pub(crate) until: Option<i64>,
     pub(crate) selection: Selection,
+    /// The schema and the name of a table or a pattern.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) outbox: Option<String>,
+    pub(crate) outbox: Option<(String, String)>,
     pub(crate) to: Option<String>,
     pub(crate) archive: Option<String>,
     pub(crate) by: Option<String>,
@@ -70,7 +72,11 @@ impl Request {
     }
 
     pub(super) fn selects(&self, table: &TableName) -> bool {
-        self.outbox.as_ref().is_none_or(|name| *name == table.to_string())
+        self.outbox().is_none_or(|outbox| covers(&outbox, table))
+    }
+
+    fn outbox(&self) -> Option<TableName> {
+        self.outbox.clone().map(|(schema, table)| TableName { schema, table })
     }
 
     /// Returns whether it sends all of these rows to their own topics.
@@ -108,8 +114,8 @@ impl Request {
         let mut options = vec![format!("--since {}", self.since().to_rfc3339())];
         options.extend(self.until().map(|until| format!("--until {}", until.to_rfc3339())));
         options.extend(self.selection.keys.first().map(|_| format!("--key {HIDDEN_KEY}")));
+        options.extend(self.outbox().map(|outbox| format!("--outbox {}", quoted(&outbox.to_string()))));
         let lists = [
-            ("outbox", self.outbox.as_slice()),
             ("topic", self.selection.topics.as_slice()),
             ("type", self.selection.types.as_slice()),
             ("to", self.to.as_slice()),

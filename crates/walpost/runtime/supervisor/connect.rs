@@ -193,7 +193,7 @@ impl Supervisor {
     async fn record_start(&self, observed: &Observed, attachments: &Attachments) -> Result<(), AttemptEnd> {
         let sql = &observed.sql;
         added_outboxes::keep_skipped(sql, &self.settings).await?;
-        destination::adopt(sql, &self.settings, self.walsender_pid).await?;
+        destination::adopt(sql, &self.configured, self.walsender_pid).await?;
         let recorded = observed::store_publications(sql, &self.settings, self.coverage.as_ref());
         recorded.await?;
         let claimed = origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref());
@@ -238,7 +238,7 @@ impl Supervisor {
         if let Some(refusal) = destination::refusal(&sql, &self.settings).await? {
             return Err(AttemptEnd::Unpublished(refusal));
         }
-        match switch::active_instance(&sql, &self.settings).await? {
+        match switch::active_instance(&sql, &self.configured).await? {
             Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
             Some(finding) if !std::mem::replace(&mut self.has_logged_difference, true) => events::finding(&finding),
             _ => {}

@@ -17,6 +17,7 @@ use walpost_core::port::Source;
 use walpost_core::protocol::frame::{Frame, StatusUpdate};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Message, Relation};
+use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
 use walpost_core::wal::session::Start;
 use walpost_postgres::client::error::Error;
@@ -162,8 +163,10 @@ impl<S> Watched<'_, S> {
             return;
         }
         work.describing.extend(self.transaction.map(|begin| begin.xid));
-        if !settings.dead_letter().defers && tables.iter().any(|unlisted| unlisted.table == name) {
-            self.skipping.insert(relation.id, name);
+        if !settings.dead_letter().defers
+            && let Some(unlisted) = tables.iter().find(|unlisted| covers(&unlisted.table, &name))
+        {
+            self.skipping.insert(relation.id, unlisted.table.clone());
         }
     }
 }

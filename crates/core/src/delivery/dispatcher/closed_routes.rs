@@ -45,8 +45,8 @@ impl<P: Copy + Ord> Dispatcher<P> {
         let applies = match (failure.class, replay) {
             (Class::Route, None) => self.dlq.deferral.is_configured,
             (Class::Route, Some(_)) => self.dlq.deferral.is_active,
-            // The row stays deferred, so that an operator can drop or erase it.
-            (Class::Sink, Some(id)) => self.isolates_keys && self.dlq.is_probe(id),
+            // Retrying it here would block all other replays and drops.
+            (Class::Sink, Some(id)) => self.isolates_keys && self.dlq.may_defer(id),
             _ => false,
         };
         if !applies {

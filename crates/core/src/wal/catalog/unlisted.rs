@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use crate::dlq::RowLayout;
 use crate::dlq::deferral::UnlistedTable;
 use crate::protocol::pgoutput::{Message, Relation};
+use crate::router::outbox::covers;
 use crate::table::TableName;
 
 #[derive(Debug, Default)]
@@ -19,7 +20,7 @@ pub(crate) struct Unlisted {
 impl Unlisted {
     pub(super) fn learn(&mut self, relation: &Relation<'_>, name: &TableName) {
         self.layouts.remove(&relation.id);
-        let Some(unlisted) = self.tables.iter().find(|unlisted| unlisted.table == *name) else { return };
+        let Some(unlisted) = self.tables.iter().find(|unlisted| covers(&unlisted.table, name)) else { return };
         let mut encoded = BytesMut::new();
         Message::Relation(relation.clone()).encode(&mut encoded);
         let layout = RowLayout {

@@ -25,7 +25,7 @@ pub(super) const MATCHES_FILTER: &str = "entry.relay = $1 AND ($2::bigint[] IS N
 pub(super) const SELECTED: &str = "
 WITH flagged AS (
     SELECT entry.id, entry.queue, entry.outbox_schema, entry.outbox_table, entry.key, entry.state, entry.cause,
-        entry.marked_at,
+        entry.marked_at, {is_deferred} AS is_deferred,
         ({fits} AND ($14::bigint IS NULL OR entry.id <= (
             SELECT max(id) FROM (
                 SELECT entry.id FROM walpost.dead_letter AS entry
