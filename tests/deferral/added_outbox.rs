@@ -238,7 +238,7 @@ fn added_pattern_is_deferred_and_a_renamed_outbox_is_no_gap() {
     team.0.create_topic("parcel").unwrap();
     team.0.start_instances().unwrap();
     team.write("outbox", ROUTE, 1..=1, 1);
-    let new = team.with_shipping().to_string().replace("table = \"public.shipping", "table_pattern = \"public.ship*");
+    let new = team.with_shipping().outbox_key("table_pattern", r#""public.ship*""#).to_string();
     team.0.walpost.configure_as(&new).unwrap();
     team.call("init").assert_success();
     team.0.sql(Role::Owner, CREATE_TABLE).unwrap();

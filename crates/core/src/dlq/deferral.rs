@@ -11,8 +11,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::codes;
 use crate::table::TableName;
+
+const PREFIX: &str = "[row_deferred] ";
 
 /// Separates the route from the cause in a reason.
 pub const SEPARATOR: &str = " is closed: ";
@@ -48,7 +49,7 @@ pub struct UnlistedTable {
 #[must_use]
 pub fn reason(topic: &str, event_type: Option<&str>, cause: &str) -> String {
     let event_type = event_type.map(|name| format!(" with the type {name:?}")).unwrap_or_default();
-    format!("{} the topic {topic:?}{event_type}{SEPARATOR}{cause}", codes::ROW_DEFERRED)
+    format!("{PREFIX}the topic {topic:?}{event_type}{SEPARATOR}{cause}")
 }
 
 pub(crate) fn unlisted_reason(table: &TableName) -> String {
@@ -58,7 +59,7 @@ pub(crate) fn unlisted_reason(table: &TableName) -> String {
 /// Returns whether this is the reason of a deferred row.
 #[must_use]
 pub fn is_deferred(reason: &str) -> bool {
-    codes::ROW_DEFERRED.is_code_of(reason)
+    reason.starts_with(PREFIX)
 }
 
 /// Returns whether this is the reason of an unlisted table's row.
@@ -70,6 +71,5 @@ pub fn is_unlisted(reason: &str) -> bool {
 /// Returns the route and the cause in the reason of a deferred row.
 #[must_use]
 pub fn split(reason: &str) -> Option<(&str, &str)> {
-    let (_, text) = crate::diagnostics::code::split(reason);
-    text.split_once(SEPARATOR).filter(|_| is_deferred(reason))
+    reason.strip_prefix(PREFIX)?.split_once(SEPARATOR)
 }
