@@ -168,3 +168,15 @@ fn operations_with_a_replay_after_a_crash() {
 fn operations_with_a_move_by_logical_replication() {
     assert_round_passes(281);
 }
+
+#[test]
+#[ignore = "slow: replaces many instances, and waits for missing topics"]
+fn routine_changes_in_wal_mode() {
+    assert_round_passes(14);
+}
+
+#[test]
+#[ignore = "slow: replaces many instances, and waits for missing topics"]
+fn routine_changes_in_poll_mode() {
+    assert_round_passes(30);
+}

@@ -54,6 +54,7 @@ Options for operations, beside --minutes, --release and --walpost:
   --operations           Mix migrations, failovers and the operator's commands, in short rounds of both modes
   --seed S               Seed of the first round; each further round adds one [default: from the clock]
   --rounds N             Stop after this many rounds; without --minutes, there is no time limit
+  --routine              Skip the seeds whose rounds make no routine changes
   --jobs N               Number of rounds that run at the same time [default: 1]
   --postgres MAJOR       Version of PostgreSQL [default: the installed one]
   --verbose              Print the timeline and save the logs of good rounds too

@@ -11,7 +11,7 @@ use walpost_testkit::chaos::operations::{Action, Options, Plan, Report, run};
 use walpost_testkit::servers::shared_kafka;
 
 const USAGE: &str = "usage: operations WALPOST [--minutes N] [--seed S] [--rounds N] [--jobs N] [--postgres MAJOR] \
-                     [--verbose] [--list]";
+                     [--routine] [--verbose] [--list]";
 const DEFAULT_MINUTES: u64 = 3;
 
 /// The parsed command line.
@@ -23,6 +23,7 @@ struct Args {
     rounds: Option<usize>,
     jobs: Option<usize>,
     postgres: Option<u32>,
+    is_routine: bool,
     is_list: bool,
     is_verbose: bool,
 }
@@ -42,7 +43,9 @@ fn main() -> ExitCode {
 fn run_command(args: &Args) -> Result<bool, Error> {
     // A round takes several seconds, so the seeds of one run never reach those of the next.
     let fresh_seed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 10;
-    let seeds = (args.seed.unwrap_or(fresh_seed)..).take(args.rounds.unwrap_or(usize::MAX));
+    let seeds = (args.seed.unwrap_or(fresh_seed)..)
+        .filter(|seed| !args.is_routine || Plan::of_seed(*seed).is_routine())
+        .take(args.rounds.unwrap_or(usize::MAX));
     if args.is_list {
         if args.rounds.is_some() {
             seeds.for_each(|seed| print_line(&Plan::of_seed(seed).to_string()));
@@ -91,6 +94,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             "--rounds" => args.rounds = Some(number(&word, words.next())?),
             "--jobs" => args.jobs = Some(number(&word, words.next())?),
             "--postgres" => args.postgres = Some(number(&word, words.next())?),
+            "--routine" => args.is_routine = true,
             "--list" => args.is_list = true,
             "--verbose" => args.is_verbose = true,
             unknown => return Err(format!("{unknown} is not an option of --operations; {USAGE}")),

@@ -5,6 +5,8 @@
 //! ledger table, in the same transaction. After the last action, the operator brings each relay up to date, and the
 //! audit compares the ledger with the topics, the tables, the DLQ and the archive. [`Rule`] lists what must hold.
 //!
+//! Some rounds make [`routine`] changes instead, which must need no operator.
+//!
 //! A command may refuse to work, so a run also counts what succeeded. It is inconclusive if too little did.
 
 mod action;
@@ -22,6 +24,7 @@ mod plan;
 mod readers;
 mod report;
 mod round;
+mod routine;
 mod session;
 
 use std::path::PathBuf;
@@ -35,6 +38,7 @@ use database::Template;
 pub use plan::Plan;
 pub use report::{Report, Summary};
 use round::Round;
+use routine::RoutineRound;
 
 use crate::failure::Error;
 use crate::servers::KafkaEndpoint;
@@ -72,7 +76,12 @@ pub fn run(
         for _ in 0..options.jobs {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
-                    let report = Round::run(options, &template, &Plan::of_seed(seed));
+                    let plan = Plan::of_seed(seed);
+                    let report = if plan.is_routine() {
+                        RoutineRound::run(options, &template, &plan)
+                    } else {
+                        Round::run(options, &template, &plan)
+                    };
                     on_round(&report);
                     lock(&summary).add(&report);
                 }

@@ -68,6 +68,25 @@ actions! {
     SecondInstance = "second-instance", "start another instance with the same configuration";
     SecondRelay = "second-relay", "publish the same tables through another slot to another topic";
     ChangeSink = "change-sink", "run a relay with the stdout sink for a moment, with or without confirmation";
+    MigrateOutbox = "migrate-outbox", "create and publish a second outbox with the SQL of walpost config sql";
+    InitOutbox = "init-outbox", "create and publish a second outbox with walpost init, as the owner";
+    WriteOutbox = "write-outbox", "begin to write to the second outbox";
+    CreateOutboxTopic = "create-outbox-topic", "create the topic of the second outbox";
+    DeployOutbox = "deploy-outbox", "add the second outbox to the file, and replace one instance";
+    WriteRoute = "write-route", "begin to write events with a new route";
+    CreateTopic = "create-topic", "create the topic of the new route";
+    DeleteTopic = "delete-topic", "delete a topic that is in use";
+    RecreateTopic = "recreate-topic", "create the deleted topic again";
+    AddColumn = "add-column", "add the column of a new header";
+    DeployHeader = "deploy-header", "add the new header to the file, and replace one instance";
+    AlterPassword = "alter-password", "change the password of the relay's role";
+    WritePassword = "write-password", "write the new password to the relay's password file";
+    LeaseUser = "lease-user", "create another user, and write it to the files of the relay's URL and password";
+    RevokeUser = "revoke-user", "forbid the relay's first user to log in";
+    EndSessions = "end-sessions", "terminate the sessions of the relay's first user";
+    Deploy = "deploy", "begin a rolling update that changes no setting, and replace one instance";
+    RollOut = "roll-out", "replace each instance that lacks the latest file";
+    RollBack = "roll-back", "replace each instance that lacks the first file";
 }
 
 impl Action {

@@ -45,6 +45,14 @@ pub enum Rule {
     ExplainAgrees,
     /// No command changes the slot of another database.
     OtherSlotKept,
+    /// During routine changes, the events of each existing topic and configured outbox keep arriving.
+    OpenTopicsFlow,
+    /// `status` is never healthy while an event is skipped.
+    SkipsReported,
+    /// No routine change makes a running instance exit.
+    InstancesKeepRunning,
+    /// After the last step of routine changes, the new file is in effect, `wait` succeeds and `status` is healthy.
+    ChangesComplete,
 }
 
 impl fmt::Display for Rule {
@@ -63,6 +71,10 @@ impl fmt::Display for Rule {
             Self::TailShowsCommits => "wrongly tailed",
             Self::ExplainAgrees => "wrongly explained",
             Self::OtherSlotKept => "slot taken",
+            Self::OpenTopicsFlow => "open topic stalled",
+            Self::SkipsReported => "healthy but skipped",
+            Self::InstancesKeepRunning => "instance exited",
+            Self::ChangesComplete => "change incomplete",
         })
     }
 }
@@ -91,11 +103,26 @@ impl fmt::Display for Violation {
 
 /// The cases of each broken rule.
 #[derive(Default)]
-struct Findings(BTreeMap<Rule, Vec<String>>);
+pub(super) struct Findings(BTreeMap<Rule, Vec<String>>);
 
 impl Findings {
-    fn add(&mut self, rule: Rule, case: String) {
+    pub(super) fn add(&mut self, rule: Rule, case: String) {
         self.0.entry(rule).or_default().push(case);
+    }
+
+    pub(super) fn add_crashes(&mut self, history: &History) {
+        for process in history.processes.iter().filter(|process| process.has_crashed()) {
+            let last_line = process.lines().last().unwrap_or_default();
+            self.add(Rule::NoCrash, format!("at {:.1?}, `{}`: {last_line}", process.ended, process.line));
+        }
+    }
+
+    pub(super) fn has(&self, rule: Rule) -> bool {
+        self.0.contains_key(&rule)
+    }
+
+    pub(super) fn into_violations(self) -> Vec<Violation> {
+        self.0.into_iter().map(|(rule, cases)| Violation { rule, cases }).collect()
     }
 }
 
@@ -128,11 +155,8 @@ pub(super) fn audit(evidence: &Evidence, history: &History) -> Vec<Violation> {
     for deadlock in &evidence.deadlocks {
         findings.add(Rule::WritersNotBlocked, deadlock.clone());
     }
-    for process in history.processes.iter().filter(|process| process.has_crashed()) {
-        let last_line = process.lines().last().unwrap_or_default();
-        findings.add(Rule::NoCrash, format!("at {:.1?}, `{}`: {last_line}", process.ended, process.line));
-    }
-    findings.0.into_iter().map(|(rule, cases)| Violation { rule, cases }).collect()
+    findings.add_crashes(history);
+    findings.into_violations()
 }
 
 struct RelayAudit<'a> {

@@ -35,6 +35,11 @@ impl Template {
         server.stop(Stop::Fast, LIMIT)?;
         Ok(Self { builder, server })
     }
+
+    /// Returns a builder for the same version of PostgreSQL, without the template's settings.
+    pub(super) fn version(&self) -> PostgresBuilder {
+        Postgres::builder().programs(self.server.programs())
+    }
 }
 
 struct Standby {

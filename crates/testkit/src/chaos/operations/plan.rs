@@ -3,6 +3,8 @@
 //! Uniformly random actions would rarely meet: a fill needs a lost slot, and a replay needs a bad row. A plan therefore
 //! interleaves a few short sequences of related actions.
 
+mod routine;
+
 use std::fmt;
 use std::time::Duration;
 
@@ -13,10 +15,14 @@ use super::Action::{
     Reconcile, RenameSchema, RenameTenant, Replay, Restore, RestoreTenant, SecondInstance, SecondRelay, SwitchMode,
     Tail, Upgrade, VacuumFull,
 };
+pub(super) use crate::ordinary::Mode;
 use crate::workload::random::Random;
 
 /// The number of sequences that a plan interleaves.
 const SEQUENCES_PER_ROUND: usize = 4;
+
+/// The last digits of the seeds whose rounds make routine changes.
+const ROUTINE_DIGITS: [u64; 3] = [0, 4, 7];
 
 const IN_BOTH_MODES: &[&[Action]] = &[
     &[BadRow, Prune, DlqReplay],
@@ -63,15 +69,8 @@ const MOVES: &[&[Action]] = &[
     &[SwitchMode, Prune],
 ];
 
-/// How the relay finds new rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
-    Wal,
-    Poll,
-}
-
 /// The tables and the settings of a round.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shape {
     pub(super) mode: Mode,
     /// Whether the main outbox has a partition for each day.
@@ -126,6 +125,11 @@ impl Plan {
     pub fn of_seed(seed: u64) -> Self {
         let mut random = Random::for_writer(seed, u32::MAX);
         let mode = if seed.is_multiple_of(3) { Mode::Poll } else { Mode::Wal };
+        if is_routine(seed) {
+            let actions = routine::choose_actions(mode, &mut random);
+            let steps = actions.into_iter().map(|action| choose_step(action, &mut random)).collect();
+            return Self { seed, shape: Shape { mode, ..Shape::default() }, steps };
+        }
         let actions = choose_actions(mode, &mut random);
         let mut shape = choose_shape(mode, &actions, &mut random);
         let mut steps: Vec<Step> = actions.into_iter().map(|action| choose_step(action, &mut random)).collect();
@@ -139,6 +143,12 @@ impl Plan {
             plan.add_move(&mut random);
         }
         plan
+    }
+
+    /// Returns whether the round makes routine changes to the ordinary set-up.
+    #[must_use]
+    pub fn is_routine(&self) -> bool {
+        is_routine(self.seed)
     }
 
     fn add_move(&mut self, random: &mut Random) {
@@ -161,6 +171,10 @@ impl Plan {
     pub(super) fn has(&self, action: Action) -> bool {
         self.steps.iter().any(|step| step.action == action)
     }
+}
+
+fn is_routine(seed: u64) -> bool {
+    ROUTINE_DIGITS.contains(&(seed % 10))
 }
 
 fn choose_actions(mode: Mode, random: &mut Random) -> Vec<Action> {
@@ -219,6 +233,7 @@ impl fmt::Display for Plan {
         let mode = if shape.mode == Mode::Wal { "WAL mode" } else { "poll mode" };
         write!(f, "seed {} ({mode}", self.seed)?;
         let features = [
+            (self.is_routine(), "routine changes"),
             (shape.is_partitioned, "partitioned"),
             (shape.local_time.is_some(), shape.local_time.unwrap_or_default()),
             (shape.has_tenants, "tenants"),

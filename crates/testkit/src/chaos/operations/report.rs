@@ -6,7 +6,6 @@ use std::fmt;
 use super::audit::audit;
 use super::commands::Finished;
 use super::evidence::{Evidence, History, Outcome};
-use super::round::Round;
 use super::{Action, Plan, Rule, Violation};
 
 /// An action that was tried this often must have succeeded at least once.
@@ -63,28 +62,32 @@ impl Report {
         self.violations.is_empty() && self.unfinished.is_empty()
     }
 
-    pub(super) fn describe(&mut self, round: &Round<'_>) {
+    pub(super) fn describe(&mut self, history: &History, relay_names: &[&str], server_log: &str) {
         let mut timeline = Vec::new();
-        for step in &round.history.steps {
+        for step in &history.steps {
             self.outcomes.push((step.action, step.outcome));
             let separator = if step.detail.is_empty() { "" } else { ": " };
             timeline.push((step.began, format!("{} {}{separator}{}", step.action, step.outcome, step.detail)));
         }
-        for process in &round.history.processes {
-            let title = format!("{}: {}", round.relays[process.relay].name, describe_process(process));
+        for process in &history.processes {
+            let title = format!("{}: {}", relay_names[process.relay], describe_process(process));
             self.logs += &format!("=== {:.2?} {title}\n{}\n{}\n\n", process.began, process.output, process.log);
             timeline.push((process.began, format!("  {title}")));
         }
-        self.logs += &format!("=== PostgreSQL\n{}", round.database.log());
+        self.logs += &format!("=== PostgreSQL\n{server_log}");
         timeline.sort();
         self.timeline = timeline.iter().map(|(time, text)| format!("{:6.2}s {text}", time.as_secs_f32())).collect();
     }
 
-    pub(super) fn add_audit(&mut self, evidence: &Evidence, history: &History) {
-        self.violations = audit(evidence, history);
+    pub(super) fn set_violations(&mut self, violations: Vec<Violation>) {
+        self.violations = violations;
         for violation in &self.violations {
             self.logs += &format!("\n=== {}\n{}\n", violation.rule, violation.cases.join("\n"));
         }
+    }
+
+    pub(super) fn add_audit(&mut self, evidence: &Evidence, history: &History) {
+        self.set_violations(audit(evidence, history));
         self.committed = evidence.ledger.len();
         self.removed = evidence.ledger.iter().filter(|id| !evidence.in_tables.contains(*id)).count();
         for relay in &history.stopped_relays {

@@ -62,7 +62,8 @@ impl<'a> Round<'a> {
                 for relay in 0..round.relays.len() {
                     let _ = round.stop_relay(relay);
                 }
-                report.describe(&round);
+                let names: Vec<&str> = round.relays.iter().map(|relay| relay.name).collect();
+                report.describe(&round.history, &names, &round.database.log());
                 match result {
                     Ok(evidence) => report.add_audit(&evidence, &round.history),
                     Err(error) => report.unfinished.push(format!("the harness failed: {error}")),
@@ -251,6 +252,7 @@ impl<'a> Round<'a> {
             }
             Action::SecondRelay => self.add_second_relay(),
             Action::ChangeSink => self.change_sink(random),
+            routine => Err(Error::Undone(format!("{routine} needs the ordinary set-up"))),
         }
     }
 
