@@ -35,6 +35,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
     ("contracts", 10, DRAIN_METRICS),
+    ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("destinations", 3, &["events_per_second"]),
     ("poll-drain", 3, POLL_METRICS),
     ("poll-10-keys", 2, POLL_METRICS),
@@ -59,7 +60,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
         let mode = if *name == "destinations" { &report[name] } else { mode };
-        let mut contests = mode["contests"].as_array().unwrap().iter().chain([&report["contracts"]["contest"]]);
+        let separate = [&report["contracts"]["contest"], &report["deferral"]["contest"]];
+        let mut contests = mode["contests"].as_array().unwrap().iter().chain(separate);
         let contest = contests.find(|contest| contest["workload"] == *name);
         let turns = contest.unwrap_or_else(|| panic!("{name} is missing"))["turns"].as_array().unwrap();
         assert_eq!(turns.len(), *contestants, "{name}");

@@ -9,9 +9,9 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, instructions, contracts, destinations, poll-drain, poll-10-keys,
-                     poll-sent-rows, poll-latency, poll-idle; poll selects the last five
-  --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka,
+                     network-latency, instructions, contracts, deferral, destinations, poll-drain,
+                     poll-10-keys, poll-sent-rows, poll-latency, poll-idle; poll selects the last five
+  --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
@@ -26,7 +26,7 @@ Benchmark options:
   --walpost PATH     Measure this binary instead of building walpost
   --baseline PATH    Also measure this binary in the destinations workload
   --out DIR          Output directory [default: target/bench]
-  --publish          Also write to docs/; WAL, polling and contracts results are replaced separately
+  --publish          Also write to docs/; each section's results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";
 
 /// The test kit's `chaos` and `operations` binaries parse these options, except those that select a binary.

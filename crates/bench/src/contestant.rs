@@ -21,6 +21,8 @@ pub(crate) enum Contestant {
     ExactlyOnce,
     /// walpost publishing to Kafka, with `source.streaming = false`.
     Unstreamed,
+    /// walpost publishing to Kafka, with `dead_letter.on_closed_route = "defer"`.
+    Deferring,
     /// Two walpost relays publishing to Kafka, each with half of the keys.
     TwoShards,
     /// walpost publishing the same rows from the table, as a backfill.
@@ -110,6 +112,7 @@ impl fmt::Display for Contestant {
             Self::Kafka => "walpost, Kafka",
             Self::ExactlyOnce => "walpost, exactly once",
             Self::Unstreamed => "walpost, protocol 1",
+            Self::Deferring => "walpost, deferring",
             Self::TwoShards => "walpost, two shards",
             Self::Backfill => "walpost, backfill",
             Self::Reconcile => "walpost reconcile",

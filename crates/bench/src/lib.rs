@@ -10,6 +10,7 @@
 mod bulk;
 mod contestant;
 mod contracts;
+mod deferral;
 mod destinations;
 mod drain;
 mod instructions;
@@ -97,10 +98,11 @@ fn measure(options: &Options) -> Result<Report> {
         if let (Workload::ManyTopics, Task::Drain(shape)) = (plan.workload, plan.task) {
             warm_up_for_many_topics(&testbed, shape).context("cannot warm up for many topics")?;
         }
-        if matches!(plan.task, Task::Steady(_)) && !was_steady {
+        let is_steady = matches!(plan.task, Task::Steady(_) | Task::Deferral(_));
+        if is_steady && !was_steady {
             warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
-        was_steady = matches!(plan.task, Task::Steady(_));
+        was_steady = is_steady;
         match run_workload(&testbed, &plan) {
             Ok(contest) => report.add(contest, &testbed, since.elapsed()),
             Err(error) => {
@@ -204,6 +206,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
             let prepared = destinations::Prepared::new(testbed, case)?;
             rounds(&|contestant, _| prepared.turn(contestant))?
         }
+        Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,
         Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })

@@ -4,6 +4,7 @@
 
 mod chart;
 mod contracts;
+mod deferral;
 mod destinations;
 mod metric;
 mod network;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use contracts::Contracts;
+use deferral::Deferral;
 use destinations::Destinations;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use polling::Polling;
@@ -55,6 +57,8 @@ pub(crate) struct Report {
     polling: Option<Polling>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contracts: Option<Contracts>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    deferral: Option<Deferral>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     destinations: Option<Destinations>,
 }
@@ -99,6 +103,9 @@ impl Report {
             _ if contest.workload == Workload::Contracts => {
                 self.contracts = Some(Contracts { command: self.command.clone(), facts: self.facts.clone(), contest });
             }
+            _ if contest.workload == Workload::Deferral => {
+                self.deferral = Some(Deferral { command: self.command.clone(), facts: self.facts.clone(), contest });
+            }
             _ if contest.workload == Workload::Destinations => {
                 let empty =
                     Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
@@ -118,7 +125,8 @@ impl Report {
         let polling = self.polling.take().or(published.polling.take());
         let contracts = self.contracts.take().or(published.contracts.take());
         let destinations = self.destinations.take().or(published.destinations.take());
-        Self { polling, contracts, destinations, ..if self.contests.is_empty() { published } else { self } }
+        let deferral = self.deferral.take().or(published.deferral.take());
+        Self { polling, contracts, deferral, destinations, ..if self.contests.is_empty() { published } else { self } }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {

@@ -206,6 +206,9 @@ impl<'a> Setup<'a> {
         if self.contestant == Contestant::Unstreamed {
             return config.set("source", "streaming", "false");
         }
+        if self.contestant == Contestant::Deferring {
+            return config.set("dead_letter", "on_closed_route", r#""defer""#);
+        }
         if self.contestant != Contestant::ExactlyOnce {
             return config;
         }

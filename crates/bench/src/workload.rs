@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
+use crate::deferral;
 use crate::destinations::{Case, Sink};
 use crate::network::Network;
 use crate::options::value_name;
@@ -42,6 +43,7 @@ pub(crate) enum Workload {
     NetworkLatency,
     Instructions,
     Contracts,
+    Deferral,
     Destinations,
     PollDrain,
     #[value(name = "poll-10-keys")]
@@ -87,6 +89,8 @@ pub(crate) enum Task {
     Poll(Rows),
     /// Poll an empty table for this many seconds.
     Idle(u32),
+    /// Defer the events of a missing topic, and send them once it exists.
+    Deferral(deferral::Sizes),
     /// Publish to a destination other than Kafka.
     Destination(Case),
 }
@@ -180,6 +184,7 @@ impl Workload {
             }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
+            Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
             Self::PollDrain => Task::Poll(rows),
             Self::PollTenKeys => Task::Poll(Rows { keys: 10, ..rows }),
@@ -222,6 +227,7 @@ impl Workload {
                 Contestant::Hash,
                 Contestant::Encrypt,
             ],
+            Self::Deferral => vec![Contestant::Deferring],
             Self::PollDrain => vec![Poll, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
             Self::PollTenKeys => vec![Poll, Textbook],
@@ -238,6 +244,7 @@ impl Workload {
             | Self::ManyTopics
             | Self::Latency
             | Self::Contracts
+            | Self::Deferral
             | Self::PollDrain
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
@@ -287,6 +294,7 @@ impl fmt::Display for Task {
             }
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
+            Self::Deferral(sizes) => sizes.fmt(f),
             Self::Destination(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),
         }

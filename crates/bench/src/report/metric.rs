@@ -43,6 +43,12 @@ pub(crate) enum Metric {
     RequestsPerEvent,
     ShareOfCapacity,
     EventsPerRequest,
+    OpenP99Ms,
+    ClosedP99Ms,
+    AddedP99Ms,
+    SmallBacklogSeconds,
+    LargeBacklogSeconds,
+    BacklogRatio,
 }
 
 /// The measurements of one turn.
@@ -98,6 +104,12 @@ impl Metric {
             Self::RequestsPerEvent => "requests that the receiver got for each distinct event",
             Self::ShareOfCapacity => "distinct events as a share of what the receiver could have handled in that time",
             Self::EventsPerRequest => "events in each accepted request",
+            Self::OpenP99Ms => "the other topic's p99 while both topics exist",
+            Self::ClosedP99Ms => "the other topic's p99 while one topic is missing",
+            Self::AddedP99Ms => "their difference in the same round",
+            Self::SmallBacklogSeconds => "time to clear the small backlog",
+            Self::LargeBacklogSeconds => "time to clear ten times as many rows",
+            Self::BacklogRatio => "their ratio in the same round",
         }
     }
 
@@ -135,6 +147,12 @@ impl Metric {
             Self::RequestsPerEvent => ("requests an event", 2),
             Self::ShareOfCapacity => ("share of capacity", 2),
             Self::EventsPerRequest => ("events a request", 2),
+            Self::OpenP99Ms => ("open p99 ms", 1),
+            Self::ClosedP99Ms => ("closed p99 ms", 1),
+            Self::AddedP99Ms => ("added p99 ms", 1),
+            Self::SmallBacklogSeconds => ("small backlog s", 2),
+            Self::LargeBacklogSeconds => ("large backlog s", 2),
+            Self::BacklogRatio => ("backlog ratio", 1),
         }
     }
 }

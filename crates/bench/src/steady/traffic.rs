@@ -66,6 +66,11 @@ impl Traffic {
         Self { url, insert: insert_into(TABLE, 1), first: 0, pace, start: Instant::now() + LEAD, publisher }
     }
 
+    /// Writes other rows to the reference outbox. `row` is like the result of [`row`].
+    pub(crate) fn with_row(self, row: &str) -> Self {
+        Self { insert: format!("INSERT INTO {TABLE} ({COLUMNS}) SELECT {row} FROM {NUMBER} RETURNING 1"), ..self }
+    }
+
     pub(crate) fn due(&self, number: u32) -> Instant {
         self.due_of_transaction((number - self.first) * self.stride())
     }

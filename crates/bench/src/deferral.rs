@@ -1,0 +1,171 @@
+//! The deferral workload: what a missing topic costs the other topics, and how fast its deferred rows clear.
+
+use std::time::{Duration, Instant, SystemTime};
+use std::{fmt, thread};
+
+use anyhow::{Context as _, Result, ensure};
+use rdkafka::Message as _;
+use serde::{Deserialize, Serialize};
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::wait_until;
+use walpost_testkit::workload::connection::{block_on, connect};
+
+use crate::contestant::Contestant;
+use crate::meter::peak_mb_of;
+use crate::outbox::{COLUMNS, Outbox, TABLE, number_of, payload};
+use crate::report::{Measurements, Metric, number};
+use crate::setup::Setup;
+use crate::steady::latency;
+use crate::steady::traffic::{InsertTimes, Traffic};
+use crate::testbed::Testbed;
+use crate::topics::Topics;
+use crate::workload::{Pace, Shape, scaled};
+use crate::{TIMEOUT, joined};
+
+/// The last of every so many events is for the late topic.
+const STRIDE: u32 = 10;
+/// The large backlog has this many times the rows of the small one.
+const GROWTH: u32 = 10;
+/// The route of the topic that [`create_late_topic`] creates.
+const LATE_ROUTE: &str = "late.order0";
+const OPEN_ENTRIES: &str = "FROM walpost.dead_letter WHERE state IN ('waiting', 'replay', 'drop')";
+
+/// The sizes of the workload.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Sizes {
+    pace: Pace,
+    small_backlog: u32,
+}
+
+impl Sizes {
+    /// The writers run for longer than the 30 seconds for which librdkafka waits for an unknown topic by default.
+    pub(crate) fn at(scale: f64) -> Self {
+        Self { pace: Pace::new(500, 40).scaled(scale), small_backlog: scaled(5_000, scale) }
+    }
+}
+
+impl fmt::Display for Sizes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let small = number(self.small_backlog, 0);
+        let large = number(self.small_backlog * GROWTH, 0);
+        write!(f, "{}, and backlogs of {small} and {large} deferred rows", self.pace)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Open,
+    Closed,
+}
+
+struct Cleared {
+    seconds: f64,
+    peak_mb: Option<f64>,
+}
+
+pub(crate) fn turn(testbed: &Testbed, sizes: Sizes) -> Result<Measurements> {
+    let open = p99_beside(testbed, sizes.pace, Route::Open)?;
+    let closed = p99_beside(testbed, sizes.pace, Route::Closed)?;
+    let small = clear(testbed, sizes.small_backlog)?;
+    let large = clear(testbed, sizes.small_backlog * GROWTH)?;
+    Ok(Measurements::default()
+        .with(Metric::OpenP99Ms, open)
+        .with(Metric::ClosedP99Ms, closed)
+        .with(Metric::AddedP99Ms, closed - open)
+        .with(Metric::SmallBacklogSeconds, small.seconds)
+        .with(Metric::LargeBacklogSeconds, large.seconds)
+        .with(Metric::BacklogRatio, large.seconds / small.seconds)
+        .with(Metric::PeakMb, large.peak_mb))
+}
+
+/// Returns the p99 of the other topic in milliseconds, and verifies the events of both topics.
+fn p99_beside(testbed: &Testbed, pace: Pace, route: Route) -> Result<f64> {
+    let outbox = Outbox::create(testbed)?;
+    let setup = Setup::prepare(testbed, &outbox, Contestant::Deferring, 1, None)?;
+    let late = if route == Route::Open { Some(create_late_topic(&setup)?) } else { None };
+    let running = setup.follow()?;
+    // The slot is active earlier, and the rest of the start must not count as latency.
+    wait_until("the stream", TIMEOUT, || running.log().says("[streaming]")).with_context(|| running.log())?;
+    let p99 = write_and_measure(&setup, pace).with_context(|| running.log())?;
+    let late_events = pace.events / STRIDE;
+    let late = match late {
+        Some(late) => late,
+        None => {
+            wait_until_deferred(&outbox, late_events).with_context(|| running.log())?;
+            create_late_topic(&setup)?
+        }
+    };
+    late.consume_with(late_events, |record| Some(number_of(record.payload()?)? / STRIDE as usize))?
+        .without_duplicates()?;
+    Ok(p99)
+}
+
+fn write_and_measure(setup: &Setup<'_>, pace: Pace) -> Result<f64> {
+    let route = format!("CASE WHEN (n + 1) % {STRIDE} = 0 THEN '{LATE_ROUTE}' ELSE 'order0' END");
+    let traffic = Traffic::new(setup, 0, pace)?.with_row(&row(&route));
+    let topics = setup.topics()?;
+    thread::scope(|scope| {
+        let writers = scope.spawn(|| traffic.write());
+        let consumed = topics.consume_with(other_events_before(pace.events), |record| {
+            let number = u32::try_from(number_of(record.payload()?)?).ok()?;
+            Some(other_events_before(number) as usize)
+        });
+        let written: Vec<InsertTimes> = joined(writers)?
+            .into_iter()
+            .filter(|event| !(event.number + 1).is_multiple_of(STRIDE))
+            .map(|event| InsertTimes { number: other_events_before(event.number), ..event })
+            .collect();
+        let arrivals = consumed?.without_duplicates()?.arrivals;
+        latency::measure(&written, &arrivals).get(Metric::P99Ms).context("no event was measured")
+    })
+}
+
+/// Returns how many events before this one are not for the late topic.
+fn other_events_before(number: u32) -> u32 {
+    number - number / STRIDE
+}
+
+/// Defers a backlog and opens its route. The time starts at the first record, because the wait for the relay's next
+/// probe would flatter the ratio of two backlogs.
+fn clear(testbed: &Testbed, rows: u32) -> Result<Cleared> {
+    let outbox = Outbox::create(testbed)?;
+    let setup = Setup::prepare(testbed, &outbox, Contestant::Deferring, 1, None)?;
+    let running = setup.follow()?;
+    let row = row(&format!("'{LATE_ROUTE}'"));
+    outbox
+        .database
+        .psql(&format!("INSERT INTO {TABLE} ({COLUMNS}) SELECT {row} FROM generate_series(0, {rows} - 1) AS n"))?;
+    wait_until_deferred(&outbox, rows).with_context(|| running.log())?;
+    let late = create_late_topic(&setup)?;
+    let is_empty = format!("SELECT NOT EXISTS (SELECT {OPEN_ENTRIES})");
+    block_on(wait_for(&outbox, &is_empty)).with_context(|| running.log())?;
+    let cleared_at = SystemTime::now();
+    let peak_mb = running.pids().first().copied().and_then(peak_mb_of);
+    let first_at = late.consume(rows)?.without_duplicates()?.appends().min().context("the backlog is empty")?;
+    Ok(Cleared { seconds: cleared_at.duration_since(first_at)?.as_secs_f64(), peak_mb })
+}
+
+/// Returns SQL expressions for the [`COLUMNS`] of event `n`, which has a key of its own.
+fn row(route: &str) -> String {
+    format!("{route}, 'order-' || n, 'OrderPlaced', {}", payload(Shape::PAYLOAD_BYTES))
+}
+
+fn create_late_topic(setup: &Setup<'_>) -> Result<Topics> {
+    Topics::create(setup.testbed.kafka.endpoint(), &setup.topics()?.name("late"), 1, 3)
+}
+
+fn wait_until_deferred(outbox: &Outbox, rows: u32) -> Result<()> {
+    block_on(wait_for(outbox, &format!("SELECT count(*) = {rows} {OPEN_ENTRIES}")))
+}
+
+/// Repeats a query until it returns true.
+async fn wait_for(outbox: &Outbox, query: &str) -> Result<()> {
+    const INTERVAL: Duration = Duration::from_millis(50);
+    let client = connect(&outbox.database.url()).await?;
+    let since = Instant::now();
+    while !client.query_one(query, &[]).await?.try_get::<_, bool>(0)? {
+        ensure!(since.elapsed() < TIMEOUT, "timed out waiting for: {query}");
+        tokio::time::sleep(INTERVAL).await;
+    }
+    Ok(())
+}
