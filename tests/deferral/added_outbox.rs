@@ -63,6 +63,7 @@ fn rows_wait_for_a_file_with_their_table_also_after_a_rollback() {
     let mut consumer = team.0.consumer("parcel").unwrap();
     assert_eq!(consumer.read_to_end(LIMIT).unwrap().last().unwrap().value_text(), "1401");
     team.await_health();
+    assert!(team.0.instances.iter().all(|instance| !instance.log().says("[rows_unproven]")));
 }
 
 #[test]
@@ -98,9 +99,11 @@ fn without_deferral_the_skipped_rows_are_reported_until_they_are_sent() {
     assert!(team.0.instances.iter().any(|instance| instance.log().says(SKIPPED)));
     team.call("init --accept-gap shipping").assert_said(2, &["still skips"]);
 
-    team.deploy(&new);
+    team.deploy(&new.set("dead_letter", "on_closed_route", "'defer'"));
     team.write("shipping", "a", 6..=6, 100);
     team.expect("parcel", 1);
+    let id = team.0.value("SELECT id FROM shipping WHERE payload = '1'").unwrap();
+    assert!(!team.call(&format!("explain --id {id}")).output.says(" published: "));
     team.follow_hint("replay").assert_success();
     team.expect("parcel", 6);
     team.await_health();

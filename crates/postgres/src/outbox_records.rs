@@ -20,7 +20,7 @@ use crate::client::error::Error;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
-use crate::retention::coverage::Periods;
+use crate::retention::coverage::{Period, Periods};
 use crate::xid::NEXT;
 
 const FORMAT_VERSION: i32 = 1;
@@ -58,6 +58,17 @@ pub struct OutboxRecord {
     pub is_being_skipped: bool,
     /// Whether the table joined a publication with this record, and has stayed in it.
     pub was_added: bool,
+    recorded_at: Timestamp,
+}
+
+impl OutboxRecord {
+    /// Returns whether the relay has sent or deferred every row of this period, even while its file lacked the table. A
+    /// deferred row needs an ID, because that keeps a prune from deleting it.
+    #[must_use]
+    pub fn covers(&self, period: &Period) -> bool {
+        let has_gap = self.skipped_since.is_some() || self.ignored_since.is_some() || period.since < self.recorded_at;
+        period.table == self.columns.table && self.was_added && self.columns.id_column.is_some() && !has_gap
+    }
 }
 
 /// The records of one relay. There are none if the role cannot use `walpost.publisher`.
@@ -243,5 +254,6 @@ fn read(row: &Row) -> Result<OutboxRecord, Error> {
         is_unlisted: field(row, "is_unlisted")?,
         is_being_skipped: field(row, "is_being_skipped")?,
         was_added: field(row, "was_added")?,
+        recorded_at: field::<ServerTime>(row, "recorded_at")?.0,
     })
 }

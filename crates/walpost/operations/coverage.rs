@@ -19,6 +19,7 @@ use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon;
+use walpost_postgres::internal::outbox_records::OutboxRecords;
 use walpost_postgres::internal::retention::{Attachments, Gap, Ranges, Subject, Update, has_moved_during, leaves};
 use walpost_postgres::retention::coverage::{Period, Periods};
 
@@ -140,14 +141,20 @@ pub(crate) async fn update_for_stream(
     let outboxes: Vec<&Outbox> = outboxes.collect();
     let stored = periods.load().await?;
     for period in stored.iter().filter(|period| outboxes.iter().all(|outbox| outbox.table != period.table)) {
-        periods.end(&period.table).await?;
+        if !(continues(None, occasion) && is_covered_by_deferral(sql, settings, period).await?) {
+            periods.end(&period.table).await?;
+        }
     }
     let publications = publications(sql, settings).await?;
     let mut begun = Vec::new();
     for outbox in &outboxes {
         let table = &outbox.table;
         let period = stored.iter().find(|period| period.table == *table);
-        let valid = match period.filter(|period| continues(period.awaits_start, occasion)) {
+        let awaits_start = match period.filter(|period| period.awaits_start.is_some()) {
+            Some(period) if !is_covered_by_deferral(sql, settings, period).await? => period.awaits_start,
+            _ => None,
+        };
+        let valid = match period.filter(|_| continues(awaits_start, occasion)) {
             Some(period) if is_unchanged(sql, settings, &publications, outbox, period).await? => Some(period),
             _ => None,
         };
@@ -163,6 +170,19 @@ pub(crate) async fn update_for_stream(
         }
     }
     update_ranges(sql, settings, &publications, periods.load().await?, occasion, &begun, attachments).await
+}
+
+/// Returns whether an instance whose file lacks the outbox leaves its period intact.
+async fn is_covered_by_deferral(
+    sql: &sql::Session,
+    settings: &Settings,
+    period: &Period,
+) -> Result<bool, PostgresError> {
+    if !settings.dead_letter().defers || !settings.checkpoint().is_beside_the_slot() {
+        return Ok(false);
+    }
+    let records = OutboxRecords { session: sql, slot: settings.source().slot() };
+    Ok(records.load().await?.iter().any(|record| record.covers(period)))
 }
 
 /// Extends or begins the ranges of these periods. `begun` has the outboxes whose period is new.
