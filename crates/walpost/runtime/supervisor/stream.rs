@@ -53,10 +53,7 @@ impl Supervisor {
         let (start, epoch) = (beginning.position, checkpoint.epoch);
         let workers = self.start_workers(&sql, store, checkpoint, dlq_store);
         let unlisted = Unlisted::new(&sql, self.configured.clone(), unlisted, awaited, &beginning);
-        let mut session = self.new_session(beginning);
-        if self.settings.dead_letter().defers {
-            session.defer_tables(unlisted.tables.clone());
-        }
+        let mut session = self.new_session(beginning, &unlisted);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
         let mut horizon = HorizonKeeper::new(&sql, &settings, &server, &attachments, sample);
@@ -109,12 +106,15 @@ impl Supervisor {
         }
     }
 
-    fn new_session(&self, start: Start) -> Session {
+    fn new_session(&self, start: Start, unlisted: &Unlisted<'_>) -> Session {
         let outboxes = self.settings.all_outboxes().clone();
         let mut session = Session::new(self.session_settings.clone(), outboxes, start, self.clock.now());
         session.set_rate_limit(self.settings.limits().rate());
         session.set_awaits_stop(self.awaits_stop);
         self.settings.configure_retries(&mut session);
+        if self.settings.dead_letter().defers {
+            session.defer_tables(unlisted.tables.clone());
+        }
         session
     }
 
