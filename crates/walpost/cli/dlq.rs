@@ -84,7 +84,7 @@ pub(super) enum Dlq {
     ///
     /// Marks dead letters for replay, and the running relay publishes them in order. Rows that are parked behind them
     /// with the same key follow automatically. Without --yes, the command only shows a preview.
-    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting; with --changed also replay")))]
+    #[command(after_long_help = REPLAY_EXAMPLES, mut_arg("state", state_help("waiting")))]
     Replay(Replay),
     /// Drop dead letters, so that they are never published
     ///
@@ -134,7 +134,7 @@ pub(super) struct Show {
 pub(super) struct Replay {
     #[command(flatten)]
     marking: Marking,
-    /// Read each row again and send its current values
+    /// Read each row again and send its current values, even if it is already marked
     #[arg(long)]
     changed: bool,
 }
