@@ -145,7 +145,7 @@ impl OutboxRecords<'_> {
 
     /// Forgets that a table's rows were skipped.
     pub async fn clear_skipped(self, table: &TableName) -> Result<(), Error> {
-        self.set(table, "'skipped_since', NULL, 'lsn', pg_current_wal_lsn(), 'recorded_at', now()").await
+        self.set(table, "'skipped_since', NULL, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()").await
     }
 
     /// Deletes a table's record.
@@ -201,7 +201,7 @@ FOR outbox IN SELECT * FROM (VALUES
           AND NOT jsonb_path_query_array(known, '$.publications.*.relation') @> to_jsonb(coalesce(outbox.relation::int8, 0));
     END IF;
     added := added || jsonb_build_object(outbox.member, outbox.fields || jsonb_build_object(
-        'membership', membership, 'lsn', pg_current_wal_lsn(), 'recorded_at', now(),
+        'membership', membership, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now(),
         'skipped_since', CASE WHEN has_rows THEN '2000-01-02T00:00:00Z' END));
 END LOOP;
 IF added <> '{{}}' THEN

@@ -12,7 +12,7 @@ use crate::client::sql::{Session, field};
 const RELAY: &str = "pg_current_xact_id pg_get_expr pg_is_in_recovery pg_last_wal_replay_lsn pg_partition_ancestors";
 const WAL_RELAY: &str = "pg_current_snapshot pg_current_wal_flush_lsn pg_current_wal_insert_lsn \
     pg_get_publication_tables pg_partition_tree pg_size_bytes pg_snapshot_xmax pg_snapshot_xmin \
-    pg_stat_get_bgwriter_stat_reset_time pg_stat_get_db_stat_reset_time pg_stat_get_wal_senders";
+    pg_stat_get_bgwriter_stat_reset_time pg_stat_get_db_stat_reset_time pg_stat_get_wal_senders pg_visible_in_snapshot";
 const POLL_RELAY: &str = "pg_advisory_xact_lock pg_postmaster_start_time pg_relation_filenode";
 
 /// The functions that only commands or background work call: in both modes, and in WAL mode.
@@ -22,10 +22,10 @@ const OTHER: &str = "pg_advisory_lock_shared pg_advisory_unlock pg_advisory_unlo
     pg_partition_tree pg_relation_size pg_sequence_last_value pg_snapshot_xip pg_snapshot_xmax pg_snapshot_xmin \
     pg_stat_get_dead_tuples pg_stat_get_tuples_updated pg_stat_get_xact_tuples_deleted \
     pg_stat_get_xact_tuples_updated pg_terminate_backend pg_try_advisory_lock pg_xact_commit_timestamp pg_xact_status \
-    pg_advisory_xact_lock_shared";
+    pg_advisory_xact_lock_shared pg_stat_get_live_tuples pg_stat_get_tuples_deleted";
 const WAL_OTHER: &str = "pg_advisory_xact_lock pg_control_checkpoint pg_copy_logical_replication_slot \
     pg_create_logical_replication_slot pg_drop_replication_slot pg_logical_slot_get_binary_changes \
-    pg_logical_slot_peek_binary_changes pg_relation_filenode pg_sleep_for";
+    pg_logical_slot_peek_binary_changes pg_relation_filenode pg_sleep_for pg_stat_get_tuples_inserted";
 
 const DENIED: &str = "
 SELECT proname::text AS name, oid::regprocedure::text AS signature, quote_ident(current_user) AS role FROM pg_proc
