@@ -88,7 +88,7 @@ impl Context {
     }
 
     /// Returns the session, if an earlier check has connected.
-    pub(super) fn connected(&self) -> Option<&sql::Session> {
+    pub(crate) fn connected(&self) -> Option<&sql::Session> {
         self.sql.get().filter(|sql| !sql.is_closed())
     }
 

@@ -12,6 +12,7 @@ use super::Supervisor;
 use crate::backends::sink::SelectedSink;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
+use crate::operations::added_outboxes;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::{Obstacle, Role, Server};
 
@@ -87,9 +88,21 @@ fn log_change(status: &SharedStatus, obstacles: &[Obstacle]) {
 
 async fn check_standby(settings: &Settings) -> Vec<Obstacle> {
     let context = Context::new(settings, User::Takeover);
-    let [postgres, broker, registry] = Server::ALL.map(|server| check(&context, server));
-    let (postgres, broker, registry) = tokio::join!(postgres, broker, registry);
+    let (postgres, broker, registry) =
+        tokio::join!(check_postgres(&context), check(&context, Server::Broker), check(&context, Server::Registry));
     [postgres, broker, registry].into_iter().filter_map(Result::err).collect()
+}
+
+/// An outbox that awaits its migration is no obstacle, because the relay publishes the others meanwhile.
+async fn check_postgres(context: &Context) -> Result<(), Obstacle> {
+    let Err(obstacle) = check(context, Server::Postgres).await else { return Ok(()) };
+    let Some(sql) = context.connected() else { return Err(obstacle) };
+    let awaited = added_outboxes::awaited(sql, &context.configured).await.unwrap_or_default();
+    if awaited.is_empty() {
+        return Err(obstacle);
+    }
+    let without_awaited = Context::new(&context.configured.without_tables(&awaited), User::Takeover);
+    check(&without_awaited, Server::Postgres).await
 }
 
 /// Fails with the first error about a server.
