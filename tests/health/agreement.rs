@@ -29,7 +29,8 @@ const STATES: &[(&str, &str, bool, &str)] = &[
         "wal",
         "sink_change_unconfirmed",
         true,
-        "INSERT INTO walpost.publisher VALUES ('slot $', 1, '$', now(), NULL, '{}', 'topic', 1)",
+        "DELETE FROM walpost.publisher;
+         INSERT INTO walpost.publisher VALUES ('slot $', 1, '$', now(), NULL, '{}', 'topic', 1)",
     ),
     ("wal", "payload_large_object", false, "ALTER TABLE outbox DROP payload CASCADE, ADD payload oid"),
     ("poll", "outbox_table_missing", true, "DROP TABLE outbox"),

@@ -16,7 +16,7 @@ use walpost_postgres::internal::publisher;
 use walpost_postgres::internal::retention::has_live_pollers;
 use walpost_postgres::internal::statistics::live_rows;
 use walpost_postgres::poll::PolledTable;
-use walpost_postgres::poll::internal::DeleteSurplus;
+use walpost_postgres::poll::internal::{DeleteSurplus, records_removals};
 
 use super::polled::Polled;
 use super::switch;
@@ -146,7 +146,7 @@ pub(crate) async fn store_delete_limit(
     table: &PolledTable,
     has_polled: bool,
 ) -> Result<(), PostgresError> {
-    if settings.poll().deletes {
+    if settings.poll().deletes || records_removals(sql, table).await? {
         return store(sql, settings, DELETE_LIMIT, &None::<DeleteSurplus>).await;
     }
     let now = DeleteSurplus::read(sql, table).await?;
