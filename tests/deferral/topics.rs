@@ -6,7 +6,7 @@ use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Operation, Resource, shared_postgres};
 
 use super::{COUNT_OPEN, Team};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::rig::{LIMIT, Rig, eventually, lock_cpus};
 use crate::security::{guarded_kafka, log_in};
 
 #[test]
@@ -126,9 +126,13 @@ fn fill_defers_its_rows_behind_those_of_the_stream() {
 #[test]
 #[ignore = "slow: defers 60,000 keys"]
 fn stream_is_held_at_the_limit_on_keys_and_clearing_them_reads_each_entry_a_few_times() {
+    let _cpus = lock_cpus();
     let mut team = Team::start();
-    team.write("outbox", "late", 1..=60_100, 100_000);
-    team.await_open(60_000);
+    for last in (10_000..=60_000).step_by(10_000) {
+        team.write("outbox", "late", last - 9_999..=last, 100_000);
+        team.await_open(last);
+    }
+    team.write("outbox", "late", 60_001..=60_100, 100_000);
     eventually("the hold", || team.0.instances[0].get("/readyz", LIMIT).unwrap().body.says("[dlq_parked_limit]"));
     team.0.instances.clear();
     team.0.value("SELECT count(pg_stat_reset())").unwrap();

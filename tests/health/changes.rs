@@ -174,10 +174,11 @@ fn a_replay_before_the_first_poll_leaves_out_the_drops_of_wal_mode() {
 fn observations_of_version_1_apply() {
     let (mut shop, _receiver) = shop_and_receiver("poll");
     mask(&mut shop, &["email"]);
+    shop.rig.sql(DROP_TRIGGERS);
     stop(start(&shop));
     shop.rig.sql(include_str!("../formats/observations-1.sql"));
     let expected = ["[poll_rows_deleted] … (77)", "[redaction_stopped] … 400", "[topic_partitions_changed] … was 8"];
     shop.call("check").assert_said(0, &expected);
-    shop.rig.sql(&format!("DELETE FROM walpost.history; {DROP_TRIGGERS}"));
+    shop.rig.sql("DELETE FROM walpost.history");
     shop.call("check").assert_said(0, &["[poll_rows_deleted] … 33"]);
 }
