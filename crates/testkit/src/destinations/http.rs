@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
@@ -91,7 +91,7 @@ impl HttpServer {
         }
         let failed = |source| Error::Io { doing: "start an HTTP server".to_owned(), source };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-        let listener = runtime.block_on(async { listen(self.port) }).map_err(failed)?;
+        let listener = runtime.block_on(listen_when_free(self.port)).map_err(failed)?;
         runtime.spawn(accept(listener, Arc::clone(&self.handler)));
         let (stop, stopped) = oneshot::channel();
         self.running = Some((stop, thread::spawn(move || runtime.block_on(stopped).unwrap_or_default())));
@@ -116,6 +116,19 @@ impl Drop for HttpServer {
 impl fmt::Debug for HttpServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HttpServer").field("port", &self.port).finish_non_exhaustive()
+    }
+}
+
+/// A child that another thread has just forked can still hold the listener of a killed server.
+async fn listen_when_free(port: u16) -> io::Result<TcpListener> {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        match listen(port) {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            result => return result,
+        }
     }
 }
 

@@ -6,9 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
+
+use socket2::{Domain, Socket, Type};
 
 use super::{Error, Result};
 
@@ -24,13 +27,22 @@ pub(crate) fn free() -> Result<u16> {
     let span = u32::from(highest - LOWEST) + 1;
     let start = seed() % span;
     let candidates = (0..span).filter_map(|step| u16::try_from(u32::from(LOWEST) + (start + step) % span).ok());
-    let is_free = |port: &u16| !allocated.contains(port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+    let is_free = |port: &u16| !allocated.contains(port) && probe(*port).is_ok();
     let port = candidates.into_iter().find(is_free).ok_or(Error::Malformed {
         what: "the loopback port range, in which every port is taken",
         text: format!("{LOWEST}-{highest}"),
     })?;
     allocated.insert(port);
     Ok(port)
+}
+
+/// Binds the port without listening. A child that another thread forks holds a copy of the socket until it executes its
+/// program, and a copy that listened would keep the server from binding the port.
+fn probe(port: u16) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
+    Ok(socket)
 }
 
 /// Returns the last port below the ephemeral range, or a port inside that range if there is too little room below it.
@@ -48,7 +60,17 @@ fn seed() -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
+
+    #[test]
+    fn open_probe_does_not_block_the_server_and_detects_it() {
+        let port = free().unwrap();
+        let _inherited = probe(port).unwrap();
+        let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+        assert!(probe(port).is_err());
+    }
 
     #[test]
     fn never_allocates_a_port_twice() {
