@@ -100,3 +100,21 @@ fn without_triggers_more_deletes_than_marks_are_reported() {
     shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
     assert_quiet(&shop, LOSS);
 }
+
+#[test]
+#[ignore = "slow: waits for the statistics"]
+fn without_triggers_a_truncation_is_reported_and_a_rewrite_is_not() {
+    let (shop, _receiver) = shop_and_receiver("poll");
+    shop.rig.sql(DROP_TRIGGERS);
+    shop.write(100, "n");
+    shop.call("run --drain").assert_success();
+    shop.write(150, "n");
+    shop.rig.sql("VACUUM FULL outbox");
+    assert_quiet(&shop, LOSS);
+    shop.rig.sql("TRUNCATE outbox");
+    shop.write(120, "n");
+    shop.call("run --drain").assert_success();
+    assert!(shop.call("status").output.says(&format!("{LOSS} … truncated")));
+    shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.publisher"));
+    assert_quiet(&shop, LOSS);
+}

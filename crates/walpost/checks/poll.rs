@@ -116,19 +116,19 @@ pub(super) async fn deleted_rows(context: &Context) -> Checked {
     }
 }
 
-/// Reports that most of the new rows are deleted without having been marked.
+/// Reports that most of the new rows are deleted without having been marked, or that some were truncated.
 async fn unmarked_deletes(
     sql: &sql::Session,
     polled: Polled<'_>,
     table: &PolledTable,
     counters: Counters,
 ) -> Result<Option<Finding>, PostgresError> {
-    // Counting the unsent rows is costly, and can only lower the result.
-    if counters.unmarked_deletes(0).is_none() {
+    if !counters.may_show_loss() {
         return Ok(None);
     }
     let summary = table.summary(sql).await?;
-    let Some(lost) = counters.unmarked_deletes(summary.pending + summary.scheduled) else { return Ok(None) };
+    let unsent = summary.pending + summary.scheduled;
+    let Some(lost) = counters.unmarked_deletes(unsent) else { return Ok(counters.truncation(polled, unsent)) };
     let message = format!(
         "{} the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller \
          never sees such rows",

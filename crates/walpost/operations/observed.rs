@@ -16,7 +16,7 @@ use walpost_postgres::internal::publisher;
 use walpost_postgres::internal::retention::has_live_pollers;
 use walpost_postgres::internal::statistics::live_rows;
 use walpost_postgres::poll::PolledTable;
-use walpost_postgres::poll::internal::{DeleteSurplus, records_removals};
+use walpost_postgres::poll::internal::{DeleteSurplus, file_of, records_removals};
 
 use super::polled::Polled;
 use super::switch;
@@ -208,6 +208,10 @@ pub(crate) struct Counters {
     updates: i64,
     deletes: i64,
     live: i64,
+    file: Option<u32>,
+    /// Whether the table has been truncated or rewritten since they begin.
+    #[serde(skip)]
+    has_new_file: bool,
     /// Whether they begin at a time when a relay was polling the table, or at the last reset of the statistics.
     #[serde(skip)]
     pub(crate) is_since_first_poll: bool,
@@ -230,6 +234,8 @@ impl Counters {
             updates: now.updates - before.updates,
             deletes: now.deletes - before.deletes,
             live: now.live - before.live,
+            file: now.file,
+            has_new_file: before.file.is_some() && before.file != now.file,
             is_since_first_poll: start.is_some(),
         }))
     }
@@ -237,7 +243,9 @@ impl Counters {
     async fn totals(sql: &sql::Session, polled: Polled<'_>) -> Result<Self, PostgresError> {
         let Some(table) = repair::outbox(sql, &polled.outbox.table).await? else { return Ok(Self::default()) };
         let Changes { inserts, updates, deletes } = table.changes;
-        Ok(Self { inserts, updates, deletes, live: live_rows(sql, table.id).await?, ..Self::default() })
+        let live = live_rows(sql, table.id).await?;
+        let file = file_of(sql, table.id).await?;
+        Ok(Self { inserts, updates, deletes, live, file, ..Self::default() })
     }
 
     /// Makes the counters begin now, unless they may show a loss. `has_polled` is whether the last relay did.
@@ -246,13 +254,36 @@ impl Counters {
             return store(sql, polled.settings, COUNTERS, &None::<Self>).await;
         }
         let is_kept = |counters: Self| {
-            counters.is_since_first_poll
-                && (counters.updates < RESTART_UPDATES || counters.unmarked_deletes(0).is_some())
+            counters.is_since_first_poll && (counters.updates < RESTART_UPDATES || counters.may_show_loss())
         };
         if has_polled && Self::read(sql, polled).await?.is_some_and(is_kept) {
             return Ok(());
         }
         store(sql, polled.settings, COUNTERS, &Self::totals(sql, polled).await?).await
+    }
+
+    /// Returns whether it is worth counting the unsent rows, which is costly and can only lower a loss.
+    pub(crate) fn may_show_loss(self) -> bool {
+        self.unmarked_deletes(0).is_some() || self.truncated_rows(0).is_some()
+    }
+
+    fn truncated_rows(self, unsent: u64) -> Option<i64> {
+        let unmarked = (self.inserts - self.updates).saturating_sub_unsigned(unsent);
+        let vanished = self.inserts - self.deletes - self.live;
+        Some(unmarked.min(vanished)).filter(|lost| self.has_new_file && *lost >= MIN_DELETES)
+    }
+
+    /// Warns if unmarked rows have disappeared with the table's file. `unsent` rows are waiting.
+    pub(crate) fn truncation(self, polled: Polled<'_>, unsent: u64) -> Option<Finding> {
+        let message = format!(
+            "{} the table was truncated or rewritten, and about {} inserted rows are neither sent nor waiting. Unless \
+             they were rolled back, their events are lost",
+            codes::POLL_ROWS_DELETED,
+            self.truncated_rows(unsent)?
+        );
+        let dismiss = reset_statement(polled.settings, COUNTERS);
+        let remedy = format!("delete only sent rows. To count from now, run: {dismiss}");
+        Some(Finding::warning(format!("outbox {}", polled.outbox.table), message, remedy))
     }
 
     /// Returns how many rows were deleted without a mark, if they outnumber the marked ones. `unsent` rows are waiting.
@@ -277,7 +308,8 @@ mod tests {
             ("rolled back, and nothing deleted", [1000, 0, 0, 0], 0, None),
         ];
         for (case, [inserts, updates, deletes, live], unsent, lost) in cases {
-            let counters = Counters { inserts, updates, deletes, live, is_since_first_poll: true };
+            let counters =
+                Counters { inserts, updates, deletes, live, is_since_first_poll: true, ..Counters::default() };
             assert_eq!(counters.unmarked_deletes(unsent), lost, "{case}");
         }
     }

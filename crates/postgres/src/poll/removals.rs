@@ -59,6 +59,14 @@ impl DeleteSurplus {
     }
 }
 
+/// Returns the number of the table's file, which a `TRUNCATE` or a rewrite changes. A partitioned table has none.
+///
+/// # Errors
+/// The statement failed.
+pub async fn file_of(session: &Session, table: u32) -> Result<Option<u32>, Error> {
+    session.query_value("SELECT pg_relation_filenode($1::oid)", &[&table]).await
+}
+
 /// Returns whether a trigger records the deletes of unsent rows.
 ///
 /// # Errors
