@@ -123,6 +123,9 @@ fn assert_headline(relay: &Relay, cause: &str) {
     assert!(shown.is_ok(), "{:#}", page["problems"]);
 }
 
+const FOR_MISSING_TOPIC: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
+                                 VALUES (gen_random_uuid(), 'unknown', 'key', 'Changed', '{}', 1)";
+
 #[test]
 #[ignore = "slow: waits for alerts"]
 fn broker_down() {
@@ -143,12 +146,19 @@ fn broker_down() {
 
 #[test]
 #[ignore = "slow: waits for alerts"]
-fn topic_missing() {
-    let stage = Stage::start(Installation::new("incident_topic", shared_kafka()));
-    stage.installation.rig.sql(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
-         VALUES (gen_random_uuid(), 'unknown', 'key', 'Changed', '{}', 1)",
-    );
+fn topic_missing_and_rows_deferred() {
+    let stage = Stage::start(Installation::new("incident_deferred", shared_kafka()));
+    stage.installation.rig.sql(FOR_MISSING_TOPIC);
+    stage.assert_alerts(&[&["WalpostDeadLetters", "WalpostFinding"]], "rows_deferred");
+}
+
+#[test]
+#[ignore = "slow: waits for alerts"]
+fn topic_missing_and_stream_held() {
+    let mut installation = Installation::new("incident_topic", shared_kafka());
+    installation.values["config"]["dead_letter"]["on_closed_route"] = json!("hold");
+    let stage = Stage::start(installation);
+    stage.installation.rig.sql(FOR_MISSING_TOPIC);
     stage.assert_alerts(&[&STALLED, &["WalpostHeld", "WalpostRetries", "WalpostCircuitBreakerOpen"]], "topic_missing");
     assert_headline(&stage.active, "topic_missing");
 }
