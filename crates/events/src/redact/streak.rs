@@ -24,10 +24,20 @@ impl Streak {
     }
 
     /// Continues the series with later events.
-    pub fn append(&mut self, later: Self) {
+    pub fn append(&mut self, mut later: Self) {
+        // A last instance of the old release must not end the warning.
+        let is_stray = later.matched > 0 && (later.matched as f64) < later.events as f64 * self.earlier_rate() / 2.0;
+        if is_stray && self.has_stopped() {
+            let misses = later.events - later.matched;
+            later = Self { events: misses, matched: 0, misses };
+        }
         self.events += later.events;
         self.matched += later.matched;
         self.misses = if later.matched > 0 { later.misses } else { self.misses + later.misses };
+    }
+
+    fn earlier_rate(self) -> f64 {
+        self.matched as f64 / self.events.saturating_sub(self.misses) as f64
     }
 
     /// Returns whether chance cannot explain that every match came before the latest misses.
@@ -57,6 +67,15 @@ mod tests {
     fn a_rare_value_needs_a_longer_run_of_misses() {
         assert_eq!(first_alarm(|event| event < 2000), Some(2020));
         assert!(matches!(first_alarm(|event| event < 50_000 && event % 100 == 0), Some(51_000..53_000)));
+    }
+
+    #[test]
+    fn a_stray_match_keeps_the_alarm_and_a_rollback_ends_it() {
+        let mut streak = Streak { events: 116, matched: 60, misses: 56 };
+        streak.append(Streak { events: 35, matched: 1, misses: 34 });
+        assert!(streak.has_stopped());
+        streak.append(Streak { events: 35, matched: 30, misses: 0 });
+        assert!(!streak.has_stopped());
     }
 
     #[test]
