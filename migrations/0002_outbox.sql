@@ -1,8 +1,11 @@
 -- The reference outbox table, with the columns that Debezium documents for its Outbox Event Router.
 -- `walpost init --with-outbox` creates it under the configured name if that table does not exist.
 CREATE TABLE IF NOT EXISTS "public"."outbox" (
-    -- The event id. Consumers use it to detect duplicates.
-    id            uuid         PRIMARY KEY DEFAULT gen_random_uuid(),
+    -- The event id. Consumers use it to detect duplicates. The default is a UUID of version 7, which starts with the
+    -- time. With random values, each insert would write another page of a large index to the WAL.
+    id            uuid         PRIMARY KEY DEFAULT
+        (lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0')
+        || '7' || right(gen_random_uuid()::text, 21))::uuid,
     -- Selects the topic.
     aggregatetype varchar(255) NOT NULL,
     -- The record key. Events of one aggregate stay in order.
@@ -11,6 +14,8 @@ CREATE TABLE IF NOT EXISTS "public"."outbox" (
     type          varchar(255) NOT NULL,
     -- The record value, byte for byte. NULL is a tombstone.
     payload       jsonb,
-    -- For pruning old rows. It is not published.
-    created_at    timestamptz  NOT NULL DEFAULT now()
+    -- For pruning old rows. It is not published. Unlike now(), it differs within a transaction.
+    created_at    timestamptz  NOT NULL DEFAULT clock_timestamp(),
+    -- The index that finds old and recent rows. As a constraint, it leaves an existing table alone.
+    UNIQUE (created_at, id)
 );

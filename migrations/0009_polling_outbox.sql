@@ -52,3 +52,6 @@ CREATE INDEX "outbox_walpost_blocking" ON "public"."outbox"
     ((hashtextextended("aggregate_id"::text, hashtext(coalesce("aggregate_type"::text, '')))), "id")
     WHERE "status" = 'dead' OR ("status" IN ('pending', 'processing')
         AND ("next_attempt_at" = 'infinity' OR ("next_attempt_at" IS NOT NULL AND "attempt_count" > 0)));
+
+-- Finds the rows to prune or replay. A BRIN index would match every page once new rows have replaced pruned ones.
+CREATE INDEX ON "public"."outbox" (occurred_at);

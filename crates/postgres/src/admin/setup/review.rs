@@ -99,7 +99,8 @@ mod tests {
     #[test]
     fn reference_table_matches_its_migration() {
         let migration = include_str!("../../../../../migrations/0002_outbox.sql");
-        let definitions = migration.lines().filter(|line| line.starts_with(' ') && !line.trim().starts_with("--"));
+        let definitions =
+            migration.lines().filter(|line| line.starts_with(' ') && line.trim().starts_with(char::is_lowercase));
         let names: Vec<&str> = definitions.filter_map(|line| line.split_whitespace().next()).collect();
         let table = reference_table();
         assert_eq!(names, table.columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>());

@@ -48,6 +48,7 @@ pub fn reference_table(outbox: &Outbox, options: &Options) -> String {
     for index in Index::partial(&Sql::new(outbox, options, None)) {
         statements.push(index.create(&outbox.table));
     }
+    statements.push(format!("CREATE INDEX ON {name} (occurred_at)"));
     if let Some(due_column) = &options.due_column {
         statements.push(format!("ALTER TABLE {name} ADD COLUMN {} timestamptz", quote_identifier(due_column)));
     }
