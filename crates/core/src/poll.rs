@@ -19,6 +19,7 @@
 mod batch;
 mod failures;
 mod leases;
+mod pace;
 mod poller;
 mod publisher;
 #[cfg(test)]

@@ -10,7 +10,6 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
-use crate::operations::polled::Polled;
 use crate::operations::setup::SetupError;
 use crate::telemetry::status::SharedStatus;
 use crate::wall_clock::wall_clock;
@@ -24,50 +23,63 @@ const TIMEOUT: Duration = Duration::from_mins(2);
 pub(crate) async fn follow_topic(topic: walpost_kafka::DlqTopic, status: SharedStatus) {
     loop {
         sleep(CHECK_INTERVAL).await;
-        let has_open = status.read().letters.is_some_and(|letters| letters.open > 0);
-        status.measurements().oldest_dead_letter = if has_open { topic.oldest_open() } else { None };
+        status.measurements().oldest_dead_letter = if has_open(&status) { topic.oldest_open() } else { None };
     }
 }
 
-/// Starts the thread that queries the database, if the dead letters are there and the relay serves metrics.
+/// Starts the thread that queries the DLQ table, if the dead letters are there and the relay serves metrics.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
-    let is_in_database = settings.is_polling() || matches!(settings.dead_letter().store(), DlqStoreKind::Postgres);
-    if !is_in_database || settings.http().listen().is_none() {
+    let is_in_table = !settings.is_polling() && matches!(settings.dead_letter().store(), DlqStoreKind::Postgres);
+    if !is_in_table || settings.http().listen().is_none() {
         return Ok(());
     }
     background::start("dlq-age", settings, status, run)
 }
 
+pub(super) fn has_open(status: &SharedStatus) -> bool {
+    status.lock().letters.as_ref().is_some_and(|dlq| dlq.open > 0)
+}
+
+pub(super) fn oldest_open() -> Filter {
+    Filter { states: State::OPEN.to_vec(), limit: Some(1), ..Filter::default() }
+}
+
 async fn run(settings: &Settings, status: &SharedStatus) {
     let mut ended_at_last_read = None;
+    // The session stays open only while the DLQ keeps changing.
+    let mut kept = None;
     loop {
         sleep(CHECK_INTERVAL).await;
-        let snapshot = status.read();
-        if snapshot.letters.is_none_or(|letters| letters.open == 0) {
+        let admin = kept.take();
+        if !has_open(status) {
             status.measurements().oldest_dead_letter = None;
             ended_at_last_read = None;
             continue;
         }
-        // In WAL mode, the oldest one changes only when this relay ends a dead letter.
-        let ended = snapshot.totals.counters.replayed + snapshot.totals.counters.given_up;
-        if ended_at_last_read == Some(ended) && !settings.is_polling() {
+        // The oldest one changes only when this relay ends a dead letter.
+        let counters = status.lock().totals.counters;
+        let ended = counters.replayed + counters.given_up;
+        if ended_at_last_read == Some(ended) {
             continue;
         }
         // The relay reports a store that it cannot read, and the last known time stays until then.
-        if let Ok(Ok(age)) = timeout(TIMEOUT, oldest(settings)).await {
+        if let Ok(Ok((admin, age))) = timeout(TIMEOUT, oldest(settings, admin)).await {
             status.measurements().oldest_dead_letter = age.map(|age| wall_clock().before(age));
             ended_at_last_read = age.map(|_| ended);
+            kept = Some(admin);
         }
         sleep(PAUSE_AFTER_QUERY).await;
     }
 }
 
-async fn oldest(settings: &Settings) -> Result<Option<Duration>, SetupError> {
-    let filter = Filter { states: State::OPEN.to_vec(), limit: Some(1), ..Filter::default() };
-    if let Some(polled) = Polled::of(settings) {
-        let sql = polled.settings.connect(TIMEOUT).await?;
-        let rows = polled.open(&sql, None).await?.blocking(&sql, &filter).await?;
-        return Ok(rows.first().and_then(|row| row.age));
-    }
-    Ok(AnyDlqAdmin::open(settings).await?.list(&filter, -1).await?.first().map(|entry| entry.age))
+async fn oldest(
+    settings: &Settings,
+    admin: Option<AnyDlqAdmin>,
+) -> Result<(AnyDlqAdmin, Option<Duration>), SetupError> {
+    let admin = match admin {
+        Some(admin) => admin,
+        None => AnyDlqAdmin::open(settings).await?,
+    };
+    let age = admin.list(&oldest_open(), -1).await?.first().map(|entry| entry.age);
+    Ok((admin, age))
 }

@@ -70,6 +70,7 @@ pub(crate) async fn run(
         reporter: Reporter::new(polled, recorder),
         database,
         clock,
+        advanced_at: clock.now(),
         stop,
         stop_timeout: polled.settings.stop_timeout(),
         stop_by: None,
@@ -123,6 +124,8 @@ struct Driver {
     reporter: Reporter,
     database: Database,
     clock: Clock,
+    /// When the poller was last asked for requests. A timer that has expired since then is still due.
+    advanced_at: Moment,
     stop: Stop,
     stop_timeout: Duration,
     /// When to give up on the remaining rows, once the poller is stopping.
@@ -201,6 +204,7 @@ impl Driver {
     /// Starts the database requests that are due. Returns `false` if the relay must exit.
     fn advance(&mut self) -> bool {
         let now = self.clock.now();
+        self.advanced_at = now;
         while let Some(mut request) = self.poller.next_request(now) {
             if let Request::Read(read) = &mut request {
                 read.buckets.retain(|bucket| !self.reporter.changed_rows.is_paused(*bucket, now));
@@ -217,9 +221,10 @@ impl Driver {
 
     /// Waits for a response, a timer or a stop request, and passes it to the poller. Cancel-safe.
     async fn next_event(&mut self) {
-        let now = self.clock.now();
-        let wake_at =
-            [self.stop_by, self.reporter.deadline()].into_iter().flatten().fold(self.poller.deadline(now), Moment::min);
+        let wake_at = [self.stop_by, self.reporter.deadline()]
+            .into_iter()
+            .flatten()
+            .fold(self.poller.deadline(self.advanced_at), Moment::min);
         tokio::select! {
             response = self.database.next() => self.respond(response),
             () = self.stop.asked(), if !self.poller.is_stopping() => self.poller.stop(),
@@ -232,9 +237,10 @@ impl Driver {
         self.reporter.responded(&response, &self.database.held(), now);
         match response {
             Response::Leased(grant) => self.poller.leased(grant.ok()),
-            Response::Read(read, _) => {
+            Response::Read(read, _, server_time) => {
                 let rows = read.ok().map(|(rows, _)| rows);
                 self.database.topics().inform(&mut self.poller, rows.as_deref().unwrap_or_default(), now);
+                self.poller.read_took(server_time, rows.as_deref().unwrap_or_default(), now);
                 self.poller.read(rows, now);
             }
             Response::Written(_, written) => {

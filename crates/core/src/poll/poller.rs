@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::batch::{Batch, OrderKey};
 use super::leases::{Leases, valid_until};
+use super::pace::Pace;
 use super::publisher::{Fatal, Publisher};
 use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_keys};
 use crate::delivery::breaker::Breaker;
@@ -17,7 +18,7 @@ use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
 /// The shortest time between two reads that do not fill their batches, and between two offers to a full sink.
-const SHORT_WAIT: Duration = Duration::from_millis(4);
+const SHORT_WAIT: Duration = Duration::from_millis(5);
 
 /// The shortest time between two reads of the other buckets while one has a backlog. Reading that bucket again
 /// includes them anyway.
@@ -30,7 +31,7 @@ const FIRST_READ_ROWS: usize = 16;
 const CHEAP_READ_ROWS: usize = 16;
 
 /// A write takes no further bucket beyond this many rows, so that the first buckets can be read again meanwhile.
-const WRITE_ROWS: usize = 2000;
+const WRITE_ROWS: usize = 4000;
 
 /// Under a rate limit, all batches together take about this long, so that every bucket keeps moving.
 const RATE_LIMITED_SECONDS: usize = 2;
@@ -97,6 +98,8 @@ pub struct Poller {
     backlogged: BTreeSet<u8>,
     skipping: slow_keys::Skipping,
     next_read_at: Moment,
+    pace: Pace,
+    paused_until: Moment,
     /// When the last read ended, and when the last row was seen.
     read_at: Moment,
     active_at: Moment,
@@ -129,6 +132,8 @@ impl Poller {
             backlogged: BTreeSet::new(),
             skipping: slow_keys::Skipping::default(),
             next_read_at: now,
+            pace: Pace::default(),
+            paused_until: now,
             read_at: now,
             active_at: now,
             read_backoff: backoff.clone(),
@@ -218,6 +223,12 @@ impl Poller {
     /// Handles the result of a lease request, which is `None` if it failed.
     pub fn leased(&mut self, grant: Option<Grant>) {
         self.leases.granted(grant);
+    }
+
+    /// Unstable. Takes the time that the server spent on a read, before its result.
+    #[doc(hidden)]
+    pub fn read_took(&mut self, server_time: Duration, found: &[Rows], now: Moment) {
+        self.paused_until = now.after(self.pace.pause_after(server_time, found));
     }
 
     /// Handles the result of a read, which is `None` if it failed.
@@ -314,7 +325,7 @@ impl Poller {
     /// Returns the next time after `now` at which the poller may have work, even if no result arrives.
     #[must_use]
     pub fn deadline(&self, now: Moment) -> Moment {
-        let timers = [self.next_read_at, self.next_write_at, self.next_sweep_at];
+        let timers = [self.next_read_at, self.paused_until, self.next_write_at, self.next_sweep_at];
         let optional = self.leases.deadlines().into_iter().chain([self.publisher.deadline(), self.offer_at]);
         let claims = self.busy.values().map(|busy| busy.claimed_until);
         let slow_batches = self.publisher.batches.iter().filter(|_| self.detaches()).map(slow_keys::detach_at);
@@ -434,7 +445,7 @@ impl Poller {
 
     fn next_read(&mut self, now: Moment) -> Option<Request> {
         let can_publish = self.is_sink_reachable && self.publisher.is_open(now) && !self.is_stopping();
-        if self.reading.is_some() || now < self.next_read_at || !can_publish {
+        if self.reading.is_some() || now < self.next_read_at.max(self.paused_until) || !can_publish {
             return None;
         }
         let mut buckets: Vec<(u8, i64)> = match self.settings.is_ordered {

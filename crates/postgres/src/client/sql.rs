@@ -11,6 +11,7 @@
 //!
 //! A session never reconnects. Its owner opens a new one.
 
+mod plans;
 mod pooled;
 mod transport;
 
@@ -28,6 +29,7 @@ use tokio_postgres::types::{FromSql, FromSqlOwned, PgLsn, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
 use walpost_core::protocol::lsn::Lsn;
 
+pub(crate) use self::plans::abandon_plans;
 pub(crate) use self::pooled::TextRow;
 use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, TEXT_FORMS, attempt};
 use crate::client::error::{Error, Phase};
@@ -58,6 +60,7 @@ pub struct Session {
     local_settings: Option<String>,
     /// The prepared statements of [`Session::query_prepared`].
     prepared: Mutex<HashMap<&'static str, Statement>>,
+    plans: Mutex<plans::Plans>,
 }
 
 /// Reports when a session has ended. It can outlive the session.
@@ -128,7 +131,15 @@ impl Session {
             notify.send_replace(Some(Arc::new(error)));
         });
         let local_settings = settings.is_stateless.then(|| pooled::local_settings(statement_timeout));
-        let session = Self { client, endpoint, end, statement_timeout, local_settings, prepared: Mutex::default() };
+        let session = Self {
+            client,
+            endpoint,
+            end,
+            statement_timeout,
+            local_settings,
+            prepared: Mutex::default(),
+            plans: Mutex::default(),
+        };
         if !settings.is_stateless {
             session.undo_defaults().await?;
             session.reject_fenced(settings).await?;
@@ -139,15 +150,15 @@ impl Session {
     /// Overrides the server, database and role defaults that would break the session. `idle_session_timeout`
     /// (PostgreSQL 14) would end it while idle, and `default_transaction_read_only` would block all writes.
     async fn undo_defaults(&self) -> Result<(), Error> {
-        // Skip the setting on older servers, so that the version check can report them. Avoid `pg_settings`, which
-        // takes milliseconds to read.
-        let undo = "SELECT pg_catalog.set_config('idle_session_timeout', '0', false) \
-                    WHERE pg_catalog.current_setting('idle_session_timeout', true) IS NOT NULL; \
-                    SET idle_in_transaction_session_timeout = 0; SET default_transaction_read_only = off";
         // Creating a slot waits for locks of running transactions; `statement_timeout` limits that wait. The stores'
-        // upserts rely on READ COMMITTED.
-        let more = "SET lock_timeout = 0; SET default_transaction_isolation = 'read committed'";
-        self.execute_batch(&format!("{NO_TRANSACTION_TIMEOUT}; {undo}; {more}")).await
+        // upserts rely on READ COMMITTED. Older servers lack some settings, and `pg_settings` takes milliseconds to read.
+        const UNDO: &str = "
+            SELECT pg_catalog.set_config(name, value, false)
+            FROM (VALUES ('transaction_timeout', '0'), ('idle_session_timeout', '0'), ('lock_timeout', '0'),
+                         ('idle_in_transaction_session_timeout', '0'), ('default_transaction_read_only', 'off'),
+                         ('default_transaction_isolation', 'read committed')) AS setting (name, value)
+            WHERE pg_catalog.current_setting(name, true) IS NOT NULL";
+        self.execute_batch(UNDO).await
     }
 
     /// Unstable. With `target_session_attrs=read-write`, fails if `default_transaction_read_only` fences the primary or

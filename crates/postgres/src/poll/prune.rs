@@ -25,6 +25,8 @@ pub struct Pruning<'a> {
     versions: Vec<i64>,
     /// The number of rows that are expected to fit in a batch.
     fitting_rows: u64,
+    /// The lowest and the highest ID to remove. Without them, a batch could walk the primary key through all other rows.
+    bounds: Option<(i64, i64)>,
 }
 
 impl PolledTable {
@@ -48,6 +50,7 @@ impl PolledTable {
             ids: Vec::new(),
             versions: Vec::new(),
             fitting_rows: u64::MAX,
+            bounds: None,
         }
     }
 }
@@ -70,11 +73,20 @@ impl Pruning<'_> {
     pub async fn delete(&mut self, limit: u64, as_json: bool) -> Result<Option<Removed>, Error> {
         let Sql { table, name, columns, version, .. } = self.sql;
         let id = &columns.id;
+        if self.bounds.is_none() {
+            // The sums keep the planner from the primary key.
+            let query =
+                format!("SELECT min({id} + 0)::int8, max({id} + 0)::int8 FROM {table} WHERE {}", self.is_prunable);
+            let row = self.session.query_one(&query, &[]).await?;
+            self.bounds = Option::zip(field(&row, "min")?, field(&row, "max")?);
+        }
+        let Some((lowest, highest)) = self.bounds else { return Ok(None) };
         let after = self.ids.last().map(|last| format!(" AND {id} > {last}")).unwrap_or_default();
         let json = if as_json { "row_to_json(walpost_row.*)::text" } else { "''::text" };
         let select = format!(
             "SELECT {json} AS walpost_json, {id}::int8 AS walpost_row_id, {version} AS walpost_version
-             FROM {table} AS walpost_row WHERE {}{after} ORDER BY {id} LIMIT {}",
+             FROM {table} AS walpost_row WHERE {}{after} AND {id} BETWEEN {lowest} AND {highest}
+             ORDER BY {id} LIMIT {}",
             self.is_prunable,
             limit.min(self.fitting_rows)
         );

@@ -24,8 +24,9 @@ use walpost_core::time::Timestamp;
 use super::PolledTable;
 use super::held::HeldOutcomes;
 use super::rejected::RejectedRows;
+use super::sql::NO_SORT;
 use crate::client::error::Error;
-use crate::client::sql::{Session, TextRow};
+use crate::client::sql::{Session, TextRow, abandon_plans};
 
 /// The fields of a result row. The row's own columns follow.
 const BUCKET: usize = 0;
@@ -39,10 +40,16 @@ const VERSION: usize = 7;
 const FIELDS: usize = 8;
 
 /// The number of fields in the result of [`Reader::shape_query`].
-const SHAPE_FIELDS: usize = 2;
+const SHAPE_FIELDS: usize = 3;
 
 /// Makes a statement fail if row-level security applies to it, because a policy would hide rows silently.
 const NO_HIDDEN_ROWS: &str = "SET LOCAL row_security = off";
+
+/// The SQLSTATE of "cached plan must not change result type".
+const FEATURE_NOT_SUPPORTED: &str = "0A000";
+
+/// While the table is quiet, reads start with a cheap probe. This often, one runs in full to notice a changed table.
+const FULL_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a read waits for registered schemas, and how often it checks.
 const SCHEMA_WAIT: Duration = Duration::from_secs(1);
@@ -61,6 +68,9 @@ pub struct Reader {
     lossy: Vec<Arc<str>>,
     hold_reason: Option<String>,
     table_oid: Option<u32>,
+    server_time: Duration,
+    /// When the last full read ended, if it found at most one row.
+    quiet_at: Option<Instant>,
     /// The conditions that leave out the rows whose outcomes are held.
     exclusions: String,
     /// The rows that cannot be claimed or made ready.
@@ -105,6 +115,8 @@ impl Reader {
             lossy: Vec::new(),
             hold_reason: None,
             table_oid: None,
+            server_time: Duration::ZERO,
+            quiet_at: None,
             exclusions: String::new(),
             rejected: RejectedRows::default(),
             table,
@@ -117,23 +129,55 @@ impl Reader {
     /// # Errors
     /// The statement failed.
     pub async fn read(&mut self, session: &Session, read: &Read, now: Timestamp) -> Result<Option<Vec<Rows>>, Error> {
+        self.server_time = Duration::ZERO;
         self.hold_reason = None;
+        if let Some(quiet_at) = self.quiet_at.take().filter(|at| at.elapsed() < FULL_READ_INTERVAL) {
+            let probed = session.text_row(&statements::probe(session, &self.table.sql, read)).await?;
+            self.server_time = server_time(&probed);
+            if !probed.is_true(0) {
+                self.quiet_at = Some(quiet_at);
+                return Ok(Some(Vec::new()));
+            }
+        }
+        let found = match self.read_in_full(session, read, now).await {
+            Err(error) if error.sqlstate() == Some(FEATURE_NOT_SUPPORTED) => {
+                abandon_plans();
+                self.read_in_full(session, read, now).await?
+            }
+            result => result?,
+        };
+        let count: usize = found.iter().flatten().map(|rows| rows.rows.len()).sum();
+        self.quiet_at = (count <= 1 && found.is_some()).then(Instant::now);
+        Ok(found)
+    }
+
+    async fn read_in_full(
+        &mut self,
+        session: &Session,
+        read: &Read,
+        now: Timestamp,
+    ) -> Result<Option<Vec<Rows>>, Error> {
         let select = if self.table.options.settings.is_ordered {
-            self.statement(read)
+            self.statement(session, read)
         } else {
-            let claim = |exclusion: &str| statements::claim(&self.table, read, exclusion);
-            match self.rejected.run(&self.table.sql, session, claim).await?.pop() {
-                Some(claim) => self.claimed_rows(read, &claim)?,
+            let claim = |exclusion: &str| statements::claim(session, &self.table, read, exclusion);
+            let claim = self.rejected.run(&self.table.sql, session, claim).await?.pop();
+            self.server_time += claim.as_ref().map(server_time).unwrap_or_default();
+            match claim.filter(|claim| claim.text(0).is_some()) {
+                Some(claim) => self.claimed_rows(session, read, &claim)?,
                 None => return Ok(Some(Vec::new())),
             }
         };
-        // The table stays locked against ALTER TABLE until the last statement has run.
-        let statements = format!("{NO_HIDDEN_ROWS}; {select}; {}", self.shape_query());
+        // The lock comes first, because EXECUTE takes its snapshot before it waits for a migration.
+        let lock = format!("LOCK TABLE {} IN ACCESS SHARE MODE", self.table.sql.table);
+        let shape = session.planned(true, [], |[]| self.shape_query());
+        let statements = format!("{NO_HIDDEN_ROWS}; {NO_SORT}; {lock}; {select}; {shape}");
         let (mut partials, mut outcome, mut is_unchanged) = (Vec::new(), Ok(()), false);
         let visit = |row: TextRow| match row.len() {
             SHAPE_FIELDS => {
                 is_unchanged = row.text(0) == Some(&self.shape);
                 self.table_oid = row.number(1).ok();
+                self.server_time += server_time(&row);
             }
             _ if outcome.is_ok() => outcome = self.add(row, &mut partials, read, now),
             _ => {}
@@ -165,6 +209,13 @@ impl Reader {
     #[must_use]
     pub fn table_oid(&self) -> Option<u32> {
         self.table_oid
+    }
+
+    /// Unstable. Returns how long the last read took on the server, without the network's delay.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn server_time(&self) -> Duration {
+        self.server_time
     }
 
     /// Unstable. Makes the next reads leave out the rows whose outcomes are held.
@@ -282,6 +333,11 @@ impl Reader {
         self.lossy.extend(self.binding.lossy_columns(&event).cloned());
         Ok(record)
     }
+}
+
+/// Reads the seconds in a row's last field.
+fn server_time(row: &TextRow) -> Duration {
+    Duration::try_from_secs_f64(row.number(row.len() - 1).unwrap_or(0.0)).unwrap_or_default()
 }
 
 /// Returns a column's part of the result of [`Reader::shape_query`].

@@ -56,7 +56,7 @@ impl RejectedRows {
         let mut may_repeat = true;
         loop {
             let update = build(&self.exclusion(sql));
-            let error = match session.text_rows(&sql.changing(&update.statement, LONG_WAIT)).await {
+            let error = match session.text_rows(&sql.changing(session, &update.statement, LONG_WAIT)).await {
                 Ok(rows) => return Ok(rows),
                 Err(error) => error,
             };
@@ -127,7 +127,7 @@ async fn rejection(sql: &Sql, session: &Session, change: &str, ids: &[i64]) -> R
              AND {id} = ANY (ARRAY(SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED));
          BEGIN; ROLLBACK"
     );
-    match session.text_rows(&sql.changing(&trial, SHORT_WAIT)).await {
+    match session.text_rows(&sql.changing(session, &trial, SHORT_WAIT)).await {
         Ok(_) => Ok(None),
         Err(error) if is_row_error(&error, sql, session, change).await => Ok(Some(chain(&error))),
         Err(error) => Err(error),

@@ -33,6 +33,9 @@ pub(super) const LOCK_NOT_AVAILABLE: &str = "55P03";
 pub(super) const LONG_WAIT: &str = "SET LOCAL lock_timeout = '1s'";
 pub(super) const SHORT_WAIT: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '2s'";
 
+/// Ties a kept plan to the index that has its order, even if it is made while the table is small.
+pub(super) const NO_SORT: &str = "SET LOCAL enable_sort = off";
+
 /// How often a change waits a second for a lock before it fails.
 const LOCK_ATTEMPTS: u32 = 30;
 
@@ -216,7 +219,7 @@ impl Sql {
     /// Runs a statement that changes rows. While it waits for a lock, it releases its own locks every second, so that the
     /// application does not wait for them.
     pub(super) async fn change_rows(&self, session: &Session, statement: &str) -> Result<Vec<TextRow>, Error> {
-        let statements = self.changing(statement, LONG_WAIT);
+        let statements = self.changing(session, statement, LONG_WAIT);
         for _ in 1..LOCK_ATTEMPTS {
             match session.text_rows(&statements).await {
                 Err(error) if error.sqlstate() == Some(LOCK_NOT_AVAILABLE) => {
@@ -229,8 +232,9 @@ impl Sql {
     }
 
     /// Returns the statements that run a change with [`LONG_WAIT`] or [`SHORT_WAIT`].
-    pub(super) fn changing(&self, statement: &str, timeouts: &str) -> String {
-        format!("{timeouts}; {}; {statement}", self.prepare_triggers)
+    pub(super) fn changing(&self, session: &Session, statement: &str, timeouts: &str) -> String {
+        let prepare_triggers = session.planned(true, [], |[]| self.prepare_triggers.clone());
+        format!("{timeouts}; {prepare_triggers}; {statement}")
     }
 
     /// Returns the seconds since the insert of the oldest row that is first in its bucket, or NULL.
@@ -322,8 +326,8 @@ pub(super) fn version(writer: &str) -> String {
 /// Returns a subquery for a table's OID. Unlike a cast to `regclass`, it needs no privilege.
 pub(super) fn oid_of(table: &TableName) -> String {
     format!(
-        "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-         WHERE nspname = {}::name AND relname = {}::name)",
+        "(SELECT c.oid FROM pg_class c \
+         WHERE relnamespace = (SELECT n.oid FROM pg_namespace n WHERE nspname = {}::name) AND relname = {}::name)",
         quote_literal(&table.schema),
         quote_literal(&table.table)
     )

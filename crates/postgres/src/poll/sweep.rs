@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::rejected::{RejectedRows, Update};
-use super::sql::Sql;
+use super::sql::{NO_SORT, Sql};
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
@@ -50,7 +50,7 @@ impl PolledTable {
     /// The statement failed.
     #[doc(hidden)]
     pub async fn sweep_except(&self, session: &Session, rejected: &mut RejectedRows) -> Result<Sweep, Error> {
-        let mut rows = rejected.run(&self.sql, session, |exclusion| self.release(exclusion)).await?;
+        let mut rows = rejected.run(&self.sql, session, |exclusion| self.release(session, exclusion)).await?;
         let row = rows.pop().ok_or_else(|| Error::Unexpected { what: "a row count", value: "0".to_owned() })?;
         let dead: u64 = row.number(1)?;
         let parked: u64 = row.number(2)?;
@@ -67,7 +67,7 @@ impl PolledTable {
         })
     }
 
-    fn release(&self, exclusion: &str) -> Update {
+    fn release(&self, session: &Session, exclusion: &str) -> Update {
         let sql @ Sql { table, key, may_block, is_parked, is_timed, is_dead, columns, .. } = &self.sql;
         let time = self.time.as_ref().map_or("NULL::timestamptz".to_owned(), TimeColumn::instant);
         let Columns { id, next_attempt_at, .. } = columns;
@@ -100,6 +100,7 @@ impl PolledTable {
              FROM {table} WHERE ({may_block}) AND NOT EXISTS (TABLE released)",
             sql.oldest_ready_age(self.time.as_ref())
         );
+        let statement = format!("{NO_SORT}; {}", session.planned(exclusion.is_empty(), [], |[]| statement));
         Update { statement, selection: format!("{heads} {releasable}"), change }
     }
 }

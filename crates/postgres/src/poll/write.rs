@@ -1,5 +1,7 @@
 //! Stores the outcomes of published rows.
 
+mod marks;
+
 use std::collections::BTreeSet;
 
 use walpost_core::diagnostics::failure::chain;
@@ -9,7 +11,7 @@ use super::sql::{LOCK_NOT_AVAILABLE, LONG_WAIT, Sql, array};
 use super::{Columns, PolledTable, Statuses};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::Session;
+use crate::client::sql::{Session, TextRow};
 
 /// The most characters that `last_error` gets.
 const REASON_CHARACTERS: usize = 2000;
@@ -73,18 +75,18 @@ impl PolledTable {
     ) -> Result<(Written, Vec<i64>), Unstored> {
         let mut result = None;
         if !expects_locks {
-            let short_lock_wait = format!("{timeouts}; SET LOCAL lock_timeout = '100ms'");
-            let statements = self.sql.changing(&self.write_statement(outcomes, false), &short_lock_wait);
-            let attempt = session.text_rows(&statements).await;
+            let attempt = self.store_unlocked(session, outcomes, timeouts).await;
             let has_met_lock = attempt.as_ref().is_err_and(|error| error.sqlstate() == Some(LOCK_NOT_AVAILABLE));
             result = (!has_met_lock).then_some(attempt);
         }
         let skips_locked = result.is_none();
         let rows = match result {
             Some(result) => result?,
-            None => session.text_rows(&self.sql.changing(&self.write_statement(outcomes, true), timeouts)).await?,
+            None => {
+                session.text_rows(&self.sql.changing(session, &self.write_statement(outcomes, true), timeouts)).await?
+            }
         };
-        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<Vec<u8>, _>>()?;
+        let valid = rows.iter().map(|row| row.number(0)).collect::<Result<BTreeSet<u8>, _>>()?;
         let marked: usize = rows.first().map_or(Ok(0), |row| row.number(1))?;
         let fenced = outcomes.iter().map(|of| of.bucket).filter(|bucket| !valid.contains(bucket)).collect();
         let applied = || outcomes.iter().filter(|of| valid.contains(&of.bucket));
@@ -106,6 +108,23 @@ impl PolledTable {
         Ok((written, locked))
     }
 
+    /// Runs a write that fails if it meets a locked row.
+    async fn store_unlocked(
+        &self,
+        session: &Session,
+        outcomes: &[Outcomes],
+        timeouts: &str,
+    ) -> Result<Vec<TextRow>, Error> {
+        let timeouts = format!("{timeouts}; SET LOCAL lock_timeout = '100ms'");
+        if let Some(marks) = self.only_marks(session, outcomes) {
+            let unfenced = session.text_rows(&self.sql.changing(session, &marks, &timeouts)).await?;
+            if unfenced.len() == outcomes.len() {
+                return Ok(unfenced);
+            }
+        }
+        session.text_rows(&self.sql.changing(session, &self.write_statement(outcomes, false), &timeouts)).await
+    }
+
     /// Returns the IDs of these rows that are still unsent, each with whether it is still the row that was read.
     async fn remaining(
         &self,
@@ -116,7 +135,7 @@ impl PolledTable {
         let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
         let (ids, versions) = arrays(rows);
         let is_unchanged = self.is_unchanged(rows, &format!("SELECT unnest({ids}), unnest({versions})"));
-        let is_ours = self.is_ours(outcomes);
+        let is_ours = self.is_ours(&tokens(outcomes));
         let query = format!("SELECT {id}, {is_unchanged} FROM {table} WHERE {is_ours} AND {id} = ANY ({ids})");
         session.text_rows(&query).await?.iter().map(|row| Ok((row.number(0)?, row.is_true(1)))).collect()
     }
@@ -130,14 +149,14 @@ impl PolledTable {
         }
     }
 
-    /// Returns the condition that a row still awaits these outcomes. `IS TRUE` keeps the planner from an index on the
-    /// status.
-    fn is_ours(&self, outcomes: &[Outcomes]) -> String {
+    /// Returns the condition that a row still awaits the outcomes with these tokens. `IS TRUE` keeps the planner from
+    /// an index on the status.
+    fn is_ours(&self, tokens: &str) -> String {
         let Sql { is_open, columns: Columns { claim_token, .. }, .. } = &self.sql;
         match self.options.settings.is_ordered {
             true => format!("({is_open}) IS TRUE"),
             false => {
-                format!("({is_open} AND {claim_token} = ANY ({})) IS TRUE", array(outcomes.iter().map(|of| of.token)))
+                format!("({is_open} AND {claim_token} = ANY ({tokens})) IS TRUE")
             }
         }
     }
@@ -152,16 +171,9 @@ impl PolledTable {
     }
 
     fn write_statement(&self, outcomes: &[Outcomes], skips_locked: bool) -> String {
-        let Sql { table, name, columns, statuses: Statuses { pending, dead, .. }, .. } = &self.sql;
+        let Sql { table, columns, statuses: Statuses { pending, dead, .. }, .. } = &self.sql;
         let Columns { id, status, attempt_count, next_attempt_at: next, last_error, .. } = columns;
-        let tokens = join(outcomes.iter().map(|outcomes| format!("({}, {})", outcomes.bucket, outcomes.token)));
-        // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
-        let fence = match self.options.settings.is_ordered {
-            true => format!(
-                "SELECT bucket FROM walpost.lease WHERE outbox = {name} AND (bucket, token) IN ({tokens}) FOR KEY SHARE"
-            ),
-            false => format!("SELECT column1 AS bucket FROM (VALUES {tokens}) AS claims"),
-        };
+        let fence = self.fence(&buckets(outcomes), &tokens(outcomes));
         let keep_due_time = self.sql.keep_due_time();
         let mark = format!("{} WHERE", self.mark());
         let mut changes = self.change("marked", &mark, outcomes, skips_locked, sent_rows);
@@ -181,16 +193,32 @@ impl PolledTable {
             let rows = |of: &Outcomes| of.failed.iter().filter(is_wanted).map(|row| (row.id, row.version)).collect();
             changes += &self.change(change, &update, outcomes, skips_locked, rows);
         }
-        // A trigger that undoes a mark still gives the row a new version, which would be published again and again.
-        let marked = match (outcomes.iter().all(|of| of.sent.is_empty()), self.options.deletes) {
-            (true, _) => "0".to_owned(),
-            (false, true) => "SELECT count(*) FROM marked".to_owned(),
-            (false, false) => format!(
-                "SELECT CASE WHEN bool_or(is_open) THEN current_setting('{MARK_UNDONE}')::int8 ELSE count(*) END \
-                 FROM marked"
-            ),
-        };
+        let marked = if outcomes.iter().all(|of| of.sent.is_empty()) { "0".to_owned() } else { self.count_marked() };
         format!("WITH fence AS ({fence}){changes} SELECT bucket, ({marked}) FROM fence")
+    }
+
+    /// Returns the query for those of the buckets whose token is still valid.
+    fn fence(&self, buckets: &str, tokens: &str) -> String {
+        let held = format!("unnest({buckets}::int8[], {tokens}::int8[]) AS held (bucket, token)");
+        if !self.options.settings.is_ordered {
+            return format!("SELECT bucket FROM {held}");
+        }
+        // FOR KEY SHARE keeps other instances from taking the lease meanwhile, but does not block its renewal.
+        format!(
+            "SELECT bucket FROM {held} JOIN walpost.lease USING (bucket, token) WHERE outbox = {} FOR KEY SHARE OF lease",
+            self.sql.name
+        )
+    }
+
+    /// Returns the query that counts the rows of the expression `marked`.
+    fn count_marked(&self) -> String {
+        if self.options.deletes {
+            return "SELECT count(*) FROM marked".to_owned();
+        }
+        // A trigger that undoes a mark still gives the row a new version, which would be published again and again.
+        format!(
+            "SELECT CASE WHEN bool_or(is_open) THEN current_setting('{MARK_UNDONE}')::int8 ELSE count(*) END FROM marked"
+        )
     }
 
     /// Returns the common table expressions that apply `statement` to some rows of each bucket that passed the fence,
@@ -220,7 +248,7 @@ impl PolledTable {
         if skips_locked {
             ids = format!("ARRAY(SELECT {id} FROM {table} WHERE {id} = ANY ({ids}) FOR UPDATE SKIP LOCKED)");
         }
-        let is_ours = self.is_ours(outcomes);
+        let is_ours = self.is_ours(&tokens(outcomes));
         let is_unchanged = self.is_unchanged(&all, &format!("TABLE {name}_rows"));
         format!(
             ", {name}_rows AS MATERIALIZED (
@@ -250,6 +278,14 @@ impl PolledTable {
             failed.retry_after.map_or("NULL::timestamptz".to_owned(), |delay| self.sql.next_attempt_at.after(delay));
         format!("({}, {}, {}, {next})", failed.id, failed.attempts.min(i16::MAX as u32), quote_literal(&reason))
     }
+}
+
+fn buckets(outcomes: &[Outcomes]) -> String {
+    array(outcomes.iter().map(|of| of.bucket))
+}
+
+fn tokens(outcomes: &[Outcomes]) -> String {
+    array(outcomes.iter().map(|of| of.token))
 }
 
 pub(super) fn sent_rows(outcomes: &Outcomes) -> Vec<ReadRow> {

@@ -1,5 +1,5 @@
-//! Counts the pending rows for the metrics and the guard. It has its own session, because a large backlog takes long to
-//! count.
+//! Counts the pending rows for the metrics and the guard, and finds the oldest dead letter. It has its own session,
+//! because a large backlog takes long to count.
 
 use std::time::Duration;
 
@@ -7,14 +7,16 @@ use tokio::time::sleep;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::PolledTable;
 
-use crate::backends::database::STATEMENT_TIMEOUT;
+use super::database;
 use crate::config::Settings;
+use crate::runtime::dlq_age;
 use crate::telemetry::status::SharedStatus;
+use crate::wall_clock::wall_clock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a count is at least this many times its duration.
-const PAUSE_FACTOR: u32 = 15;
+const PAUSE_FACTOR: u32 = 20;
 
 /// Counts forever. Only the first failure of a series is logged.
 pub(super) async fn count(settings: Settings, table: PolledTable, status: SharedStatus) {
@@ -24,9 +26,16 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
         let counted = async {
             let open = match session.take() {
                 Some(open) => open,
-                None => settings.connect(STATEMENT_TIMEOUT).await?,
+                None => database::connect(&settings).await?,
             };
             let rows = table.count_pending(&open).await?;
+            let oldest = if dlq_age::has_open(&status) {
+                table.blocking(&open, &dlq_age::oldest_open()).await?
+            } else {
+                Vec::new()
+            };
+            status.measurements().oldest_dead_letter =
+                oldest.first().and_then(|row| row.age).map(|age| wall_clock().before(age));
             session = Some(open);
             Ok::<_, PostgresError>(rows)
         };

@@ -3,6 +3,7 @@
 use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
@@ -26,8 +27,8 @@ use crate::telemetry::server::wall_clock;
 pub(super) enum Response {
     Leased(Result<Grant, String>),
     /// The rows, and the column of each value that their records do not preserve. Also why a bucket waits for a
-    /// schema, if one does.
-    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>, Option<Failure>),
+    /// schema, if one does, and the server's time.
+    Read(Result<(Vec<Rows>, Vec<Arc<str>>), String>, Option<Failure>, Duration),
     /// The outcomes, and which of them were not stored.
     Written(Vec<Outcomes>, Result<Written, String>),
     Swept(Result<Sweep, String>),
@@ -132,7 +133,7 @@ impl Worker {
                     self.notice_replacement(reader.table_oid());
                     let reader = self.reader.insert(reader);
                     let hold = reader.hold_reason().map(|reason| Failure::new(Class::Route, reason));
-                    Response::Read(rows.map(|rows| (rows, reader.take_lossy_values())), hold)
+                    Response::Read(rows.map(|rows| (rows, reader.take_lossy_values())), hold, reader.server_time())
                 }
                 Request::Write(outcomes) => {
                     let work = async |sql: &Session| {
@@ -181,7 +182,7 @@ impl Worker {
         let result = async {
             let session = match self.session.take().filter(|session| !session.is_closed()) {
                 Some(session) => session,
-                None => self.shared.settings.connect(STATEMENT_TIMEOUT).await?,
+                None => connect(&self.shared.settings).await?,
             };
             let result = work(&session).await?;
             self.session = Some(session);
@@ -189,6 +190,13 @@ impl Worker {
         };
         result.await.map_err(|error| CommandError::from(error).messages().join("; "))
     }
+}
+
+/// Opens a session that repeats its statements.
+pub(super) async fn connect(settings: &Settings) -> Result<Session, PostgresError> {
+    let session = settings.connect(STATEMENT_TIMEOUT).await?;
+    session.keep_plans().await?;
+    Ok(session)
 }
 
 fn write_failure(error: WriteError) -> SetupError {

@@ -134,7 +134,7 @@ impl Reporter {
         let (statement, result) = match response {
             Response::Retried(outcomes, written) => return self.retried(outcomes, written, now),
             Response::Leased(grant) => (Statement::Lease, grant.as_ref().map(|grant| self.leased(grant.leases.len()))),
-            Response::Read(read, hold) => {
+            Response::Read(read, hold, _) => {
                 self.report.hold.clone_from(hold);
                 (Statement::Read, read.as_ref().map(|(_, lossy)| self.lost_values(lossy, now)))
             }

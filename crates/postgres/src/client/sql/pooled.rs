@@ -1,8 +1,8 @@
 //! Statements that work through a pooler in transaction mode, such as PgBouncer.
 //!
 //! Each transaction may run on another server connection there. A [stateless](crate::ConnectionSettings::stateless)
-//! session therefore sends no start-up options and prepares no named statement, and each transaction repeats the
-//! settings that other sessions set once.
+//! session therefore sends no start-up options and relies on no named statement, and each transaction repeats
+//! the settings that other sessions set once.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,22 +15,40 @@ use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
 
 use super::Parameter;
 use super::Session;
+use super::plans::Plans;
 use crate::client::connection::TEXT_FORMS;
 use crate::client::error::Error;
 
 /// The stores rely on this level, whatever the database's default is.
 const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
+/// The planner's settings for [`Session::visit`].
+const PLANNER: &str = "enable_seqscan=off enable_bitmapscan=off plan_cache_mode=force_generic_plan";
+
 /// Returns a statement that applies a session's usual settings until the end of the transaction.
 pub(super) fn local_settings(statement_timeout: Duration) -> String {
-    let others = format!(
-        "statement_timeout={} search_path=pg_catalog jit=off lock_timeout=0 idle_in_transaction_session_timeout=0",
+    format!("SELECT {}", set_all(&usual_settings(statement_timeout), true))
+}
+
+/// Returns the statements that apply the settings of [`Session::visit`] until the end of the session.
+pub(super) fn lasting_settings(statement_timeout: Duration) -> String {
+    let settings = format!("{} {PLANNER}", usual_settings(statement_timeout));
+    format!("SET default_transaction_isolation = 'read committed'; SELECT {}", set_all(&settings, false))
+}
+
+fn usual_settings(statement_timeout: Duration) -> String {
+    format!(
+        "{TEXT_FORMS} statement_timeout={} search_path=pg_catalog jit=off lock_timeout=0 \
+         idle_in_transaction_session_timeout=0",
         statement_timeout.as_millis()
-    );
-    let settings = TEXT_FORMS.split(' ').chain(others.split(' ')).filter_map(|option| option.split_once('='));
-    let calls: Vec<_> =
-        settings.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', true)")).collect();
-    format!("SELECT {}", calls.join(", "))
+    )
+}
+
+/// Returns a call of `set_config` for each word of the form `name=value`.
+fn set_all(settings: &str, is_local: bool) -> String {
+    let pairs = settings.split(' ').filter_map(|option| option.split_once('='));
+    let calls = pairs.map(|(name, value)| format!("pg_catalog.set_config('{name}', '{value}', {is_local})"));
+    Vec::from_iter(calls).join(", ")
 }
 
 /// Pairs each parameter with its type, which an unnamed statement needs in advance.
@@ -78,24 +96,26 @@ impl Session {
     ///
     /// The planner may use only plain index scans. An outbox swings between no backlog and a large one, so its
     /// statistics often favour a plan that reads the whole table. The trigger `walpost_deleted` recognizes walpost's
-    /// own deletes by these two settings.
+    /// own deletes by these two settings. In an open transaction, they last until its end.
     pub(crate) async fn visit(&self, statements: &str, mut visit: impl FnMut(TextRow)) -> Result<(), Error> {
-        let settings = self.local_settings.as_ref().map_or("SELECT NULL", String::as_str);
-        let text = format!(
-            "{READ_COMMITTED}; {settings}, pg_catalog.set_config('enable_seqscan', 'off', true), \
-             pg_catalog.set_config('enable_bitmapscan', 'off', true); {statements}"
-        );
+        let settings = self.local_settings.as_deref().unwrap_or("SELECT NULL");
+        let has_settings = matches!(*self.plans(), Plans::Direct(_));
+        let text = match has_settings {
+            true => statements.to_owned(),
+            false => format!("{READ_COMMITTED}; {settings}, {}; {statements}", set_all(PLANNER, true)),
+        };
         self.with_timeout(async {
             let mut messages = pin!(self.client.simple_query_raw(&text).await?);
-            let mut is_result = false;
+            let mut is_result = has_settings;
             while let Some(message) = poll_fn(|context| messages.as_mut().poll_next(context)).await.transpose()? {
-                // The first row is that of the settings.
+                // The row of the settings comes first, if they were sent.
                 if let SimpleQueryMessage::Row(row) = message
                     && std::mem::replace(&mut is_result, true)
                 {
                     visit(TextRow(row));
                 }
             }
+            self.plans().confirm(&text);
             Ok(())
         })
         .await

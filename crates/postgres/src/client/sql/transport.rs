@@ -6,7 +6,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use tokio_postgres::{Client, Config, Connection};
@@ -41,6 +41,21 @@ pub(super) async fn log_in(
         config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
     let skips_tls = !is_encrypted && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
     Ok((client, connection, Endpoint { certificate_name, skips_tls, ..endpoint.clone() }))
+}
+
+/// Returns the process ID that the server sent at the login. tokio-postgres reveals it only in a cancel request, so one
+/// is written to memory.
+pub(super) async fn announced_pid(client: &Client) -> Option<i32> {
+    let (socket, mut request) = tokio::io::duplex(1024);
+    let memory = Transport {
+        socket: Box::new(socket),
+        certificate_hash: None,
+        require_auth: RequireAuth::default(),
+        head: Vec::new(),
+    };
+    client.cancel_token().cancel_query_raw(memory, Negotiated).await.ok()?;
+    let _length_and_code = request.read_u64().await.ok()?;
+    request.read_i32().await.ok()
 }
 
 /// A socket, encrypted or not, that enforces `require_auth`, which tokio-postgres does not support.

@@ -5,13 +5,18 @@ use walpost_core::poll::Read;
 use super::{NO_HIDDEN_ROWS, Reader};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::client::sql::TextRow;
+use crate::client::sql::{Session, TextRow};
 use crate::poll::rejected::Update;
-use crate::poll::sql::{Sql, array, buckets};
+use crate::poll::sql::{NO_SORT, Sql, array, buckets};
 use crate::poll::{Columns, PolledTable};
 
 /// The number of due rows that one statement makes ready in a bucket.
 const PROMOTED_ROWS: usize = 5000;
+
+/// No built-in type is an enum.
+const FIRST_USER_OID: u32 = 16_384;
+
+const SERVER_SECONDS: &str = "date_part('epoch', clock_timestamp() - statement_timestamp())";
 
 impl Reader {
     /// Returns the list of the columns that the router reads. `due_time` replaces the column for due times.
@@ -24,32 +29,37 @@ impl Reader {
     }
 
     /// Returns the query for the rows of a claim, which all have the same token and expiry.
-    pub(super) fn claimed_rows(&self, read: &Read, claim: &TextRow) -> Result<String, Error> {
+    pub(super) fn claimed_rows(&self, session: &Session, read: &Read, claim: &TextRow) -> Result<String, Error> {
         let Sql { table, bucket, is_timed, version, columns, .. } = &self.table.sql;
         let Columns { id, attempt_count, next_attempt_at: next, claim_token, .. } = columns;
         let token: i64 = claim.number(0)?;
         let expiry = quote_literal(claim.text(1).unwrap_or_default());
         let wanted = array(read.buckets.iter().copied());
         let cells = self.cells(None);
-        Ok(format!(
+        Ok(session.planned(true, [wanted, expiry, token.to_string()], |[wanted, expiry, token]| {
+            format!(
             "SELECT {bucket}, false, {claim_token}, {id}, NULL, {attempt_count}, false, {version}, {cells} FROM {table}
              WHERE {is_timed} AND {bucket} = ANY ({wanted}) AND {next} = {expiry} AND {claim_token} = {token}
              ORDER BY 1, 4"
-        ))
+        )
+        }))
     }
 
     /// Returns the statement for a read.
-    pub(super) fn statement(&self, read: &Read) -> String {
-        let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
-        let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
-        let wanted = buckets(read.buckets.iter().copied());
+    pub(super) fn statement(&self, session: &Session, read: &Read) -> String {
         let mut exclusions = self.exclusions.clone();
         if !read.skipped_keys.is_empty() {
-            exclusions += &format!(" AND ({key} = ANY ({})) IS NOT TRUE", array(read.skipped_keys.iter().copied()));
+            let skipped = array(read.skipped_keys.iter().copied());
+            exclusions += &format!(" AND ({} = ANY ({skipped})) IS NOT TRUE", self.table.sql.key);
         }
-        let ready = sql.ready_rows_where(&exclusions);
-        let due = sql.due_rows_where(&exclusions);
-        let count = read.limit.records;
+        session.planned(exclusions.is_empty(), arguments(read), |arguments| self.select(arguments, &exclusions))
+    }
+
+    fn select(&self, [wanted, count]: [String; 2], exclusions: &str) -> String {
+        let sql @ Sql { table, key, may_block, version, columns, .. } = &self.table.sql;
+        let Columns { id, attempt_count, next_attempt_at: next, .. } = columns;
+        let ready = sql.ready_rows_where(exclusions);
+        let due = sql.due_rows_where(exclusions);
         let cells = self.cells(sql.due_time().as_deref());
         let fields = format!(
             "{id} AS walpost_row_id, {key} AS walpost_key, {attempt_count}, {next} IS NOT NULL, {version}, {cells}"
@@ -60,37 +70,51 @@ impl Reader {
                  CASE WHEN (SELECT true FROM {table} WHERE {may_block} ORDER BY {key}, {id} LIMIT 1)
                  THEN (SELECT {id} {blocker} LIMIT 1) < walpost_row_id END,
                  NULL, found.*
-             FROM {wanted}, LATERAL (
+             FROM unnest({wanted}::int8[]) AS walpost_bucket, LATERAL (
                  (SELECT {fields} {ready} LIMIT {count}) UNION ALL (SELECT {fields} {due} LIMIT {count} + 1)
                  ORDER BY walpost_row_id) AS found"
         )
     }
 
-    /// Returns a query for a text that changes with the name, type or enum labels of any column, and the table's OID.
+    /// Returns a query for a text that changes with the name, type or enum labels of any column, the table's OID, and the
+    /// seconds for which the server has worked on the read.
     pub(super) fn shape_query(&self) -> String {
         format!(
-            "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod, \
-                 (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid), ''), '' ORDER BY attnum), attrelid \
+            "SELECT string_agg(concat_ws(' ', attname, atttypid, atttypmod,
+                        CASE WHEN atttypid < {FIRST_USER_OID} THEN 0
+                             ELSE (SELECT count(*) FROM pg_enum WHERE enumtypid = atttypid) END, ''), '' ORDER BY attnum),
+                    attrelid, {SERVER_SECONDS}
              FROM pg_attribute WHERE attrelid = {}::regclass AND attnum > 0 AND NOT attisdropped GROUP BY attrelid",
             quote_literal(&quote_table(&self.table.outbox.table))
         )
     }
 }
 
+/// Returns a query for whether a read may find any row, and for the seconds that it has taken.
+/// The orders keep the planner from the application's own indexes.
+pub(super) fn probe(session: &Session, sql: &Sql, read: &Read) -> String {
+    let Sql { table, bucket, is_ready, is_timed, columns: Columns { id, next_attempt_at: next, .. }, .. } = sql;
+    let is_due = sql.is_due("clock_timestamp()");
+    let probe = session.planned(true, [array(read.buckets.iter().copied())], |[wanted]| {
+        let any = format!("SELECT true FROM {table} WHERE {bucket} = ANY ({wanted})");
+        format!(
+            "SELECT coalesce(({any} AND {is_ready} ORDER BY {bucket}, {id} LIMIT 1),
+                             ({any} AND {is_timed} AND {is_due} ORDER BY {bucket}, {next} LIMIT 1)),
+                    {SERVER_SECONDS}"
+        )
+    });
+    format!("{NO_SORT}; {probe}")
+}
+
+/// Returns the buckets of a read, and the number of rows for each.
+fn arguments(read: &Read) -> [String; 2] {
+    [array(read.buckets.iter().copied()), read.limit.records.to_string()]
+}
+
 /// Returns the update that claims rows. Its result is one small row, so it commits even if the instance freezes.
-pub(super) fn claim(polled: &PolledTable, read: &Read, exclusion: &str) -> Update {
+pub(super) fn claim(session: &Session, polled: &PolledTable, read: &Read, exclusion: &str) -> Update {
     let sql @ Sql { table, is_open, columns, statuses, .. } = &polled.sql;
     let Columns { id, status, next_attempt_at: next, claim_token, .. } = columns;
-    let wanted = buckets(read.buckets.iter().copied());
-    let ready = sql.ready_rows_where(exclusion);
-    let due = sql.due_rows_where(exclusion);
-    let count = read.limit.records;
-    let selection = format!(
-        "SELECT walpost_row_id FROM {wanted}, LATERAL (
-             SELECT * FROM (SELECT {id} AS walpost_row_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
-             UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
-             LIMIT {count}) AS picked"
-    );
     let processing = &statuses.processing;
     let expiry = sql.next_attempt_at.after(polled.options.settings.lease);
     let keep_due_time = sql.keep_due_time();
@@ -100,13 +124,31 @@ pub(super) fn claim(polled: &PolledTable, read: &Read, exclusion: &str) -> Updat
     );
     // A row in another partition may have the same ID.
     let is_available = format!("({is_open} AND ({next} IS NULL OR {})) IS TRUE", sql.is_due("clock_timestamp()"));
-    let statement = format!(
-        "{NO_HIDDEN_ROWS};
-         WITH claimed AS (
-             {change} WHERE {is_available} AND {id} = ANY (ARRAY({selection})) RETURNING {claim_token}, {next}
-         ) SELECT * FROM claimed LIMIT 1"
-    );
-    Update { statement, selection, change }
+    let claim = session.planned(exclusion.is_empty(), arguments(read), |arguments| {
+        let selection = claimable(sql, arguments, exclusion);
+        format!(
+            "WITH claimed AS (
+                 {change} WHERE {is_available} AND {id} = ANY (ARRAY({selection})) RETURNING {claim_token}, {next}
+             ) SELECT min({claim_token}), min({next}), {SERVER_SECONDS} FROM claimed"
+        )
+    });
+    Update {
+        statement: format!("{NO_HIDDEN_ROWS}; {NO_SORT}; {claim}"),
+        selection: claimable(sql, arguments(read), exclusion),
+        change,
+    }
+}
+
+fn claimable(sql: &Sql, [wanted, count]: [String; 2], exclusion: &str) -> String {
+    let id = &sql.columns.id;
+    let ready = sql.ready_rows_where(exclusion);
+    let due = sql.due_rows_where(exclusion);
+    format!(
+        "SELECT walpost_row_id FROM unnest({wanted}::int8[]) AS walpost_bucket, LATERAL (
+             SELECT * FROM (SELECT {id} AS walpost_row_id {due} LIMIT {count} FOR UPDATE SKIP LOCKED) AS due
+             UNION ALL SELECT * FROM (SELECT {id} {ready} LIMIT {count} FOR UPDATE SKIP LOCKED) AS ready
+             LIMIT {count}) AS picked"
+    )
 }
 
 /// Returns the update that makes the due rows of a bucket ready.
