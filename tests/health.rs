@@ -6,6 +6,7 @@ mod drain;
 mod findings;
 mod quiet;
 mod removed_rows;
+mod report;
 mod status;
 mod wait;
 

@@ -133,7 +133,7 @@ list! {
     poll::hazards: Poll, Setup, [Check, Status, Init, Relay];
     poll::instances: Poll, Setup, [Check, Status, Init, Start];
     poll::unused_slot: Poll, Setup, [Check, Status, Init, Start];
-    poll::deleted_rows: Poll, Health, [Check, Status, Drain, Relay];
+    poll::deleted_rows: Poll, Health, [Check, Status, Wait, Relay];
     poll::dead_rows: Poll, Health, [Check, Status, Init, Relay];
     poll::progress: Poll, Health, [Check, Status];
     servers::functions: Database, Setup, [Check, Status, Start];
@@ -144,6 +144,7 @@ list! {
     rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
+    rows::costs: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
@@ -252,7 +253,13 @@ mod tests {
 
     #[test]
     fn status_runs_every_database_check_of_check_that_can_fail() {
-        let cannot_fail = ["wal::preflight_advice", "wal::backfill_suggestions", "failover::forecast", "rows::deletes"];
+        let cannot_fail = [
+            "wal::preflight_advice",
+            "wal::backfill_suggestions",
+            "failover::forecast",
+            "rows::deletes",
+            "rows::costs",
+        ];
         for check in LIST.iter().filter(|check| check.users.contains(&User::Check)) {
             let is_expected = check.server() == Server::Postgres && !cannot_fail.contains(&check.name);
             assert_eq!(check.users.contains(&User::Status), is_expected, "{}", check.name);

@@ -101,7 +101,7 @@ enum Command {
     ///
     /// Returns once every event that was committed before the call is published, filtered, dropped or erased. Exits
     /// with 5 while a dead letter is open. Waits for a backfill, but not for open transactions or events that are
-    /// scheduled for later. Needs only the database, and writes nothing. See docs/waiting.md.
+    /// scheduled for later. Needs only the database, and changes nothing. See docs/waiting.md.
     Wait(Wait),
     /// Print new events as they would be published; consumes nothing
     ///

@@ -38,6 +38,7 @@ fn a_removal_fails_status_until_it_is_accepted() {
         let relay = start(&shop);
         relay.wait_for_log(LOSS, LIMIT).unwrap();
         shop.call("status").assert_said(10, &[&format!("problem: … {LOSS} … ({lost})")]);
+        shop.call("wait").assert_said(0, &[&format!("warning: {LOSS}")]);
         shop.call("history").assert_said(0, &["unsent rows removed", "psql"]);
         shop.rig.sql(&suggested_sql(&shop, "UPDATE walpost.history"));
         shop.call("wait").assert_success();

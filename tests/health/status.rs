@@ -26,7 +26,7 @@ fn delivery(shop: &Shop) -> (Option<i32>, Value) {
 fn fails_for_an_old_event_that_does_not_move() {
     let (shop, receiver) = shop_and_receiver("wal");
     assert_eq!(delivery(&shop), (Some(10), "stopped".into()));
-    let _relay = start(&shop);
+    let relay = start(&shop);
     assert_eq!(delivery(&shop), (Some(0), "idle".into()));
     shop.write(300, "'down'");
     assert_eq!(delivery(&shop), (Some(0), "flowing".into()));
@@ -34,11 +34,16 @@ fn fails_for_an_old_event_that_does_not_move() {
     // Other keys do not hide it.
     shop.write(5, "n");
     shop.call("status").assert_said(10, &["delivery: … stalled", "[delivery_stalled] the oldest unsettled event"]);
+    // Without a fresh report, a copy of the slot shows the same.
+    relay.sigstop().unwrap();
+    sleep_for(Duration::from_secs(6));
+    shop.call("status").assert_said(10, &["[delivery_stalled]"]);
     // An earlier release records no progress within a transaction.
     shop.rig.sql("DELETE FROM walpost.publisher");
     let ended = shop.call("status");
     ended.assert_said(0, &["delivery: unknown", "large transaction"]);
     assert!(!ended.output.contains("healthy"), "{}", ended.output);
+    relay.sigcont().unwrap();
     receiver.fail_keys(&[]);
     shop.call("wait --timeout 100s").assert_success();
     shop.call("status").assert_said(0, &["delivery: … idle", STATUS_HEALTHY]);
@@ -74,12 +79,18 @@ fn old_events_that_move_or_are_filtered_are_no_failure() {
 
 #[test]
 #[ignore = "slow: starts its own server"]
-fn cannot_tell_without_a_free_slot() {
+fn needs_a_free_slot_only_for_a_frozen_relay() {
     let postgres = Postgres::builder().setting("max_replication_slots", "1").start().unwrap();
     let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), "no_slot", &["public.outbox"]);
     let relay = rig.start_streaming();
     rig.sql("CREATE TABLE other AS SELECT 1");
+    rig.call(&["wait"]).assert_success();
+    rig.call(&["status"]).assert_said(0, &["delivery: … idle"]);
+    relay.sigstop().unwrap();
+    rig.sql("INSERT INTO other VALUES (2)");
+    sleep_for(Duration::from_secs(6));
     rig.call(&["status"]).assert_said(0, &["delivery: … unknown … temporary copy of the slot"]);
+    relay.sigcont().unwrap();
     super::stop(relay);
     rig.insert("key", 0, 1);
     rig.call(&["run", "--drain"]).assert_success();

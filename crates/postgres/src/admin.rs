@@ -13,4 +13,5 @@ pub mod setup;
 pub(crate) mod standby;
 pub(crate) mod support;
 pub mod synchronous;
+pub(crate) mod table_costs;
 pub mod usage;

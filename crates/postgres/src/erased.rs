@@ -28,7 +28,7 @@ ON CONFLICT (relay, system_identifier, commit_lsn, ordinal, timeline) DO UPDATE 
 
 const ACCESS: &str = "
 SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname::text = $1";
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname = $1::text";
 
 const IN_STREAM: &str = "
 SELECT timeline, commit_lsn, ordinal FROM walpost.erased
@@ -74,7 +74,7 @@ impl ErasedIds {
 /// # Errors
 /// The session has ended.
 pub async fn may_read(session: &Session, table: &str) -> Result<Option<bool>, Error> {
-    session.query(ACCESS, &[&table]).await?.first().map(|row| field(row, 0)).transpose()
+    session.query_prepared(ACCESS, &[&table]).await?.first().map(|row| field(row, 0)).transpose()
 }
 
 /// Returns the number of erased events that the role can see.

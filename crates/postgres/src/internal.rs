@@ -68,6 +68,7 @@ pub mod history {
 pub mod stored {
     pub use crate::poll::arrivals::Arrivals;
     pub use crate::row_state::StateSql;
+    pub use crate::snapshot::row_reader::*;
     pub use crate::snapshot::stored::*;
     pub use crate::snapshot::writers::Writers;
     pub use crate::wal::temporary::follower::Follower;
@@ -78,6 +79,11 @@ pub mod horizon {
     pub use crate::horizon::*;
 }
 
+/// The progress that a streaming relay shows to other sessions.
+pub mod report {
+    pub use crate::wal::report::*;
+}
+
 /// The start of a slot's backlog.
 pub mod scan {
     pub use crate::wal::temporary::scan::*;
@@ -86,6 +92,7 @@ pub mod scan {
 /// The checks that the released preflight lacks.
 pub mod checks {
     pub use crate::admin::functions::denied_functions;
+    pub use crate::admin::table_costs::table_costs;
     pub use crate::wal::slot::two_phase_finding;
 }
 
@@ -117,6 +124,7 @@ pub mod support {
 /// The proof on which pruning relies, and the steps of a prune that the released types lack.
 pub mod retention {
     pub use crate::retention::attachments::{Attachment, Attachments};
+    pub use crate::retention::dormant::Dormancy;
     pub use crate::retention::leaves::{Leaf, has_moved_during, leaves, matching_files};
     pub use crate::retention::other_relays::{
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,

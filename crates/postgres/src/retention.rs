@@ -12,6 +12,7 @@
 
 pub(crate) mod attachments;
 pub mod coverage;
+pub(crate) mod dormant;
 pub(crate) mod leaves;
 pub(crate) mod other_relays;
 pub mod partitions;

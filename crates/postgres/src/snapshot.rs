@@ -28,6 +28,7 @@ pub(crate) mod local_time;
 mod ordered;
 pub(crate) mod preparation;
 mod reader;
+pub(crate) mod row_reader;
 mod rows;
 mod scan;
 pub(crate) mod stored;

@@ -37,7 +37,8 @@ FROM walpost.statistics WHERE (relay, format_version) = ($1, $2)";
 const DELAY: &str = "
 SELECT greatest(0.5, 11 - extract(epoch FROM now() - max(coalesce(state_change, now()))))::float8
 FROM pg_stat_activity
-WHERE datname = current_database() AND usesysid IS NOT NULL AND application_name <> current_setting('application_name')";
+WHERE datname = current_database() AND usesysid IS NOT NULL AND application_name <> current_setting('application_name')
+          AND application_name NOT LIKE 'walpost:%'";
 
 /// What a relay has seen of the statistics.
 #[derive(Debug, Clone)]
@@ -156,6 +157,7 @@ pub async fn open_transactions(session: &Session) -> Result<BTreeSet<String>, Er
         SELECT virtualxid FROM pg_locks JOIN pg_stat_activity USING (pid)
         WHERE virtualxid = virtualtransaction AND datname = current_database() AND usesysid IS NOT NULL
           AND application_name <> current_setting('application_name')
+          AND application_name NOT LIKE 'walpost:%'
           AND pid NOT IN (SELECT active_pid FROM pg_replication_slots WHERE active)";
     session.query_values(OPEN, &[]).await.map(BTreeSet::from_iter)
 }
@@ -190,7 +192,7 @@ async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i
 /// The session has ended.
 pub async fn live_rows(session: &Session, table: u32) -> Result<i64, Error> {
     const LIVE: &str = "
-        SELECT coalesce(sum(n_live_tup), 0)::int8 FROM pg_stat_user_tables
-        WHERE relid = $1 OR relid IN (SELECT relid FROM pg_partition_tree($1::oid))";
+        SELECT sum(pg_stat_get_live_tuples(relid))::int8
+        FROM (SELECT $1::oid AS relid UNION SELECT relid::oid FROM pg_partition_tree($1::oid)) AS tables";
     session.query_value(LIVE, &[&table]).await
 }

@@ -6,6 +6,8 @@ use tokio::sync::OnceCell;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::position::Checkpoint;
+use walpost_core::router::Input;
+use walpost_core::table::TableName;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_events::internal::Matches;
 use walpost_postgres::Error as PostgresError;
@@ -37,6 +39,8 @@ const SAMPLED_PAGES: u32 = 1000;
 pub(crate) struct Context {
     pub(crate) configured: Settings,
     pub(crate) user: User,
+    /// The findings of an earlier run. If it is set, a pattern stands only for the tables that they name.
+    pub(crate) rechecked: Option<Vec<Finding>>,
     /// The redaction rules of each outbox, which `configured` lacks for some users.
     pub(super) redactions: Vec<(String, Matches)>,
     sql: OnceCell<sql::Session>,
@@ -69,6 +73,7 @@ impl Context {
         Self {
             configured: if routes_only { settings.without_transforms() } else { settings.clone() },
             user,
+            rechecked: None,
             redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
             expanded: OnceCell::new(),
@@ -94,10 +99,19 @@ impl Context {
 
     /// Returns the settings with an outbox for each table of a pattern. One tenant's table must not prevent a takeover.
     pub(super) async fn expanded(&self) -> Result<&Settings, PostgresError> {
-        if self.user == User::Takeover {
+        if self.user == User::Takeover || !self.configured.reads(Input::Pattern) {
             return Ok(&self.configured);
         }
-        self.expanded.get_or_try_init(|| patterns::expand(self.configured.clone())).await
+        let sql = self.sql().await?;
+        self.expanded
+            .get_or_try_init(|| patterns::expand_to(sql, &self.configured, |table| self.is_checked(table)))
+            .await
+    }
+
+    fn is_checked(&self, table: &TableName) -> bool {
+        let Some(findings) = &self.rechecked else { return true };
+        let name = table.to_string();
+        findings.iter().any(|finding| finding.subject.contains(&name) || finding.sentence.contains(&name))
     }
 
     /// Returns the publications, as far as they concern the outboxes that name a table.

@@ -5,12 +5,15 @@ use walpost_core::dlq::OnBadRow;
 use walpost_core::internal::codes;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
+use walpost_postgres::internal::checks::table_costs;
 use walpost_postgres::internal::json_fields::column_path;
 use walpost_postgres::internal::sample::ValueSearch;
+use walpost_postgres::internal::table_shape;
 
 use super::{Checked, Context, User, is_error};
 use crate::operations::history;
 use crate::operations::profile::Profile;
+use crate::operations::rows::tables::time_column;
 use crate::operations::trial::shown_values;
 use crate::operations::{redactions, switch};
 
@@ -115,4 +118,21 @@ pub(super) async fn deletes(context: &Context) -> Checked {
         findings.push(Finding::new(severity, format!("outbox {}", outbox.table), message, remedy));
     }
     Ok(findings)
+}
+
+/// Suggests cheaper IDs and an index. The first tables stand for the other tenants, which have the same definition.
+pub(super) async fn costs(context: &Context) -> Checked {
+    const MAX_NOTES: usize = 10;
+    let sql = context.sql().await?;
+    let settings = context.expanded().await?;
+    let mut notes = Vec::new();
+    for outbox in settings.outboxes().iter() {
+        let Some(shape) = table_shape(sql, &outbox.table).await? else { continue };
+        let time = time_column(settings, outbox, &shape, None).unwrap_or_default();
+        notes.extend(table_costs(sql, &outbox.table, time).await?);
+        if notes.len() >= MAX_NOTES {
+            break;
+        }
+    }
+    Ok(notes)
 }

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
-use walpost_core::position::Timeline;
-use walpost_postgres::client::replication;
 use walpost_postgres::internal::checks::denied_functions;
 
 use super::{Checked, Context, User};
@@ -20,12 +18,11 @@ use crate::registry::FetchError;
 const TOO_MANY_CONNECTIONS: &str = "53300";
 
 pub(super) async fn replication_login(context: &Context) -> Checked {
-    let endpoint = context.sql().await?.endpoint();
-    match replication::timeline_history(context.configured.source().connection(), endpoint, Timeline(1)).await {
-        // Without a free walsender, a standby can still take over the active instance's.
-        Err(error) if error.sqlstate() != Some(TOO_MANY_CONNECTIONS) => Err(error),
-        _ => Ok(Vec::new()),
-    }
+    let refusal = context.inspection().await?.replication_refused.as_ref();
+    // Without a free walsender, a standby can still take over the active instance's.
+    Ok(Vec::from_iter(
+        refusal.filter(|error| error.sqlstate() != Some(TOO_MANY_CONNECTIONS)).map(super::failure_finding),
+    ))
 }
 
 pub(super) async fn functions(context: &Context) -> Checked {

@@ -10,7 +10,7 @@ use super::{Checked, Context, User, is_error};
 use crate::backends::factory;
 use crate::operations::rows::changes;
 use crate::operations::rows::tables::time_column;
-use crate::operations::{added_outboxes, backfill, patterns, prune, schema_check};
+use crate::operations::{added_outboxes, backfill, coverage, patterns, prune, schema_check};
 
 /// The preflight errors about what the relay stores, which stop its first stream.
 const STORAGE_ERRORS: [Code; 5] = [
@@ -25,7 +25,8 @@ const STORAGE_ERRORS: [Code; 5] = [
 pub(super) async fn bypasses(context: &Context) -> Checked {
     let subject = factory::subject(context.expanded().await?);
     let paths = inspect::insert_paths(context.sql().await?, &subject.outboxes).await?;
-    let bypasses = preflight::bypasses(&paths, &context.inspection().await?.publications);
+    let publications = coverage::publications_on(context.sql().await?, &subject.publications, &paths).await?;
+    let bypasses = preflight::bypasses(&paths, &publications);
     // The preflight names all inheriting tables in one warning.
     Ok(bypasses.into_iter().filter(|bypass| !bypass.is_inheritance()).map(|bypass| bypass.finding).collect())
 }

@@ -17,6 +17,7 @@ use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::long_reads::mark;
+use walpost_postgres::internal::stored::{RowQuery, RowReader};
 
 use crate::compare::label;
 use crate::config::Settings;
@@ -91,14 +92,13 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let mut states = States::new(sql, settings, explainer.evidence().await?).await?;
     let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();
     let ids = ids.iter().map(|id| Sought::Id(id));
+    let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
     let mut found = Vec::new();
     for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
-        let mut rows = Vec::new();
-        for table in &tables {
-            rows.extend(explainer.rows(&states, table, sought, found.is_empty()).await?);
-        }
+        let rows = explainer.rows(&mut reader, &states, sought, found.is_empty()).await?;
         found.push((sought, rows));
     }
+    reader.close().await;
     let queue = Queue::open(sql, settings, states.read_dead_letters().await?).await?;
     let mut of_tables = Vec::new();
     for table in &tables {
@@ -141,34 +141,54 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Reads the matching rows of one table, including those that its filters exclude.
+    /// Reads the matching rows of all tables, including those that their filters exclude.
     async fn rows(
         &self,
+        reader: &mut RowReader,
         states: &States<'_>,
-        table: &'a Table<'a>,
         sought: Sought<'_>,
         reports_scan: bool,
     ) -> Result<Vec<Row<'a>>, SetupError> {
-        let Self { sql, settings, .. } = *self;
-        let Table { outbox, readable } = table;
-        let (path, value) = match (sought, tables::key_path(outbox, &readable.shape)) {
-            (Sought::Id(id), _) => (tables::id_path(outbox), id),
-            (Sought::Key(key), Some(path)) => (path, key),
-            (Sought::Key(_), None) => return Ok(Vec::new()),
-        };
-        let mut query = selection::query(outbox, readable);
-        let filter = query.table.filter.take();
-        query.state = states.in_table(outbox, readable).await?.filtered(filter.as_deref());
-        if !query.restrict_to_value(sql, &path, value).await? && reports_scan {
-            let what = format!("this command must scan all rows of {}", outbox.table);
+        let mut queries = Vec::new();
+        let mut scanned: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for table @ Table { outbox, readable } in self.tables {
+            let (path, value) = match (sought, tables::key_path(outbox, &readable.shape)) {
+                (Sought::Id(id), _) => (tables::id_path(outbox), id),
+                (Sought::Key(key), Some(path)) => (path, key),
+                (Sought::Key(_), None) => continue,
+            };
+            let mut query = selection::query(outbox, readable);
+            let filter = query.table.filter.take();
+            query.state = states.in_table(outbox, readable).await?.filtered(filter.as_deref());
+            if !query.restrict_to_value(self.sql, &path, value).await? && reports_scan {
+                scanned.entry(path).or_default().push(&outbox.table);
+            }
+            queries.push((table, query));
+        }
+        for (path, names) in scanned {
+            let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
             let note =
                 Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(format!("no index starts with the column {path:?}"));
             output::error_line(&output::diagnostic("note", &note));
         }
+        let mut rows = Vec::new();
+        for (table, query) in queries {
+            rows.extend(self.rows_of(reader, table, query).await?);
+        }
+        Ok(rows)
+    }
+
+    async fn rows_of(
+        &self,
+        reader: &mut RowReader,
+        table: &'a Table<'a>,
+        mut query: RowQuery,
+    ) -> Result<Vec<Row<'a>>, SetupError> {
+        let Self { sql, settings, .. } = *self;
         query.order = order::by_columns(sql, settings, &query).await?;
         let mut preview = Preview::new(settings.outboxes().clone());
         preview::route(&mut preview, sql, &query.table.relation()).await?;
-        let mut stored = query.oldest(settings.source().connection(), sql.endpoint()).await?;
+        let mut stored = query.oldest(reader).await?;
         let mut rows = Vec::new();
         while let Some(row) = stored.next().await? {
             let record = preview::route_stored(&mut preview, sql, &row).await?.and_then(Result::ok);
@@ -195,11 +215,12 @@ impl<'a> Explainer<'a> {
             let name = &table.outbox.table;
             for row in rows.iter().filter(|row| row.table.outbox.table == *name) {
                 let reason = states.reason(&row.event_id, row.in_table);
-                let same_id = entries.get_mut(&row.event_id).into_iter();
-                let own = same_id
-                    .flat_map(|entries| entries.extract_if(.., |entry| may_be_of(self.settings, &entry.outbox, name)));
-                let entry = own.filter(|entry| entry.reason == reason).last();
-                answers.push(self.of_row(queue, row, reason, entry.as_ref()).await?);
+                let mut own = Vec::new();
+                if let Some(same_id) = entries.get_mut(&row.event_id) {
+                    own.extend(same_id.extract_if(.., |entry| may_be_of(self.settings, &entry.outbox, name)));
+                }
+                let entry = own.iter().rfind(|entry| entry.reason == reason);
+                answers.push(self.of_row(queue, row, reason, entry).await?);
             }
         }
         let mut gone: Vec<&Entry> = entries.values().flatten().collect();

@@ -136,6 +136,7 @@ async fn compare(
     }
     result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
     let not_found = collector.sought;
+    drop(states);
     Ok(Comparison { sql: session, settings: expanded, tables, matched: result, not_found })
 }
 

@@ -122,7 +122,11 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
     status.measurements().redactions = settings.redaction_matches();
     let is_drain = matches!(end, End::Drained(_));
-    match start_http(&settings, &status) {
+    let started = start_http(&settings, &status);
+    if started.is_err() || settings.http().listen().is_none() {
+        start_probe(&settings, &status);
+    }
+    match started {
         // Two drains may overlap, and the exit code reports a drain's failure.
         Err(error) if is_drain => tracing::debug!(%error, "draining without the HTTP endpoints"),
         started => started?,
@@ -133,7 +137,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
     super::reconcile::scheduled::start(&settings, &status)?;
-    start_guard(&settings, &status);
+    tokio::task::spawn_local(guard::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
     let mut recorder = Recorder::new(status.clone());
@@ -166,14 +170,15 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     outcome
 }
 
-/// Starts the guard. Its measurements of the slot otherwise come from the HTTP server's thread.
-fn start_guard(settings: &Settings, status: &SharedStatus) {
-    tokio::task::spawn_local(guard::run(settings.clone(), status.clone()));
-    if settings.guard().max.is_some() && !settings.is_polling() && settings.http().listen().is_none() {
-        let (source, status) = (settings.source(), status.clone());
-        let probe = Probe::new(source.connection().clone(), source.slot().clone());
-        tokio::task::spawn_local(async move { probe.run(&status).await });
+/// Starts the probe of WAL mode, which otherwise runs on the HTTP server's thread. Only the guard needs its metrics.
+fn start_probe(settings: &Settings, status: &SharedStatus) {
+    if settings.is_polling() {
+        return;
     }
+    let probe = Probe::new(settings.source().connection().clone(), settings.source().slot().clone());
+    let measures = settings.guard().max.is_some();
+    let status = status.clone();
+    tokio::task::spawn_local(async move { probe.repeat(&status, measures).await });
 }
 
 /// Formats the database's hosts and name for the log.

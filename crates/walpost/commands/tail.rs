@@ -55,20 +55,20 @@ pub(crate) async fn tail(settings: Settings, options: Tail) -> Outcome {
     .await
 }
 
-async fn run(settings: &Settings, options: &Tail) -> Result<(), SetupError> {
-    let settings = &patterns::expand(settings.clone()).await?;
+async fn run(configured: &Settings, options: &Tail) -> Result<(), SetupError> {
+    let settings = &patterns::expand(configured.clone()).await?;
     let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
     let outboxes = options.selection.narrow(sql, settings.all_outboxes()).await?;
     let tables = Tables { sql, settings, options, outboxes };
     let mut printer = Printer::new(options.is_json);
     match Polled::of(settings) {
         Some(polled) => tail_table(polled, &tables, &mut printer).await,
-        None if options.follows => tail_wal(&tables, &mut printer).await,
+        None if options.follows => tail_wal(configured, &tables, &mut printer).await,
         None => tables.newest(|_| {}).await.map(|records| printer.print_all(&records)),
     }
 }
 
-async fn tail_wal(tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
+async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
     let Tables { sql, settings, .. } = *tables;
     let timeline = inspect::server_state(sql, settings.source().connection()).await?.timeline;
     let remedy = "run walpost init, or read only the table with --last 10 --no-follow";
@@ -81,7 +81,7 @@ async fn tail_wal(tables: &Tables<'_>, printer: &mut Printer) -> Result<(), Setu
     // A transaction that was running when the slot was created can be in the table and in the slot.
     let mut printed: BTreeSet<_> = newest.into_iter().map(|record| event_of(&record)).collect();
     let mut preview = Preview::new(tables.outboxes.clone());
-    announce(settings);
+    announce(configured);
     while printer.is_open() {
         let started_at = Instant::now();
         let mut messages = follower.next().await.map_err(slot_lost)?;

@@ -5,6 +5,7 @@
 //!
 //! The ranges refine a period for each table and partition, and keep what it has proven after it has ended.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -32,15 +33,15 @@ const LISTING_LIMIT: Duration = Duration::from_secs(5);
 
 /// The reason for updating the periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Occasion {
+pub(crate) enum Occasion<'a> {
     /// Setup has left the checkpoint at this position.
     SetUp { position: Lsn, is_first_checkpoint: bool },
     /// The relay starts to stream at this position.
     Start { position: Lsn, has_checkpoint: bool },
     /// A publication has changed while the relay streams.
     Change,
-    /// The relay has settled the events of all transactions before this one.
-    Settled { horizon: i64 },
+    /// The relay has settled the events of all transactions before this one. The dormant leaves have no new rows.
+    Settled { horizon: i64, dormant: &'a BTreeSet<u32> },
 }
 
 /// Reads the configured publications, as far as they concern the outboxes.
@@ -57,7 +58,8 @@ pub(crate) async fn publications_on(
 ) -> Result<Vec<Publication>, PostgresError> {
     // An outbox that is a partition may be published under the name of an ancestor.
     let tables = paths.iter().flat_map(|path| path.ancestors().iter().chain([&path.outbox]));
-    inspect::publications_of(sql, names, &tables.map(|table| table.table.as_str()).collect::<Vec<_>>()).await
+    let tables: BTreeSet<&str> = tables.map(|table| table.table.as_str()).collect();
+    inspect::publications_of(sql, names, &Vec::from_iter(tables)).await
 }
 
 /// Describes everything that must stay the same during an outbox's period.
@@ -119,7 +121,11 @@ pub(crate) async fn attachments_at_slot(sql: &sql::Session, settings: &Settings)
 }
 
 /// Like [`update_for_stream`], for a command that does not stream.
-pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Occasion) -> Result<(), PostgresError> {
+pub(crate) async fn update(
+    sql: &sql::Session,
+    settings: &Settings,
+    occasion: Occasion<'_>,
+) -> Result<(), PostgresError> {
     let attachments = match occasion {
         Occasion::SetUp { .. } => attachments_at_slot(sql, settings).await?,
         // A relay may be streaming, and its start is unknown.
@@ -132,7 +138,7 @@ pub(crate) async fn update(sql: &sql::Session, settings: &Settings, occasion: Oc
 pub(crate) async fn update_for_stream(
     sql: &sql::Session,
     settings: &Settings,
-    occasion: Occasion,
+    occasion: Occasion<'_>,
     attachments: &Attachments,
 ) -> Result<(), PostgresError> {
     let Some(periods) = Periods::open(sql, settings.name()).await? else { return Ok(()) };
@@ -191,7 +197,7 @@ async fn update_ranges(
     settings: &Settings,
     publications: &[Publication],
     periods: Vec<Period>,
-    occasion: Occasion,
+    occasion: Occasion<'_>,
     begun: &[&TableName],
     attachments: &Attachments,
 ) -> Result<(), PostgresError> {
@@ -202,7 +208,13 @@ async fn update_ranges(
         let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == period.table) else { continue };
         let horizon = occasion.horizon().filter(|_| period.awaits_start.is_none());
         let Some(subject) = subject(sql, settings, publications, outbox, period).await? else { continue };
-        let update = Update { attachments, horizon, is_new_period: begun.contains(&&outbox.table), deadline };
+        let update = Update {
+            attachments,
+            horizon,
+            dormant: occasion.dormant(),
+            is_new_period: begun.contains(&&outbox.table),
+            deadline,
+        };
         for gap in ranges.update(&subject, update).await? {
             log_gap(&outbox.table, &gap);
         }
@@ -254,19 +266,23 @@ pub(crate) async fn backfilled(
     Ok(())
 }
 
-impl Occasion {
+impl<'a> Occasion<'a> {
     fn awaited_start(self) -> Option<Lsn> {
         if let Self::SetUp { position, .. } = self { Some(position) } else { None }
     }
 
     fn horizon(self) -> Option<i64> {
-        if let Self::Settled { horizon } = self { Some(horizon) } else { None }
+        if let Self::Settled { horizon, .. } = self { Some(horizon) } else { None }
+    }
+
+    fn dormant(self) -> Option<&'a BTreeSet<u32>> {
+        if let Self::Settled { dormant, .. } = self { Some(dormant) } else { None }
     }
 }
 
 /// Returns whether a period with an unchanged setup is still valid. One that setup began requires the checkpoint not to
 /// move before the relay confirms it, because a relay that ran in between did not know the outbox or the period.
-fn continues(awaits_start: Option<Lsn>, occasion: Occasion) -> bool {
+fn continues(awaits_start: Option<Lsn>, occasion: Occasion<'_>) -> bool {
     let is_at = |position| awaits_start.is_none_or(|awaited| awaited == position);
     match occasion {
         Occasion::SetUp { position, is_first_checkpoint } => !is_first_checkpoint && is_at(position),

@@ -29,7 +29,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_FACTOR: u32 = 4;
 
-/// Follows the events that were committed when it first reached the database. It writes nothing.
+/// Follows the events that were committed when it first reached the database. It changes no table.
 pub(crate) struct Watch {
     settings: Settings,
     sql: Option<sql::Session>,
@@ -40,10 +40,11 @@ pub(crate) struct Watch {
     /// The number of marked dead letters at the last look.
     marked: u64,
     last_duration: Duration,
+    created_at: Instant,
 }
 
 enum Source {
-    Slot(SlotWatch),
+    Slot(Box<SlotWatch>),
     Table { table: Box<PolledTable>, committed: Committed, first_ids: Vec<i64> },
 }
 
@@ -87,6 +88,7 @@ impl Watch {
             dlq: None,
             marked: 0,
             last_duration: Duration::ZERO,
+            created_at: Instant::now(),
         }
     }
 
@@ -165,9 +167,10 @@ impl Watch {
         Ok(open)
     }
 
-    /// Waits until the next look is due.
+    /// Waits until the next look is due. The first ones come sooner, so that they prolong a short wait by only a tenth.
     pub(crate) async fn pause(&self) {
-        sleep((self.last_duration * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        let pause = (self.last_duration * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE);
+        sleep(pause.min(self.created_at.elapsed() / 10)).await;
     }
 
     async fn take_session(&mut self) -> Result<sql::Session, SetupError> {
@@ -182,7 +185,7 @@ impl Watch {
                     let committed = Committed::now(&sql, &table).await?;
                     Source::Table { table, committed, first_ids: Vec::new() }
                 }
-                None => Source::Slot(SlotWatch::start(&sql).await?),
+                None => Source::Slot(Box::new(SlotWatch::start(&sql).await?)),
             });
         }
         Ok(sql)

@@ -6,7 +6,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
-use walpost_core::position::Identity;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::repair::{self, Changes};
@@ -63,17 +62,9 @@ pub(super) fn reset_statement(settings: &Settings, name: &str) -> String {
     format!("UPDATE walpost.publisher SET observed = observed - '{name}' WHERE source = {source}")
 }
 
-/// Returns a text that changes while the relay works its way through one transaction, which the slot does not show.
+/// Returns a text that changes while a relay of version 0.2.0 works its way through one transaction.
 pub(super) async fn first_pending(sql: &sql::Session, settings: &Settings) -> Result<Option<String>, PostgresError> {
     load(sql, settings, FIRST_PENDING).await
-}
-
-pub(crate) async fn store_first_pending(
-    sql: &sql::Session,
-    settings: &Settings,
-    row: Identity,
-) -> Result<(), PostgresError> {
-    store(sql, settings, FIRST_PENDING, &format!("{} {}", row.commit_lsn, row.ordinal)).await
 }
 
 /// Returns how the same outboxes were published when the relay last ran, if it recorded that.

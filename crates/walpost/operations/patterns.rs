@@ -22,7 +22,18 @@ pub(crate) async fn expand(settings: Settings) -> Result<Settings, PostgresError
         return Ok(settings);
     }
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    Ok(settings.with_matching(&matching(&sql, &settings).await?.0))
+    expand_to(&sql, &settings, |_| true).await
+}
+
+/// Like [`expand`], for some of the tables.
+pub(crate) async fn expand_to(
+    sql: &sql::Session,
+    settings: &Settings,
+    is_wanted: impl Fn(&TableName) -> bool,
+) -> Result<Settings, PostgresError> {
+    let (mut published, _) = matching(sql, settings).await?;
+    published.retain(is_wanted);
+    Ok(settings.clone().with_matching(&published))
 }
 
 /// Returns the matching tables that are published under their names, and the others.

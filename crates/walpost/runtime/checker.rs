@@ -49,7 +49,13 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
 impl Checker {
     /// Runs the checks that are due. After a failed query, it skips the other checks of the database.
     async fn round(&mut self, settings: &Settings) -> Result<(), PostgresError> {
-        let context = Context::new(settings, User::Start);
+        let mut context = Context::new(settings, User::Start);
+        let has_run_all =
+            checks::LIST.iter().all(|check| !check.applies(&context) || self.results.contains_key(check.name));
+        // The check of the automatic fill needs every table.
+        if has_run_all && !settings.source().fills_lost_slot() {
+            context.rechecked = Some(self.results.values().flatten().cloned().collect());
+        }
         let mut outcome = Ok(());
         for check in checks::LIST.iter().filter(|check| check.applies(&context)) {
             if !self.is_due(check) || (outcome.is_err() && check.server() == Server::Postgres) {

@@ -64,13 +64,13 @@ impl Patience {
 
 /// Returns the position before which the relay in this process has settled and checkpointed all events, if it streams.
 fn settled_position(status: &SharedStatus) -> Option<Lsn> {
-    let (durable, _) = status.durable()?;
-    let snapshot = status.lock();
-    let view = snapshot.link.as_ref().map(|stream| &stream.view);
-    // The watermark does not pass WAL without events that arrives while a record is pending.
-    let idle =
-        view.filter(|view| view.oldest_unsettled.is_none() && view.owed.records == 0 && durable >= view.watermark);
-    Some(idle.map_or(durable, |view| view.received.max(durable)))
+    status.measurements().progress.map(|progress| progress.settled)
+}
+
+async fn until_settled(status: &SharedStatus, end: Option<Lsn>) {
+    while settled_position(status) < end {
+        sleep(Duration::from_millis(5)).await;
+    }
 }
 
 /// Returns why the relay in this process is not ready.
@@ -160,7 +160,10 @@ impl Drain {
                 self.patience.follow(status, own < self.end());
             }
             self.patience.check(|| self.cause(reasons(&self.settings, status)))?;
-            self.watch.pause().await;
+            tokio::select! {
+                () = self.watch.pause() => {}
+                () = until_settled(status, self.end()), if own < self.end() => {}
+            }
         }
     }
 

@@ -266,7 +266,9 @@ impl<S: Source> Driver<'_, S> {
     }
 
     fn set_timer(&self, mut timer: Pin<&mut Sleep>) {
-        let deadline = self.clock.instant_of(self.session.deadline(self.clock.now()));
+        let now = self.clock.now();
+        let deadline = self.recorder.deadline(now).into_iter().fold(self.session.deadline(now), Ord::min);
+        let deadline = self.clock.instant_of(deadline);
         if timer.deadline() != deadline {
             timer.as_mut().reset(deadline);
         }

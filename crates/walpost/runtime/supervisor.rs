@@ -17,6 +17,7 @@ mod maintenance;
 mod progress;
 mod protocol;
 mod publications;
+mod standby;
 mod stream;
 mod synchronous;
 pub(crate) mod takeover;
@@ -71,6 +72,7 @@ pub struct Supervisor {
     backoff: Backoff,
     /// The delays between checks of a slot that another process holds.
     standby_backoff: Backoff,
+    slot_watch: standby::SlotWatch,
     seed: u64,
     recorder: Recorder,
     last_session: Option<LastSession>,
@@ -149,6 +151,7 @@ impl Supervisor {
             clock,
             backoff: Backoff::new(initial, ceiling, seed),
             standby_backoff: Backoff::new(initial.min(STAND_BY_INTERVAL), STAND_BY_INTERVAL, seed),
+            slot_watch: standby::SlotWatch::default(),
             seed,
             recorder,
             last_session: None,
@@ -225,7 +228,6 @@ impl Supervisor {
                         tracing::warn!(code = "standing_by", reason, "standing by");
                     }
                     self.wait_for_slot().await;
-                    self.catch_up_dlq().await;
                 }
                 Decision::Pause(reason) => {
                     self.recorder.reconnecting(cause, &reason);
@@ -260,13 +262,6 @@ impl Supervisor {
     /// Records the reason for a wait, and returns whether it has changed, so that each reason is logged once.
     fn is_new_reason(&mut self, reason: &str) -> bool {
         self.wait_reason.replace(reason.to_owned()).is_none_or(|previous| previous != reason)
-    }
-
-    /// Waits briefly for the slot. Resets the backoff, so that a long wait for the slot does not delay later retries.
-    async fn wait_for_slot(&mut self) {
-        self.backoff.reset();
-        let wait = self.standby_backoff.next_wait();
-        self.wait(wait).await;
     }
 
     /// Opens the DLQ store. All stores that this returns share one index of the DLQ topic.

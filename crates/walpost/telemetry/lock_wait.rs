@@ -46,10 +46,11 @@ pub(crate) fn record(status: &SharedStatus, wait: &LockWait) {
 
 async fn watch(connection: &ConnectionSettings, started: Instant, report: impl Fn(&LockWait)) -> Infallible {
     let mut reported = None;
+    let mut session = None;
     loop {
         sleep(INTERVAL).await;
         // Errors are ignored. If the server is unreachable, the watched operation reports that itself.
-        if let Ok(Some(wait)) = check(connection, started).await
+        if let Ok(Some(wait)) = check(&mut session, connection, started).await
             && reported.as_ref() != Some(&wait)
         {
             report(&wait);
@@ -58,9 +59,18 @@ async fn watch(connection: &ConnectionSettings, started: Instant, report: impl F
     }
 }
 
-async fn check(connection: &ConnectionSettings, started: Instant) -> Result<Option<LockWait>, Error> {
-    let session = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
+async fn check(
+    kept: &mut Option<sql::Session>,
+    connection: &ConnectionSettings,
+    started: Instant,
+) -> Result<Option<LockWait>, Error> {
+    let session = match kept.take() {
+        Some(session) => session,
+        None => sql::Session::connect(connection, STATEMENT_TIMEOUT).await?,
+    };
     // Consider only sessions opened since `started`. Adding `INTERVAL` allows for the time that this query takes to
     // reach the server.
-    inspect::lock_wait(&session, started.elapsed() + INTERVAL).await
+    let wait = inspect::lock_wait(&session, started.elapsed() + INTERVAL).await?;
+    *kept = Some(session);
+    Ok(wait)
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use walpost_core::delivery::breaker::Breaker;
 use walpost_core::internal::Diagnostic;
-use walpost_core::position::Identity;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_events::internal::Matches;
+use walpost_postgres::internal::report::{Report, Walsender};
 
 use super::findings::Findings;
 use super::guard::Assessment;
@@ -64,8 +64,9 @@ pub(crate) struct Measurements {
     pub(crate) kept_rows: Option<KeptRows>,
     pub(crate) takeover: Takeover,
     pub(super) findings: Findings,
-    /// While the relay streams, the first row that it has not settled.
-    pub(crate) first_pending: Option<Identity>,
+    /// While the relay streams, its progress, and the process that serves the stream.
+    pub(crate) progress: Option<Report>,
+    pub(crate) walsender: Option<Walsender>,
     /// When the oldest open dead letter was written, if that is known.
     pub(crate) oldest_dead_letter: Option<Timestamp>,
     /// The last round of `[reconcile]`.

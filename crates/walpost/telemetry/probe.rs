@@ -1,17 +1,27 @@
-//! Polls the server for slot metrics. It uses its own session, because they matter most while the stream is down.
+//! Polls the server for slot metrics, and reports the relay's progress to it. It uses its own session, because the metrics
+//! matter most while the stream is down, and a report replaces the session's name.
 
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::report::{Report, Walsender};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::status::SharedStatus;
 
-/// The time between two queries.
+/// The time between two queries, and between two reports of the same progress.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// How often to look for new progress, and the shortest time between two reports.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The pause after two failed reports. A session with another server or role than the stream's would fail again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The timeout for one query.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,27 +40,91 @@ impl Probe {
         Self { connection, slot }
     }
 
-    /// Polls forever and stores the results in the shared status.
+    /// Polls and reports forever, and stores the results in the shared status.
     pub(crate) async fn run(self, status: &SharedStatus) {
+        self.repeat(status, true).await;
+    }
+
+    /// Like [`run`](Self::run), but polls only if `measures` is set.
+    pub(crate) async fn repeat(self, status: &SharedStatus, measures: bool) {
         let mut session = None;
+        let mut measure_at = Instant::now();
+        let mut schedule =
+            Schedule { reported: None, repeat_at: Instant::now(), not_before: Instant::now(), has_failed: false };
         loop {
-            match self.query(&mut session).await {
-                Ok(usage) => record_usage(status, usage),
-                Err(error) => {
-                    session = None;
-                    record_failure(status, chain(&error));
+            if measures && Instant::now() >= measure_at {
+                match self.measure(&mut session).await {
+                    Ok(usage) => record_usage(status, usage),
+                    Err(error) => record_failure(status, chain(&error)),
                 }
+                measure_at = Instant::now() + INTERVAL;
             }
-            tokio::time::sleep(INTERVAL).await;
+            if let Some(progress) = progress(status).filter(|progress| schedule.is_due(*progress)) {
+                if let Err(error) = self.report(&mut session, progress).await {
+                    tracing::debug!(reason = chain(&error), "cannot report the progress");
+                }
+                schedule.advance(progress, session.is_none());
+            }
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn query(&self, session: &mut Option<sql::Session>) -> Result<Usage, Error> {
-        let open = match session {
-            Some(open) => open,
-            None => session.insert(sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await?),
+    async fn measure(&self, kept: &mut Option<sql::Session>) -> Result<Usage, Error> {
+        let session = self.take(kept).await?;
+        let usage = usage(&session, &self.slot).await?;
+        *kept = Some(session);
+        Ok(usage)
+    }
+
+    /// Keeps the session only if it shows the report.
+    async fn report(&self, kept: &mut Option<sql::Session>, progress: Progress) -> Result<(), Error> {
+        let session = self.take(kept).await?;
+        *kept = progress.report.write(&session, progress.walsender).await?.then_some(session);
+        Ok(())
+    }
+
+    async fn take(&self, kept: &mut Option<sql::Session>) -> Result<sql::Session, Error> {
+        match kept.take() {
+            Some(session) => Ok(session),
+            None => sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Progress {
+    walsender: Walsender,
+    report: Report,
+}
+
+/// Returns the progress of a relay that streams, unless its event loop hangs.
+fn progress(status: &SharedStatus) -> Option<Progress> {
+    let measurements = status.measurements();
+    let progress = Progress { walsender: measurements.walsender?, report: measurements.progress? };
+    (status.since_beat() < INTERVAL).then_some(progress)
+}
+
+/// When the next report is due.
+struct Schedule {
+    reported: Option<Progress>,
+    repeat_at: Instant,
+    not_before: Instant,
+    has_failed: bool,
+}
+
+impl Schedule {
+    fn is_due(&self, progress: Progress) -> bool {
+        let Some(reported) = self.reported.filter(|reported| reported.walsender == progress.walsender) else {
+            return true;
         };
-        usage(open, &self.slot).await
+        let now = Instant::now();
+        now >= self.not_before && (reported != progress || self.has_failed || now >= self.repeat_at)
+    }
+
+    fn advance(&mut self, progress: Progress, has_failed: bool) {
+        let pause = if has_failed && self.has_failed { RETRY_INTERVAL } else { REPORT_INTERVAL };
+        let now = Instant::now();
+        *self = Self { reported: Some(progress), repeat_at: now + INTERVAL, not_before: now + pause, has_failed };
     }
 }
 

@@ -13,6 +13,7 @@ use walpost_core::port::Refusal;
 use walpost_core::time::{Moment, Timestamp};
 use walpost_core::wal::session::{Counters, Session, View};
 use walpost_core::wal::traffic::Traffic;
+use walpost_postgres::internal::report::Report;
 
 use super::measurements::{BackfillProgress, Publishing};
 use super::status::{DlqSnapshot, Phase, SharedStatus, StreamSnapshot, TableWork, Totals};
@@ -36,6 +37,8 @@ pub struct Recorder {
     /// The number of delivered records at the last copy.
     delivered_before: u64,
     copied_at: Option<Moment>,
+    /// Whether the shared status has the last iteration.
+    is_copied: bool,
     traffic_copied_at: Option<Moment>,
     checkpoint_due_since: Option<Moment>,
     checkpointed_at: Option<Moment>,
@@ -59,6 +62,7 @@ impl Recorder {
             stream: None,
             delivered_before: 0,
             copied_at: None,
+            is_copied: true,
             traffic_copied_at: None,
             checkpoint_due_since: None,
             checkpointed_at: None,
@@ -79,9 +83,15 @@ impl Recorder {
     /// Records an iteration of the event loop, and updates the shared status if that is due.
     pub fn turn(&mut self, session: &Session, now: Moment) {
         self.status.turn(now);
-        if self.copied_at.is_none_or(|copied_at| now.since(copied_at) >= COPY_INTERVAL) {
+        self.is_copied = self.copied_at.is_none_or(|copied_at| now.since(copied_at) >= COPY_INTERVAL);
+        if self.is_copied {
             self.copy(session, now);
         }
+    }
+
+    /// Returns when the event loop must run again, so that the shared status does not stay out of date.
+    pub(crate) fn deadline(&self, now: Moment) -> Option<Moment> {
+        Some(self.copied_at?.after(COPY_INTERVAL)).filter(|at| !self.is_copied && *at > now)
     }
 
     /// Counts a record that the sink acknowledged.
@@ -150,6 +160,7 @@ impl Recorder {
     pub fn checkpoint_answered(&mut self, is_written: bool) {
         if is_written {
             self.totals.checkpoints += 1;
+            self.copied_at = None;
             self.checkpoint_due_since = None;
             self.checkpointed_at = Some(self.status.clock().now());
         } else {
@@ -178,6 +189,7 @@ impl Recorder {
         self.status.lock().traffic = Arc::from(self.past_traffic.flows());
         self.stream = None;
         self.status.set_durable(None);
+        self.status.measurements().progress = None;
         self.status.lock().link = None;
         // The reason may have been reported before the session finished draining.
         if !matches!(self.status.lock().phase, Phase::Reconnecting(_)) {
@@ -260,6 +272,14 @@ impl Recorder {
         snapshot.marks_unread = None;
     }
 
+    /// Records that the slot is still held.
+    pub(crate) fn still_standing_by(&self) {
+        let mut snapshot = self.status.lock();
+        if matches!(snapshot.phase, Phase::StandingBy(_)) {
+            snapshot.down_since = self.status.clock().now();
+        }
+    }
+
     /// Records that the relay is exiting.
     pub fn stopping(&mut self) {
         self.enter(Phase::Stopping);
@@ -293,7 +313,7 @@ impl Recorder {
         }
         let dlq = DlqSnapshot { open: session.open_dead_letters(), parked_keys: session.parked_keys() as u64 };
         self.status.set_durable(Some((session.durable_position(), dlq.open)));
-        self.status.measurements().first_pending = session.first_pending();
+        self.copy_progress(session, &stream.view);
         let mut snapshot = self.status.lock();
         snapshot.letters = Some(dlq);
         snapshot.totals.clone_from(&self.totals);
@@ -304,6 +324,17 @@ impl Recorder {
         snapshot.link = Some(stream.clone());
         drop(snapshot);
         self.stream = Some(stream);
+    }
+
+    fn copy_progress(&self, session: &Session, view: &View) {
+        let mut measurements = self.status.measurements();
+        let settled = session.settled_position();
+        let unsaved = view.last_settled.filter(|_| settled < view.watermark);
+        // While checkpoints fail, later events are delivered, but the same one is the oldest.
+        let known = measurements.progress.filter(|before| before.settled == settled).and_then(|before| before.oldest);
+        let first = session.first_pending().filter(|first| first.commit_lsn == settled);
+        let row = first.and_then(|first| u32::try_from(first.ordinal).ok()).unwrap_or(0);
+        measurements.progress = Some(Report { settled, row, oldest: known.or(unsaved).or(view.oldest_unsettled) });
     }
 
     /// Updates the shared measurements. `retries` is the breaker's state by the failed records alone. An unreachable

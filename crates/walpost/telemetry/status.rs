@@ -233,6 +233,11 @@ impl SharedStatus {
         }
     }
 
+    /// Returns the time since the event loop's thread last ran.
+    pub(super) fn since_beat(&self) -> Duration {
+        Duration::from_millis(millis(self.clock.now()).saturating_sub(self.shared.beat_at.load(Ordering::Relaxed)))
+    }
+
     /// Counts outboxes that were temporarily missing from their publications.
     pub fn publication_broke(&self, outboxes: usize) {
         self.lock().server.publication_breaks += outboxes as u64;

@@ -86,6 +86,10 @@ section! {
     TIME_COLUMN_INVALID = "time_column_invalid": "The named time column is missing or not a timestamp. Choose another.";
     OUTBOX_DELETE_DENIED = "outbox_delete_denied": "The role lacks `DELETE` on the outbox. Run the printed GRANT.";
     OUTBOX_EXISTS = "outbox_exists": "`--partitioned` applies only to a table that `init` creates.";
+    OUTBOX_ID_RANDOM = "outbox_id_random":
+        "Random IDs make each insert into a large table write a whole index page to the WAL. Run the printed SQL.";
+    OUTBOX_TIME_UNINDEXED = "outbox_time_unindexed":
+        "Without an index on the time, a prune, `replay` and `reconcile` read the whole table. Run the printed SQL.";
     PRUNE_UNPROVEN = "prune_unproven":
         "walpost cannot prove that the rows were published, so it neither removes nor resends them. Follow the hint.";
     FILTERED_TABLE_UPDATED = "filtered_table_updated":

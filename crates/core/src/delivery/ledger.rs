@@ -440,6 +440,11 @@ impl<P: Copy + Ord> Ledger<P> {
         self.boundaries.front().map(|boundary| boundary.commit_time)
     }
 
+    /// Returns the end of the oldest complete transaction that the watermark has not passed.
+    pub(crate) fn oldest_commit_end(&self) -> Option<P> {
+        self.boundaries.front().map(|boundary| boundary.commit_end)
+    }
+
     /// Returns the ticket that the next item will get.
     #[must_use]
     pub fn next_ticket(&self) -> Ticket {

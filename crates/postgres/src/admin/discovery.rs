@@ -185,3 +185,19 @@ pub async fn first_values(
 fn texts(rows: &[Row]) -> Result<Vec<String>, Error> {
     rows.iter().map(|row| field(row, "value")).collect()
 }
+
+/// Returns whether a column has a constraint like the reference table's, which admits only these values.
+///
+/// # Errors
+/// The session has ended.
+pub async fn admits_only(
+    session: &Session,
+    table: &TableName,
+    column: &str,
+    values: &[&String],
+) -> Result<bool, Error> {
+    let query = format!("{CONSTRAINTS} AND k.convalidated AND a.attnotnull");
+    let constraints: Vec<String> = session.query_values(&query, &[&table.schema, &table.table, &column]).await?;
+    let literals = Vec::from_iter(values.iter().map(|value| format!("'{value}'::text")));
+    Ok(constraints.contains(&format!("({column} = ANY (ARRAY[{}]))", literals.join(", "))))
+}

@@ -2,6 +2,9 @@
 //!
 //! Columns that exist only in newer versions are read through `to_jsonb`, so the same queries work on PostgreSQL 13 to
 //! 18. The role needs only to connect, because every catalog used here is public.
+//!
+//! A table's schema is looked up in a subquery. With a join, the planner may visit the table of that name in each of
+//! thousands of tenants' schemas.
 
 mod insert_path;
 mod locks;

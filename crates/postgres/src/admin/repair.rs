@@ -68,12 +68,13 @@ pub struct Changes {
 const OUTBOX: &str = "
 SELECT c.oid, c.relkind = 'p' AS is_partitioned, has_table_privilege(c.oid, 'SELECT') AS may_be_read,
        row_security_active(c.oid) AS hides_rows,
-       coalesce(s.inserts, 0)::int8 AS inserts, coalesce(s.updates, 0)::int8 AS updates, coalesce(s.deletes, 0)::int8 AS deletes
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+       s.inserts, s.updates, s.deletes
+FROM pg_class c
 CROSS JOIN LATERAL (
-    SELECT sum(n_tup_ins) AS inserts, sum(n_tup_upd) AS updates, sum(n_tup_del) AS deletes FROM pg_stat_user_tables
-    WHERE relid = c.oid OR relid IN (SELECT relid FROM pg_partition_tree(c.oid))) AS s
-WHERE n.nspname = $1::text AND c.relname = $2::text AND c.relkind IN ('r', 'p')";
+    SELECT sum(pg_stat_get_tuples_inserted(relid))::int8 AS inserts, sum(pg_stat_get_tuples_updated(relid))::int8 AS updates,
+           sum(pg_stat_get_tuples_deleted(relid))::int8 AS deletes
+    FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) AS s
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text AND c.relkind IN ('r', 'p')";
 
 // The oldest tracked transaction may have rolled back or written nothing, so the next 10,000 are searched too.
 const OLDEST_COMMIT_TIME: &str = "
@@ -86,7 +87,7 @@ WHERE oldest_commit_ts_xid::text::int8 > 2 AND id < 4294967296";
 /// # Errors
 /// The session has ended.
 pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox>, Error> {
-    let rows = session.query(OUTBOX, &[&name.schema, &name.table]).await?;
+    let rows = session.query_prepared(OUTBOX, &[&name.schema, &name.table]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Outbox {
         id: field(row, "oid")?,
@@ -164,7 +165,7 @@ pub async fn backdated_rows(
 pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Error> {
     let query =
         "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text AND has_schema_privilege(oid, 'USAGE'))";
-    session.query_value(query, &[&schema]).await
+    field(&session.query_one_prepared(query, &[&schema]).await?, 0)
 }
 
 /// Takes a session-level advisory lock that prevents concurrent repairs of the slot. If another session holds the lock,

@@ -27,7 +27,7 @@ FROM (SELECT) AS one_row LEFT JOIN pg_namespace n ON n.nspname = 'walpost'";
 const WRITERS: &str = "
 SELECT DISTINCT pg_get_userbyid(acl.grantee)::text AS name
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) AS acl
-WHERE n.nspname = 'walpost' AND c.relname::text = ANY ($1) AND acl.privilege_type = 'INSERT'
+WHERE n.nspname = 'walpost' AND c.relname = ANY ($1::text[]::name[]) AND acl.privilege_type = 'INSERT'
   AND acl.grantee <> 0 AND pg_get_userbyid(acl.grantee) <> current_user
 ORDER BY 1";
 

@@ -20,8 +20,8 @@ use crate::xid;
 // A table that a publication lists by name cannot be made unlogged.
 const LEAVES: &str = "
 WITH RECURSIVE tree(oid) AS (
-    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-    WHERE n.nspname = $1::text::name AND c.relname = $2::text::name
+    SELECT c.oid FROM pg_class c
+    WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name
     UNION ALL
     SELECT c.oid FROM tree JOIN pg_inherits i ON i.inhparent = tree.oid
     JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition
@@ -69,10 +69,10 @@ SELECT c.relfilenode AS file FROM tree JOIN pg_class c USING (oid) WHERE c.relki
 // ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
 const SCHEMA_MOVE: &str = "
 SELECT WIDENED(d.xmin)
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+FROM pg_class c
 JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_namespace'::regclass
 JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
-WHERE n.nspname = $1::text::name AND c.relname = $2::text::name AND NOT d.xmin = created.xmin
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name AND NOT d.xmin = created.xmin
   AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid)";
 
 /// A table that stores rows of an outbox: the outbox itself, or one of its partitions.

@@ -15,8 +15,8 @@ use crate::client::sql::{Session, field};
 pub const COLUMN: &str = "created_at";
 
 const IS_MAINTAINED: &str = "
-SELECT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-               WHERE n.nspname = $1::text AND c.relname = $2::text
+SELECT EXISTS (SELECT FROM pg_class c
+               WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text
                  AND obj_description(c.oid, 'pg_class') LIKE 'walpost maintains the daily partitions%')";
 
 const EXPIRED: &str = r"

@@ -3,6 +3,7 @@
 //! A range is open only during the [period](super::coverage) in which it began. Whatever ends a period therefore closes
 //! its ranges, even an older walpost that does not know them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -74,6 +75,8 @@ pub struct Update<'a> {
     pub attachments: &'a Attachments,
     /// The relay's horizon, which must have been sampled before the subject was read.
     pub horizon: Option<i64>,
+    /// The leaves whose ranges already have all their rows.
+    pub dormant: Option<&'a BTreeSet<u32>>,
     /// Whether the period has just begun.
     pub is_new_period: bool,
     /// No leaf is read after this time. A later update begins the remaining ranges.
@@ -129,7 +132,8 @@ impl<'a> Ranges<'a> {
             let open = stored.iter().filter(|range| range.is_open(leaf, &subject.period));
             let open: Vec<String> = open.filter_map(|range| range.id).map(|id| id.to_string()).collect();
             if !open.is_empty() {
-                statements.extend(update.horizon.map(|horizon| extend(&open, leaf, horizon)));
+                let is_dormant = update.dormant.is_some_and(|dormant| dormant.contains(&leaf.id));
+                statements.extend(update.horizon.filter(|_| !is_dormant).map(|horizon| extend(&open, leaf, horizon)));
                 continue;
             }
             if leaf.attached_xid.is_some_and(|xid| !update.attachments.contains(xid)) {

@@ -104,11 +104,6 @@ impl TableReader {
         Ok(())
     }
 
-    /// Returns the next line without a timeout, because an unsorted scan may pass many rows that it does not select.
-    pub(super) async fn next_of_scan(&mut self) -> Result<Option<Bytes>, Error> {
-        self.lines.next().await
-    }
-
     /// Returns the next line. Canceling the call does not reset the timeout.
     async fn line(&mut self) -> Result<Option<Bytes>, Error> {
         let next = self.lines.next();
@@ -149,15 +144,7 @@ pub(super) async fn begin(session: &Session, table: &Table, snapshot: Option<&st
     session.execute_batch(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {snapshot} {lock}")).await
 }
 
-/// Like [`begin`], for a single statement of a command that a pager or Ctrl-Z can stop at any moment.
-pub(super) async fn begin_watched(session: &Session, table: &Table) -> Result<(), Error> {
-    let mark = long_reads::mark_transaction();
-    session.execute_batch(&format!("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY; {mark}")).await?;
-    long_reads::await_watcher(session).await?;
-    session.execute_batch(&lock_statements(session, table)).await
-}
-
-fn lock_statements(session: &Session, table: &Table) -> String {
+pub(super) fn lock_statements(session: &Session, table: &Table) -> String {
     let only = if table.is_partitioned { "" } else { "ONLY " };
     format!(
         "SET LOCAL lock_timeout = {timeout};
@@ -195,7 +182,7 @@ JOIN pg_sequence s ON s.seqrelid = used.sequence
 JOIN pg_attribute a ON a.attrelid = $1 AND a.attnum = used.column_number
 WHERE s.seqincrement > 0 AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)
 ORDER BY a.attnum LIMIT 1";
-    let rows = session.query(SERIAL, &[&table.id]).await?;
+    let rows = session.query_prepared(SERIAL, &[&table.id]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Serial { name: field(row, "name")?, is_cached: field(row, "is_cached")? }))
 }

@@ -5,13 +5,13 @@ use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::time::Timestamp;
 
 use super::local_time::{earliest_from, latest_until};
-use super::reader::{self, TableReader, begin_watched, unescaped};
+use super::reader;
+use super::row_reader::{RowReader, StoredRows};
 use super::writers::Writers;
 use super::{Table, Time, encoded, micros};
-use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::{Error, Phase};
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
-use crate::client::sql::{BULK_TIMEOUT, Session, field};
+use crate::client::sql::{Session, field};
 use crate::json_fields::{self, event_id};
 use crate::row_state::StateSql;
 use crate::xid;
@@ -143,7 +143,7 @@ impl RowQuery {
         let expression = json_fields::expression("o.", path);
         let literal = quote_literal(value);
         let columns = match json_fields::is_column(path) {
-            true => session.query(COLUMN, &[&self.table.id, &path]).await?,
+            true => session.query_prepared(COLUMN, &[&self.table.id, &path]).await?,
             false => Vec::new(),
         };
         if let Some(column) = columns.first() {
@@ -172,39 +172,34 @@ impl RowQuery {
     ///
     /// # Errors
     /// The connection fails, or the role cannot read the table.
-    pub async fn scan(&self, connection: &ConnectionSettings, endpoint: &Endpoint) -> Result<StoredRows, Error> {
-        self.open(connection, endpoint, "").await
+    pub async fn scan<'a>(&self, reader: &'a mut RowReader) -> Result<StoredRows<'a>, Error> {
+        self.open(reader, "").await
     }
 
     /// Starts to read the rows in their order.
     ///
     /// # Errors
     /// The connection fails, or the role cannot read the table.
-    pub async fn oldest(&self, connection: &ConnectionSettings, endpoint: &Endpoint) -> Result<StoredRows, Error> {
+    pub async fn oldest<'a>(&self, reader: &'a mut RowReader) -> Result<StoredRows<'a>, Error> {
         let mut keys: Vec<String> = self.order.iter().map(Order::number).collect();
         keys.extend(keys.is_empty().then(xid::of_row));
         keys.extend(place_in_table());
         // Sorting by expressions keeps the planner from walking another index through the whole table.
-        self.open(connection, endpoint, &format!("ORDER BY ({}) + 0", keys.join(") + 0, ("))).await
+        self.open(reader, &format!("ORDER BY ({}) + 0", keys.join(") + 0, ("))).await
     }
 
     /// Starts to read the rows, the newest first.
     ///
     /// # Errors
     /// The connection fails, or the role cannot read the table.
-    pub async fn newest(
-        mut self,
-        connection: &ConnectionSettings,
-        endpoint: &Endpoint,
-        limit: Option<usize>,
-    ) -> Result<StoredRows, Error> {
+    pub async fn newest(mut self, reader: &mut RowReader, limit: Option<usize>) -> Result<StoredRows<'_>, Error> {
         let columns: Vec<String> = self.order.iter().filter_map(Order::column).map(column).collect();
         // NULLS LAST would keep an index from supplying the order.
         self.conditions.extend(columns.first().map(|first| format!("{first} IS NOT NULL")));
         let columns = if columns.is_empty() { vec![xid::of_row()] } else { columns };
         let keys = [columns, place_in_table().to_vec()].concat().join(" DESC, ");
         let limit = limit.map_or("ALL".to_owned(), |limit| limit.to_string());
-        self.open(connection, endpoint, &format!("ORDER BY {keys} DESC LIMIT {limit}")).await
+        self.open(reader, &format!("ORDER BY {keys} DESC LIMIT {limit}")).await
     }
 
     /// Reads a few rows in one round trip, in their order.
@@ -246,16 +241,8 @@ impl RowQuery {
         Ok(rows)
     }
 
-    async fn open(
-        &self,
-        connection: &ConnectionSettings,
-        endpoint: &Endpoint,
-        suffix: &str,
-    ) -> Result<StoredRows, Error> {
-        let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
-        begin_watched(&session, &self.table).await?;
-        let copy = format!("COPY ({} {suffix}) TO STDOUT", self.select());
-        TableReader::start(session, &self.table, &copy).await.map(StoredRows)
+    async fn open<'a>(&self, reader: &'a mut RowReader, suffix: &str) -> Result<StoredRows<'a>, Error> {
+        reader.start(&self.table, &format!("{} {suffix}", self.select())).await
     }
 
     fn select(&self) -> String {
@@ -284,28 +271,6 @@ impl RowQuery {
     }
 }
 
-/// A running read of a table.
-pub struct StoredRows(TableReader);
-
-impl StoredRows {
-    /// Returns the next row.
-    ///
-    /// # Errors
-    /// The connection fails.
-    pub async fn next(&mut self) -> Result<Option<StoredRow>, Error> {
-        let Some(line) = self.0.next_of_scan().await? else { return Ok(None) };
-        let line = line.strip_suffix(b"\n").unwrap_or(&line);
-        let texts: Vec<_> = line.split(|byte| *byte == b'\t').map(unescaped).collect();
-        parse(self.0.id, texts.iter().map(Option::as_deref)).map(Some)
-    }
-}
-
-impl std::fmt::Debug for StoredRows {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StoredRows").finish_non_exhaustive()
-    }
-}
-
 fn column(name: &str) -> String {
     format!("o.{}", quote_identifier(name))
 }
@@ -317,7 +282,7 @@ fn place_in_table() -> [String; 3] {
     ["o.cmin::text::int8".to_owned(), xid::of_row(), physical.to_owned()]
 }
 
-fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&'a [u8]>>) -> Result<StoredRow, Error> {
+pub(super) fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&'a [u8]>>) -> Result<StoredRow, Error> {
     let number = |text: Option<&[u8]>| str::from_utf8(text?).ok()?.parse::<i64>().ok();
     let mut next = || fields.next().flatten();
     let Some(in_table) = number(next()).and_then(Reason::of_number) else {

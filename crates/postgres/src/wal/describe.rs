@@ -44,22 +44,24 @@ SELECT a.attname AS name, a.atttypid AS type_id, a.atttypmod AS type_modifier, a
 FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
 
-// `rngmultitypid` links a multirange to its range. UNION stops the recursion once it finds no new type.
+// `rngmultitypid` links a multirange to its range. UNION stops the recursion once it finds no new type. Each type is
+// looked up on its own, because the planner would read all of `pg_type`, which has two rows for each table.
 const TYPES: &str = "
 WITH RECURSIVE reached(id) AS (
-    SELECT unnest($1::oid[])
+    SELECT unnest((SELECT $1::oid[]))
     UNION
-    SELECT part.id FROM reached JOIN pg_type t ON t.oid = reached.id
+    SELECT part.id FROM reached CROSS JOIN LATERAL (SELECT * FROM pg_type WHERE oid = reached.id LIMIT 1) AS t
     LEFT JOIN pg_range r ON t.oid IN (r.rngtypid, r.rngmultitypid)
     CROSS JOIN LATERAL (VALUES (t.typbasetype), (r.rngtypid), (r.rngsubtype),
         (CASE WHEN t.typtype = 'b' AND t.typoutput = 'array_out'::regproc THEN t.typelem END)) AS part(id)
     WHERE part.id <> 0
 )
-SELECT t.oid AS id, n.nspname AS schema, t.typname AS name, t.typtype AS kind, t.typbasetype AS base,
+SELECT t.oid AS id, (SELECT nspname FROM pg_namespace WHERE oid = t.typnamespace) AS schema,
+       t.typname AS name, t.typtype AS kind, t.typbasetype AS base,
        t.typtypmod AS type_modifier, t.typnotnull AS not_null, pg_get_expr(t.typdefaultbin, 0) AS default,
        CASE WHEN t.typtype = 'b' AND t.typoutput = 'array_out'::regproc THEN t.typelem END AS element,
        ARRAY(SELECT enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid ORDER BY enumsortorder) AS labels
-FROM reached JOIN pg_type t ON t.oid = reached.id JOIN pg_namespace n ON n.oid = t.typnamespace
+FROM reached CROSS JOIN LATERAL (SELECT * FROM pg_type WHERE oid = reached.id LIMIT 1) AS t
 ORDER BY t.oid";
 
 /// Returns the current description of a relation. A relation that does not exist has no columns.

@@ -23,7 +23,7 @@ FROM pg_replication_slots s WHERE slot_name = $1";
 /// # Errors
 /// The session has ended.
 pub async fn slot_state(session: &Session, slot: &SlotName) -> Result<Option<SlotState>, Error> {
-    let rows = session.query(SLOT, &[&slot.as_str()]).await?;
+    let rows = session.query_prepared(SLOT, &[&slot.as_str()]).await?;
     rows.first().map(slot_from).transpose()
 }
 

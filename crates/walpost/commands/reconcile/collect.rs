@@ -12,7 +12,7 @@ use walpost_core::time::Timestamp;
 use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{RowQuery, StoredRow};
+use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::Reconcile;
@@ -109,13 +109,14 @@ impl<'a> Collector<'a> {
         let Self { sql, settings, .. } = *self;
         let bar = progress::start("reading rows", None);
         let mut preview = Preview::new(settings.outboxes().clone());
+        let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
         for (Table { query, .. }, table) in tables.iter().zip(0..) {
             preview::route(&mut preview, sql, &query.table.relation()).await?;
             let mut query = query.clone();
             if let Some(since) = since {
                 query.restrict_to(sql, since.before(self.options.margin).max(Timestamp::default()), None).await?;
             }
-            let mut rows = query.scan(settings.source().connection(), sql.endpoint()).await?;
+            let mut rows = query.scan(&mut reader).await?;
             while let Some(row) = rows.next().await? {
                 bar.inc(1);
                 let Some(routed) = preview::route(&mut preview, sql, &row.insert).await? else { continue };

@@ -10,6 +10,7 @@ use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::stored::RowReader;
 use walpost_postgres::snapshot::place_of;
 
 use super::Reconcile;
@@ -125,7 +126,8 @@ async fn collect(
     let mut preview = Preview::new(settings.outboxes().clone());
     preview::route(&mut preview, sql, &query.table.relation()).await?;
     preview.set_commit_time(now);
-    let mut rows = query.scan(settings.source().connection(), sql.endpoint()).await?;
+    let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
+    let mut rows = query.scan(&mut reader).await?;
     while let Some(row) = rows.next().await? {
         let key = key_of(settings, &row);
         let mut equal = keys.partition_point(|other| *other < key)..keys.partition_point(|other| *other <= key);

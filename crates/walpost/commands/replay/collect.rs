@@ -12,7 +12,7 @@ use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::{Order, SortKey, StoredRow};
+use walpost_postgres::internal::stored::{Order, RowReader, SortKey, StoredRow};
 
 use super::Request;
 use super::archives::Archives;
@@ -84,13 +84,14 @@ impl Collector<'_> {
             tally: Tally::default(),
             bar: progress::start("reading rows", None),
         };
+        let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
         for plan in plans {
             preview::route(&mut collector.preview, sql, &plan.query.table.relation()).await?;
             if let Some(archives) = &archives {
                 archives.read(sql, plan, request.since(), async |row| collector.add(plan, row).await).await?;
                 continue;
             }
-            let mut rows = plan.query.scan(settings.source().connection(), sql.endpoint()).await?;
+            let mut rows = plan.query.scan(&mut reader).await?;
             while let Some(row) = rows.next().await? {
                 collector.add(plan, &row).await?;
             }

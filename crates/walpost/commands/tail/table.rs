@@ -9,7 +9,7 @@ use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
 
-use walpost_postgres::internal::stored::{Order, RowQuery, StoredRow};
+use walpost_postgres::internal::stored::{Order, RowQuery, RowReader, StoredRow};
 
 use super::Tail;
 use crate::config::Settings;
@@ -38,15 +38,17 @@ impl Tables<'_> {
         }
         let publications = selection::prepare(self.sql, self.settings).await?;
         let mut newest = Vec::new();
+        let mut unordered = Vec::new();
+        let mut reader = RowReader::new(self.settings.source().connection(), self.sql.endpoint());
         for outbox in self.outboxes.iter().filter(|outbox| outbox.input() == Input::Table) {
             let (mut query, mut preview) = self.open(outbox, &publications).await?;
             restrict(&mut query);
             if !matches!(query.order[..], [Order::Integer(_)]) {
-                complain!("note: {} has no serial column, so --last may not show the published order", outbox.table);
+                unordered.push(&outbox.table);
             }
             // Only the router knows a row's topic.
             let limit = selection.topics.is_empty().then_some(last);
-            let mut rows = query.newest(self.settings.source().connection(), self.sql.endpoint(), limit).await?;
+            let mut rows = query.newest(&mut reader, limit).await?;
             let end = newest.len() + last;
             let mut time = i64::MAX;
             while newest.len() < end
@@ -56,8 +58,13 @@ impl Tables<'_> {
                 time = time.min(row.time.map_or(time, |time| time.postgres_micros()));
                 newest.extend(self.route(&mut preview, &row).await?.map(|record| (time, record)));
             }
+            rows.close().await?;
             newest.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
             newest.truncate(last);
+        }
+        reader.close().await;
+        if let Some(tables) = tables::summary(&unordered) {
+            complain!("note: {tables} has no serial column, so --last may not show the published order");
         }
         if newest.is_empty() {
             complain!("note: no existing row matches{}", selection::filter_note(self.settings));

@@ -1,8 +1,8 @@
 //! Finds the oldest unsettled event in the relay's slot.
 //!
 //! The slot's position alone does not show it, because an idle relay confirms WAL without events only every few minutes.
-//! So a temporary copy of the slot is decoded up to its first event. The relay confirms that event within one
-//! checkpoint interval of settling it, and only then is the slot decoded again.
+//! A connected relay reports it. For a stopped, frozen or older relay, a temporary copy of the slot is decoded up to its
+//! first event, and again only after the relay has confirmed that event.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use walpost_postgres::admin::repair;
 use walpost_postgres::admin::usage::usage;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::scan::{Scan, end_of_commits};
+use walpost_postgres::internal::report::Report;
+use walpost_postgres::internal::scan::{Scan, complete_record, end_of_commits};
 use walpost_postgres::wal::describe::describe;
 
 use super::{Look, Unsettled};
@@ -44,6 +45,10 @@ const LARGE_TRANSACTION_ROWS: usize = 100;
 pub(super) struct SlotWatch {
     /// The watched events have committed before this position.
     pub(super) end: Lsn,
+    /// The time after which none of them is in unflushed WAL.
+    flushed_by: Instant,
+    /// The relay's report at the last look.
+    report: Option<Report>,
     /// The position before which all events are settled, and when it last moved.
     settled: Option<(Lsn, Instant)>,
     progress: Option<Progress>,
@@ -65,7 +70,8 @@ enum Search {
 
 impl SlotWatch {
     pub(super) async fn start(sql: &sql::Session) -> Result<Self, PostgresError> {
-        Ok(Self { end: end_of_commits(sql).await?, settled: None, progress: None, search: None })
+        let (end, flushed_by) = end_of_commits(sql).await?;
+        Ok(Self { end, flushed_by, report: None, settled: None, progress: None, search: None })
     }
 
     pub(super) async fn look(
@@ -77,14 +83,19 @@ impl SlotWatch {
     ) -> Result<Look, SetupError> {
         // A backfill ends before the stream starts, so it is read first.
         let backfilled_rows = backfill::progress(sql, settings).await?;
+        let is_flushed = Instant::now() >= self.flushed_by;
         let usage = usage(sql, settings.source().slot()).await?;
         // A fill records its start before it creates the slot, so this is read second.
         if unfinished::exists(sql, settings).await? {
             let oldest = Some(Unsettled::Unknown("a fill has not finished".to_owned()));
             return Ok(Look { has_advanced: false, oldest });
         }
-        // A failover can discard the end of the WAL.
-        self.end = self.end.min(usage.flushed);
+        // The rest has no commit, or a failover has discarded it.
+        if is_flushed && usage.flushed < self.end {
+            self.end = usage.flushed;
+            complete_record(sql, self.end).await?;
+        }
+        let report = if own.is_none() { Report::read(sql, settings.source().slot()).await? } else { None };
         let confirmed = usage.slot.as_ref().and_then(|slot| slot.confirmed);
         let settled = confirmed.max(own).unwrap_or(Lsn::INVALID).max(checkpoint);
         let has_moved = self.settled.is_some_and(|(before, _)| settled > before);
@@ -96,18 +107,34 @@ impl SlotWatch {
         self.progress = Some(progress);
         // An idle checkpoint moves the slot up to an event that is stuck.
         let is_at_same_event = matches!(&self.search, Some(Search::Found { begin, .. }) if begin.final_lsn >= settled);
-        let has_advanced = has_progressed || (has_moved && !is_at_same_event);
+        let has_advanced =
+            has_progressed || report.map_or(has_moved && !is_at_same_event, |report| self.shows_progress(report));
+        self.report = report;
+        let settled = report.map_or(settled, |report| report.settled.max(settled));
+        let is_early = usage.flushed < self.end
+            || (self.is_large(settled) && moved_at.elapsed() < STILL_TIME && !is_at_same_event);
 
         let oldest = if backfilled_rows.is_some() {
             Some(Unsettled::Backfill)
         } else if settled >= self.end {
             None
-        } else if own.is_some() || (self.is_large(settled) && moved_at.elapsed() < STILL_TIME && !is_at_same_event) {
+        } else if let Some(committed_at) = report.and_then(|report| report.oldest) {
+            let age = repair::now(sql).await?.since(committed_at).unwrap_or_default();
+            Some(Unsettled::Event { commit_lsn: settled, age, hides_progress: false })
+        } else if own.is_some() || report.is_some() || is_early {
             Some(Unsettled::Unknown(format!("the relay has settled the events before {settled}, of {}", self.end)))
         } else {
             self.oldest(sql, settings, settled).await?
         };
         Ok(Look { has_advanced, oldest })
+    }
+
+    /// Returns whether the relay has passed an event since the last look, or is working through a backlog of other WAL.
+    fn shows_progress(&self, report: Report) -> bool {
+        let Some(before) = self.report else { return false };
+        let is_catching_up = report.oldest.is_none() && self.is_large(report.settled);
+        let has_passed_event = before.oldest.is_some() && (report.settled, report.row) > (before.settled, before.row);
+        has_passed_event || (is_catching_up && report.settled > before.settled)
     }
 
     fn is_large(&self, settled: Lsn) -> bool {

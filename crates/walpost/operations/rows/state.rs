@@ -7,6 +7,7 @@
 //! 2. The DLQ: [`States::read_dead_letters`].
 //! 3. The erasures: [`States::of_table`].
 
+use tokio::sync::OnceCell;
 use walpost_core::internal::rows::{Facts, Reason};
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::client::sql;
@@ -44,6 +45,7 @@ pub(crate) struct States<'a> {
     settings: &'a Settings,
     evidence: Evidence,
     recorded: Recorded,
+    prover: OnceCell<Prover<'a>>,
     dead_letters: DeadLetters,
 }
 
@@ -61,7 +63,7 @@ impl<'a> States<'a> {
         evidence: Evidence,
     ) -> Result<Self, SetupError> {
         let recorded = drop_owner(settings).recorded(sql).await?;
-        Ok(Self { sql, settings, evidence, recorded, dead_letters: DeadLetters::default() })
+        Ok(Self { sql, settings, evidence, recorded, prover: OnceCell::new(), dead_letters: DeadLetters::default() })
     }
 
     /// Returns the expression for what a table shows about each row, apart from its filters.
@@ -97,7 +99,7 @@ impl<'a> States<'a> {
         let name = &readable.table.name;
         // The periods belong to the configured filters, without those of a command's selection.
         let configured = self.settings.outboxes().iter().find(|outbox| outbox.table == *name);
-        let prover = Prover::load(self.sql, self.settings).await?;
+        let prover = self.prover.get_or_try_init(|| Prover::load(self.sql, self.settings)).await?;
         let Some(outbox) = configured.filter(|_| prover.has_period(name)) else { return Ok(Proof::default()) };
         match prover.proof(outbox, readable).await {
             Err(SetupError::Refused(reason)) => {

@@ -3,6 +3,7 @@
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Publication;
@@ -128,6 +129,14 @@ pub(crate) fn time_column<'a>(
             Ok(routed.filter(is_time).or_else(|| usual_time_column(shape)))
         }
     }
+}
+
+/// Names the first of some tables and counts the others, so that a note is not repeated for each tenant.
+pub(crate) fn summary(tables: &[&TableName]) -> Option<String> {
+    Some(match tables.split_first()? {
+        (only, []) => only.to_string(),
+        (first, others) => format!("{first} (and {} more)", others.len()),
+    })
 }
 
 /// Returns the configured time zone, if the table's time is a column without one.

@@ -130,6 +130,10 @@ impl StatusSample {
         }
         let table = &polled.outbox.table;
         let column = &self.options.columns.status;
+        let Statuses { pending, processing, sent, dead, .. } = &self.options.statuses;
+        if discovery::admits_only(sql, table, column, &[pending, processing, sent, dead]).await? {
+            return Ok(None);
+        }
         let mut values = BTreeSet::from_iter(discovery::first_values(sql, table, column, FIRST_ROWS).await?);
         let found = ValueSearch { table, path: column, pages }.unlisted(sql, &self.options.ignored_statuses).await?;
         values.extend(

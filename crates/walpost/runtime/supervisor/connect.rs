@@ -21,6 +21,7 @@ use walpost_core::wal::session;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::report::Walsender;
 use walpost_postgres::internal::retention::Attachments;
 use walpost_postgres::internal::{erased, streaming};
 use walpost_postgres::wal::stream::Stream;
@@ -258,6 +259,9 @@ impl Supervisor {
             own.hand_over(stored);
         }
         let (Some(position), Some(slot)) = (state.start(), slot) else {
+            if let StartState::SlotBusy { pid: Some(pid), .. } = state {
+                self.slot_watch.begin(sql, pid);
+            }
             return Err(self.no_start(state));
         };
         events::start(&state);
@@ -356,6 +360,9 @@ impl Supervisor {
         let stream = Stream::connect(source.connection(), sql.endpoint(), &settings).await?;
         let reading = inspect::slot_state(sql, source.slot()).await?;
         self.walsender_pid = reading.and_then(|slot| slot.active_pid);
+        // Without it, the relay reports no progress, and commands decode a copy of the slot.
+        let walsender = Walsender::of(sql, self.walsender_pid.unwrap_or(0)).await.ok();
+        self.recorder.status().measurements().walsender = walsender;
         Ok((stream, reassembler))
     }
 

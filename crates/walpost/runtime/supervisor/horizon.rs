@@ -4,22 +4,22 @@
 //! A sample pairs a transaction ID with a WAL position. It is stored only once the relay has settled all events before
 //! that position.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::position::Identity;
 use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::internal::retention::{Attachments, Dormancy};
 
 use crate::config::Settings;
 use crate::operations::coverage::{self, Occasion};
 use crate::operations::rows::origin::{self, Sample};
-use crate::operations::{observed, switch};
+use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;
 
 /// The time between two samples while events arrive, and while none do.
@@ -43,8 +43,7 @@ pub(super) struct HorizonKeeper<'a> {
     pending: Vec<Sample>,
     /// The number of open dead letters that was recorded last.
     open_dead_letters: Option<u64>,
-    /// The first unsettled row at the last check.
-    first_pending: Option<Identity>,
+    dormancy: Dormancy,
 }
 
 impl<'a> HorizonKeeper<'a> {
@@ -55,7 +54,15 @@ impl<'a> HorizonKeeper<'a> {
         attachments: &'a Attachments,
         first: Sample,
     ) -> Self {
-        Self { sql, settings, server, attachments, pending: vec![first], open_dead_letters: None, first_pending: None }
+        Self {
+            sql,
+            settings,
+            server,
+            attachments,
+            pending: vec![first],
+            open_dead_letters: None,
+            dormancy: Dormancy::default(),
+        }
     }
 
     pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
@@ -65,11 +72,11 @@ impl<'a> HorizonKeeper<'a> {
             sleep(CHECK_INTERVAL).await;
             let Some((durable, open_dead_letters)) = status.durable() else { continue };
             self.record_dead_letters(open_dead_letters).await;
-            let first_pending = status.measurements().first_pending;
-            self.record_progress(first_pending).await;
             if let Some(oldest) = self.pending.first() {
                 if durable >= oldest.point.position {
-                    self.store(oldest, open_dead_letters).await;
+                    // After an error, all ranges are extended.
+                    let dormant = self.dormancy.leaves(self.sql, self.settings.name()).await.unwrap_or_default();
+                    self.store(oldest, open_dead_letters, &dormant).await;
                     self.pending.clear();
                 }
                 continue;
@@ -100,18 +107,7 @@ impl<'a> HorizonKeeper<'a> {
         let _ = timeout(LAST_STORE_LIMIT, self.record_dead_letters(session.open_dead_letters())).await;
         if let Some(passed) = self.pending.iter().rfind(|sample| sample.point.position <= session.durable_position()) {
             // An earlier horizon is valid too.
-            let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters())).await;
-        }
-    }
-
-    /// Records progress within one transaction, so that `walpost status` can distinguish a large one from a stall.
-    async fn record_progress(&mut self, first_pending: Option<Identity>) {
-        if let Some((before, now)) = std::mem::replace(&mut self.first_pending, first_pending).zip(first_pending)
-            && before.commit_lsn == now.commit_lsn
-            && before != now
-            && let Err(error) = observed::store_first_pending(self.sql, self.settings, now).await
-        {
-            tracing::debug!(reason = chain(&error), "cannot record the progress");
+            let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters(), &BTreeSet::new())).await;
         }
     }
 
@@ -123,7 +119,7 @@ impl<'a> HorizonKeeper<'a> {
         }
     }
 
-    async fn store(&self, sample: &Sample, open_dead_letters: u64) {
+    async fn store(&self, sample: &Sample, open_dead_letters: u64, dormant: &BTreeSet<u32>) {
         let Self { sql, settings, server, attachments, .. } = *self;
         if !settings.checkpoint().is_beside_the_slot() {
             return;
@@ -132,7 +128,7 @@ impl<'a> HorizonKeeper<'a> {
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
         let stored: Result<(), Error> = async {
             origin::store_horizon(sql, settings, server, sample, releases).await?;
-            let occasion = Occasion::Settled { horizon: sample.point.xid };
+            let occasion = Occasion::Settled { horizon: sample.point.xid, dormant };
             coverage::update_for_stream(sql, settings, occasion, attachments).await
         }
         .await;

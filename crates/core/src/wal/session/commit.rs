@@ -80,7 +80,8 @@ impl Session {
     /// A Kafka transaction commits as soon as the sink has acknowledged all of it and no more records can be added.
     /// That includes a hold between source transactions, so that consumers are not blocked during the hold.
     pub(super) fn checkpoint_urgency(&self, now: Moment) -> Option<Urgency> {
-        let urgency = if self.is_drained(now) { Urgency::Now } else { Urgency::InTime };
+        let is_done = self.is_drained(now) || self.has_settled_until_stop_at();
+        let urgency = if is_done { Urgency::Now } else { Urgency::InTime };
         let Some(transaction) = &self.sink_transaction else { return Some(urgency) };
         if !self.can_commit(transaction) || self.is_past_deadline(now) {
             return None;

@@ -93,6 +93,22 @@ impl Session {
         if self.feedback.unsaved(watermark) == 0 { watermark.position } else { self.checkpointed_position() }
     }
 
+    /// Unstable. Extends the [durable position](Self::durable_position) over the WAL without events that has arrived
+    /// while rows were pending. The result need not be a position at which a stream can start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn settled_position(&self) -> Lsn {
+        let durable = self.durable_position();
+        if durable < self.watermark() {
+            return durable;
+        }
+        let in_oldest_commit =
+            self.dispatcher.ledger.oldest_commit_end().map(|end| Lsn::new(end.get().saturating_sub(1)));
+        let limit = in_oldest_commit.or(self.open_commit()).unwrap_or(self.received());
+        // A replayed row can have any position.
+        self.first_pending().map_or(limit, |row| row.commit_lsn.min(limit)).max(durable)
+    }
+
     /// Returns how many messages with an outbox's prefix were skipped because they are not transactional.
     #[must_use]
     pub fn non_transactional_messages(&self) -> u64 {

@@ -3,6 +3,8 @@
 //! These queries take no lock on the outbox, so a running relay can repeat them during a migration. That is why they
 //! follow `pg_inherits` instead of calling `pg_partition_tree`, which locks every partition.
 
+use std::collections::BTreeMap;
+
 use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
@@ -74,8 +76,8 @@ pub(crate) struct Target {
 const TARGETS: &str = r"
 WITH RECURSIVE outbox AS (
     SELECT c.oid, wanted.place FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted(schema, name, place)
-    JOIN pg_namespace n ON n.nspname = wanted.schema::name
-    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name
+    JOIN LATERAL (SELECT * FROM pg_class c WHERE c.relname = wanted.name::name
+                  AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = wanted.schema::name) LIMIT 1) AS c ON true
 ), target(place, oid, is_outbox, is_detaching) AS (
     SELECT place, oid, true, false FROM outbox
     UNION
@@ -116,8 +118,8 @@ ORDER BY t.place, t.is_outbox DESC, 2, 3";
 const ANCESTORS: &str = "
 WITH RECURSIVE ancestor(place, oid, depth) AS (
     SELECT wanted.place, c.oid, 0 FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted(schema, name, place)
-    JOIN pg_namespace n ON n.nspname = wanted.schema::name
-    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name AND c.relispartition
+    JOIN LATERAL (SELECT * FROM pg_class c WHERE c.relname = wanted.name::name
+                  AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = wanted.schema::name) LIMIT 1) AS c ON c.relispartition
     UNION ALL
     SELECT a.place, i.inhparent, a.depth + 1 FROM ancestor a JOIN pg_inherits i ON i.inhrelid = a.oid
 )
@@ -132,17 +134,23 @@ WHERE a.depth > 0 ORDER BY a.place, a.depth";
 pub async fn insert_paths(session: &Session, outboxes: &[OutboxSubject]) -> Result<Vec<InsertPath>, Error> {
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
-    let targets = session.query_prepared(TARGETS, &[&schemas, &tables]).await?;
-    let ancestors = session.query_prepared(ANCESTORS, &[&schemas, &tables]).await?;
-    let path = |(place, outbox): (i64, &OutboxSubject)| {
-        let is_its_row = |row: &&Row| field::<i64>(row, "place").is_ok_and(|found| found == place);
-        Ok(InsertPath {
-            outbox: outbox.table.clone(),
-            ancestors: ancestors.iter().filter(is_its_row).map(table_name).collect::<Result<_, _>>()?,
-            targets: targets.iter().filter(is_its_row).map(target).collect::<Result<_, _>>()?,
-        })
-    };
-    (1..).zip(outboxes).map(path).collect()
+    let mut paths = BTreeMap::new();
+    for (place, outbox) in (1_i64..).zip(outboxes) {
+        paths.insert(place, InsertPath { outbox: outbox.table.clone(), ancestors: Vec::new(), targets: Vec::new() });
+    }
+    let mut has_ancestors = false;
+    for row in session.query_prepared(TARGETS, &[&schemas, &tables]).await? {
+        has_ancestors |= field(&row, "is_outbox")? && field(&row, "is_partition")?;
+        let target = target(&row)?;
+        paths.entry(field(&row, "place")?).and_modify(|path| path.targets.push(target));
+    }
+    if has_ancestors {
+        for row in session.query_prepared(ANCESTORS, &[&schemas, &tables]).await? {
+            let ancestor = table_name(&row)?;
+            paths.entry(field(&row, "place")?).and_modify(|path| path.ancestors.push(ancestor));
+        }
+    }
+    Ok(paths.into_values().collect())
 }
 
 fn table_name(row: &Row) -> Result<TableName, Error> {

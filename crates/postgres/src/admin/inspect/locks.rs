@@ -73,8 +73,8 @@ SELECT EXISTS (SELECT FROM pg_stat_activity
 const WRITERS: &str = "
 WITH RECURSIVE target(oid) AS (
     SELECT c.oid FROM unnest($1::text[], $2::text[]) AS wanted(schema, name)
-    JOIN pg_namespace n ON n.nspname = wanted.schema::name
-    JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = wanted.name::name
+    JOIN LATERAL (SELECT * FROM pg_class c WHERE c.relname = wanted.name::name
+                  AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = wanted.schema::name) LIMIT 1) AS c ON true
     UNION
     SELECT i.inhrelid FROM target t JOIN pg_inherits i ON i.inhparent = t.oid
 )

@@ -118,8 +118,8 @@ SELECT schemaname::text AS schema, tablename::text AS name,
        to_jsonb(t) ->> 'rowfilter' AS row_filter, c.oid AS relation, m.members,
        nullif(concat_ws(' ', to_jsonb(t) ->> 'rowfilter', to_jsonb(r) ->> 'prattrs'), '') AS restriction
 FROM pg_publication_tables t
-LEFT JOIN pg_namespace n ON n.nspname = t.schemaname
-LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
+LEFT JOIN LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = t.tablename
+    AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = t.schemaname) LIMIT 1) AS c ON true
 LEFT JOIN pg_publication_rel r ON r.prpubid = $2 AND r.prrelid = c.oid
 LEFT JOIN LATERAL (SELECT array_agg(DISTINCT member ORDER BY member) AS members FROM MEMBERS_OF($2, c.oid)) m ON true
 WHERE pubname::text = $1 AND ($3::text[] IS NULL OR t.tablename::text = ANY ($3)) ORDER BY 1, 2";
@@ -141,7 +141,8 @@ static PUBLISHED_WITH_MEMBERS: LazyLock<String> = LazyLock::new(|| with_members(
 const LATE_MEMBERS: &str = "
 SELECT t.schemaname::text AS schema, t.tablename::text AS name, bool_and(coalesce(m.is_added, false)) AS is_added
 FROM pg_replication_slots s, pg_publication p JOIN pg_publication_tables t ON t.pubname = p.pubname
-JOIN pg_namespace n ON n.nspname = t.schemaname JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = t.tablename
+JOIN LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = t.tablename
+    AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = t.schemaname) LIMIT 1) AS c ON true
 LEFT JOIN LATERAL (SELECT bool_and(age(writer) BETWEEN 0 AND age(s.catalog_xmin)) AS is_added FROM MEMBERS_OF(p.oid, c.oid)) m ON true
 WHERE s.slot_name = $1 AND p.pubname::text = ANY ($2) AND p.pubinsert GROUP BY 1, 2
 HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.catalog_xmin)) ORDER BY 1, 2";
@@ -205,7 +206,10 @@ async fn publication(session: &Session, row: &Row, only: Option<&[&str]>) -> Res
         ..Entry::default()
     };
     let members = session.query_prepared(MEMBERS, &[&oid]).await?;
-    let published = session.query_prepared(&PUBLISHED_WITH_MEMBERS, &[&name, &oid, &only]).await?;
+    let published = match only {
+        Some([]) => Vec::new(),
+        _ => session.query_prepared(&PUBLISHED_WITH_MEMBERS, &[&name, &oid, &only]).await?,
+    };
     Ok(Publication {
         name,
         all_tables: field(row, "puballtables")?,

@@ -83,11 +83,11 @@ SELECT c.oid, c.relkind::text AS kind, c.relpersistence <> 'p' AS is_unlogged,
        ARRAY(SELECT a.attname::text FROM pg_index i JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = ANY (i.indkey)
              WHERE i.indrelid = c.oid AND CASE c.relreplident WHEN 'd' THEN i.indisprimary WHEN 'i' THEN i.indisreplident ELSE false END
              ORDER BY a.attnum) AS identity,
-       CASE WHEN c.relispartition THEN rn.nspname::text END AS root_schema,
-       CASE WHEN c.relispartition THEN r.relname::text END AS root_name
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-LEFT JOIN pg_class r ON r.oid = pg_partition_root(c.oid) LEFT JOIN pg_namespace rn ON rn.oid = r.relnamespace
-WHERE n.nspname = $1::text AND c.relname = $2::text AND c.relkind IN ('r', 'p', 'v', 'm', 'f')";
+       (SELECT nspname::text FROM pg_namespace WHERE oid = root.relnamespace) AS root_schema, root.relname::text AS root_name
+FROM pg_class c
+LEFT JOIN LATERAL (SELECT relnamespace, relname FROM pg_class
+                   WHERE c.relispartition AND oid = (SELECT pg_partition_root(c.oid)) LIMIT 1) AS root ON true
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text AND c.relkind IN ('r', 'p', 'v', 'm', 'f')";
 
 const INHERITANCE_CHILDREN: &str = "
 WITH RECURSIVE heir(oid) AS (
@@ -105,8 +105,8 @@ FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER 
 
 const MISSING: &str = "
 SELECT wanted.schema, wanted.name FROM unnest($1::text[], $2::text[]) AS wanted(schema, name)
-WHERE NOT EXISTS (SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-                  WHERE n.nspname = wanted.schema AND c.relname = wanted.name)";
+WHERE (SELECT c.oid FROM pg_class c
+       WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = wanted.schema) AND c.relname = wanted.name) IS NULL";
 
 const TABLE_NAMES: &str = "
 SELECT n.nspname::text AS schema, c.relname::text AS name

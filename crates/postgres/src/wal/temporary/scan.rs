@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::{NAME, PLUGIN_OPTIONS, TemporarySlot};
@@ -17,27 +17,32 @@ const GROWTH: i32 = 16;
 
 const FETCHED_MESSAGES: usize = 128;
 
-const FLUSH_INTERVAL: Duration = Duration::from_millis(20);
-
 const POSITIONS: &str = "
-SELECT pg_current_wal_insert_lsn() AS inserted, pg_current_wal_flush_lsn() AS flushed,
+SELECT pg_current_wal_insert_lsn() AS inserted,
        extract(epoch FROM current_setting('wal_writer_delay')::interval)::float8 AS writer_delay";
 
-/// Returns a flushed WAL position before which all transactions that are visible now have committed.
+/// Returns a WAL position before which all transactions that are visible now have committed, and the time by which
+/// their commits are flushed.
 ///
 /// An asynchronous commit is visible before it is flushed. The WAL writer flushes it within three of its cycles.
 ///
 /// # Errors
 /// The session has ended, or the server is a standby.
-pub async fn end_of_commits(session: &Session) -> Result<Lsn, Error> {
-    let mut row = session.query_one(POSITIONS, &[]).await?;
-    let inserted = lsn(&row, "inserted")?;
-    let deadline = Instant::now() + 3 * Duration::from_secs_f64(field(&row, "writer_delay")?);
-    while lsn(&row, "flushed")? < inserted && Instant::now() < deadline {
-        sleep(FLUSH_INTERVAL).await;
-        row = session.query_one(POSITIONS, &[]).await?;
-    }
-    Ok(lsn(&row, "flushed")?.min(inserted).unwrap_or(Lsn::INVALID))
+pub async fn end_of_commits(session: &Session) -> Result<(Lsn, Instant), Error> {
+    let row = session.query_one(POSITIONS, &[]).await?;
+    let flushed_by = Instant::now() + 3 * Duration::from_secs_f64(field(&row, "writer_delay")?);
+    Ok((lsn(&row, "inserted")?.unwrap_or(Lsn::INVALID), flushed_by))
+}
+
+/// Lets a stream reach a flushed position that may lie within a record.
+///
+/// While nothing commits, the WAL writer flushes only whole pages. An empty commit makes it flush the rest.
+///
+/// # Errors
+/// The session has ended, or the server is a standby.
+pub async fn complete_record(session: &Session, flushed: Lsn) -> Result<(), Error> {
+    let commit = "SELECT pg_current_xact_id() WHERE $1 % current_setting('wal_block_size')::int8 = 0";
+    session.query(commit, &[&flushed.get().cast_signed()]).await.map(drop)
 }
 
 /// A read of the transactions in a temporary slot that commit before a position.

@@ -1,0 +1,63 @@
+//! Suggests the changes that make a large outbox as cheap as a new reference table.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::table::TableName;
+
+use crate::client::error::Error;
+use crate::client::identifier::{quote_identifier, quote_table};
+use crate::client::sql::{Session, field};
+
+/// A smaller table gains too little. The size includes the indexes.
+const MIN_BYTES: i64 = 10 << 20;
+
+const TIME_ORDERED_UUID: &str = "(lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0') \
+                                 || '7' || right(gen_random_uuid()::text, 21))::uuid";
+
+const COLUMNS: &str = "
+SELECT attname::text AS name,
+       EXISTS (SELECT FROM pg_index
+               WHERE indrelid = c.oid AND indkey[0] = attnum AND indisvalid AND indpred IS NULL) AS is_indexed,
+       EXISTS (SELECT FROM pg_attrdef WHERE adrelid = c.oid AND adnum = attnum
+               AND pg_get_expr(adbin, adrelid) ~ '(gen_random_uuid|uuid_generate_v4|uuidv4)[(][)]$') AS is_random,
+       c.relkind = 'p' AS is_partitioned
+FROM pg_class c JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text
+  AND (SELECT max(pg_total_relation_size(relid))
+       FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) >= $3";
+
+/// Returns a note for each random ID, and for a time column without an index.
+///
+/// # Errors
+/// The statement failed.
+pub async fn table_costs(session: &Session, table: &TableName, time: Option<&str>) -> Result<Vec<Finding>, Error> {
+    let subject = format!("outbox {table}");
+    let quoted = quote_table(table);
+    let mut notes = Vec::new();
+    for row in session.query_prepared(COLUMNS, &[&table.schema, &table.table, &MIN_BYTES]).await? {
+        let name: &str = field(&row, "name")?;
+        let column = quote_identifier(name);
+        let is_indexed: bool = field(&row, "is_indexed")?;
+        if is_indexed && field(&row, "is_random")? {
+            let message = format!(
+                "{} the default of {column} is random, so inserts write whole index pages to the WAL",
+                codes::OUTBOX_ID_RANDOM
+            );
+            let remedy = format!(
+                "as the owner, run: BEGIN; SET LOCAL lock_timeout = '1s'; \
+                 ALTER TABLE {quoted} ALTER {column} SET DEFAULT {TIME_ORDERED_UUID}; COMMIT;"
+            );
+            notes.push(Finding::note(&subject, message, remedy));
+        }
+        // A partitioned table is pruned by its partitions, and cannot build an index without blocking its writers.
+        if !is_indexed && time == Some(name) && !field::<bool>(&row, "is_partitioned")? {
+            let message = format!(
+                "{} {column} has no index, so each prune and replay reads the whole table",
+                codes::OUTBOX_TIME_UNINDEXED
+            );
+            let remedy = format!("as the owner, run: CREATE INDEX CONCURRENTLY ON {quoted} ({column});");
+            notes.push(Finding::note(&subject, message, remedy));
+        }
+    }
+    Ok(notes)
+}

@@ -1,0 +1,64 @@
+//! Waits for a slot that another process holds, with one query on one session.
+//!
+//! A whole attempt also reads the checkpoint and compares the instances, and its new connections find a server that has
+//! replaced this one. It runs less and less often while the holder stays the same.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+use walpost_postgres::admin::inspect;
+use walpost_postgres::client::sql;
+
+use super::Supervisor;
+
+/// A session that takes longer is replaced, because its server may be gone.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+
+/// The time until the next attempt is this many times the age of the holder, within `MAX_STALLS` times
+/// `http.stalled_after_ms`.
+const GROWTH: u32 = 3;
+const MAX_STALLS: u32 = 6;
+
+#[derive(Debug, Default)]
+pub(super) struct SlotWatch {
+    /// The session of the last attempt, if that found the slot busy.
+    sql: Option<sql::Session>,
+    /// The process that held the slot then, and when it was first seen.
+    holder: Option<(u32, Instant)>,
+}
+
+impl SlotWatch {
+    pub(super) fn begin(&mut self, sql: sql::Session, pid: u32) {
+        self.sql = Some(sql);
+        self.holder = self.holder.filter(|(known, _)| *known == pid).or(Some((pid, Instant::now())));
+    }
+}
+
+impl Supervisor {
+    /// Returns when the slot may be free, another attempt is due, or a stop is requested.
+    pub(super) async fn wait_for_slot(&mut self) {
+        // A long wait for the slot must not delay later retries.
+        self.backoff.reset();
+        let sql = self.slot_watch.sql.take();
+        let age = self.slot_watch.holder.map(|(_, since)| since.elapsed()).unwrap_or_default();
+        let limit = self.settings.http().stalled_after().saturating_mul(MAX_STALLS);
+        let attempt_at = Instant::now() + (age * GROWTH).min(limit);
+        loop {
+            let wait = self.standby_backoff.next_wait();
+            self.wait(wait).await;
+            if self.is_standby() {
+                self.catch_up_dlq().await;
+            }
+            if self.stop.is_asked() || Instant::now() >= attempt_at || !self.has_same_holder(sql.as_ref()).await {
+                return;
+            }
+            self.recorder.still_standing_by();
+        }
+    }
+
+    async fn has_same_holder(&self, sql: Option<&sql::Session>) -> bool {
+        let Some((sql, (holder, _))) = sql.zip(self.slot_watch.holder) else { return false };
+        let slot = timeout(ANSWER_LIMIT, inspect::slot_state(sql, self.settings.source().slot())).await;
+        matches!(slot, Ok(Ok(Some(slot))) if slot.active_pid == Some(holder))
+    }
+}
