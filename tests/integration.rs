@@ -15,6 +15,7 @@ mod compat;
 mod config;
 mod config_schema;
 mod contracts;
+mod cost;
 mod crash;
 mod dead_letters;
 mod decryption;

@@ -77,6 +77,8 @@ pub(crate) enum Contestant {
     Sqs,
     /// The binary of `--baseline`, with the same destination.
     Baseline,
+    /// The binary of `--baseline` in poll mode, on the table that it creates.
+    PollBaseline,
     /// Debezium Server with its HTTP sink.
     DebeziumServer,
 }
@@ -89,7 +91,7 @@ impl Contestant {
 
     /// Returns whether the contestant polls the table instead of reading the WAL.
     pub(crate) fn polls(self) -> bool {
-        matches!(self, Self::Poll | Self::Textbook | Self::TextbookParallel | Self::Namastack)
+        matches!(self, Self::Poll | Self::PollBaseline | Self::Textbook | Self::TextbookParallel | Self::Namastack)
     }
 
     pub(crate) fn is_walpost(self) -> bool {
@@ -100,6 +102,10 @@ impl Contestant {
     /// Returns whether the contestant publishes to Kafka.
     pub(crate) fn needs_broker(self) -> bool {
         !matches!(self, Self::PgRecvlogical | Self::Null)
+    }
+
+    pub(crate) fn is_baseline(self) -> bool {
+        matches!(self, Self::Baseline | Self::PollBaseline)
     }
 }
 
@@ -140,7 +146,7 @@ impl fmt::Display for Contestant {
             Self::Nats => "walpost, NATS",
             Self::Redis => "walpost, Redis",
             Self::Sqs => "walpost, SQS",
-            Self::Baseline => "walpost, baseline",
+            Self::Baseline | Self::PollBaseline => "walpost, baseline",
         })
     }
 }

@@ -274,13 +274,12 @@ impl<'a> Prepared<'a> {
         contestant: Contestant,
         sink: impl FnOnce(Config) -> Config,
     ) -> Result<Walpost> {
-        let baseline = self.testbed.baseline.as_ref().filter(|_| contestant == Contestant::Baseline);
         let slot = new_slot(outbox)?;
         let config = Config::new(&outbox.database.url(), &slot)
             .set("source", "publication", &toml_string(PUBLICATION))
             .set("log", "format", r#""json""#)
             .outbox(TABLE, &[]);
-        let walpost = Walpost::new(baseline.unwrap_or(&self.testbed.walpost), &sink(config))?;
+        let walpost = Walpost::new(self.testbed.program(contestant), &sink(config))?;
         succeed(&walpost, "init")?;
         Ok(walpost)
     }

@@ -10,6 +10,7 @@
 mod bulk;
 mod contestant;
 mod contracts;
+mod database;
 mod deferral;
 mod destinations;
 mod drain;
@@ -82,7 +83,7 @@ fn measure(options: &Options) -> Result<Report> {
     let mut report = Report::new(options, &testbed)?;
     let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
-    if options.plans().any(|plan| plan.workload != Workload::Destinations) {
+    if options.plans().any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database)) {
         warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     }
     let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
@@ -98,7 +99,7 @@ fn measure(options: &Options) -> Result<Report> {
         if let (Workload::ManyTopics, Task::Drain(shape)) = (plan.workload, plan.task) {
             warm_up_for_many_topics(&testbed, shape).context("cannot warm up for many topics")?;
         }
-        let is_steady = matches!(plan.task, Task::Steady(_) | Task::Deferral(_));
+        let is_steady = matches!(plan.task, Task::Steady(_) | Task::Deferral(_) | Task::Database(_));
         if is_steady && !was_steady {
             warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
         }
@@ -207,6 +208,7 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
             rounds(&|contestant, _| prepared.turn(contestant))?
         }
         Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,
+        Task::Database(case) => rounds(&|contestant, _| case.turn(testbed, contestant))?,
         Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })

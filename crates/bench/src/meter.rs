@@ -7,6 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result, ensure};
+use walpost_testkit::servers::Identity;
 
 use crate::running::{Log, Running};
 use crate::testbed::Testbed;
@@ -152,6 +153,17 @@ impl Load {
 /// Returns a process's user and system time so far.
 pub(crate) fn cpu_of(pid: u32) -> Result<Duration> {
     Ok(Stat::of(pid)?.cpu)
+}
+
+/// Returns the CPU time of a role's sessions, and of all sessions that have exited.
+pub(crate) fn cpu_of_role(postmaster: &Identity, role: &str) -> Result<Duration> {
+    let mut cpu = Stat::of(postmaster.pid())?.children_cpu;
+    for child in
+        postmaster.children().iter().filter(|child| read(child.pid(), "cmdline").contains(&format!(" {role} ")))
+    {
+        cpu += Duration::from_nanos(field(&read(child.pid(), "schedstat"), "").unwrap_or(0));
+    }
+    Ok(cpu)
 }
 
 /// Returns a process's peak resident memory in millions of bytes, or `None` if it has exited.

@@ -50,7 +50,7 @@ pub struct Options {
     /// The walpost binary to measure [default: the one next to this binary]
     #[arg(long, value_name = "PATH")]
     walpost: Option<PathBuf>,
-    /// Another walpost binary, which the destinations workload measures in the same rounds
+    /// Another walpost binary, which singles, fifties, database, destinations and poll-drain measure in the same rounds
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Output directory [default: target/bench]
@@ -95,6 +95,12 @@ impl Options {
             Workload::Destinations => {
                 return destinations::plans(&or(&self.round_trips, &destinations::ROUND_TRIPS), self.scale);
             }
+            Workload::Database => return crate::database::plans(self.scale),
+            Workload::Singles | Workload::Fifties => {
+                let mut plan = workload.plan(self.scale);
+                plan.contestants.push(Contestant::Baseline);
+                return vec![plan];
+            }
             _ => return vec![workload.plan(self.scale)],
         };
         let round_trips = or(&self.round_trips, &network::ROUND_TRIPS);
@@ -104,7 +110,7 @@ impl Options {
 
     /// Applies the options for contestants and rounds.
     fn adjust(&self, mut plan: Plan) -> Plan {
-        plan.contestants.retain(|contestant| *contestant != Contestant::Baseline || self.baseline.is_some());
+        plan.contestants.retain(|contestant| !contestant.is_baseline() || self.baseline.is_some());
         plan.contestants.retain(|contestant| match self.contestants.as_slice() {
             [] => self.peers || !contestant.is_peer(),
             named => named.contains(contestant),

@@ -106,7 +106,7 @@ pub(crate) fn drain(testbed: &Testbed, outbox: &Outbox, rows: Rows, contestant: 
     let marked = backlog.wait_until_marked().with_context(|| running.log())?;
     let (reading, _) = meter.stop(running)?;
     let consumed = setup.topics()?.consume(rows.events)?.without_duplicates()?;
-    if matches!(contestant, Contestant::Poll | Contestant::Namastack) {
+    if matches!(contestant, Contestant::Poll | Contestant::PollBaseline | Contestant::Namastack) {
         ensure_order(&consumed.arrivals, rows.keys)?;
     }
     let mut times: Vec<_> = consumed.appends().collect();

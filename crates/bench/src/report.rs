@@ -4,6 +4,7 @@
 
 mod chart;
 mod contracts;
+mod database;
 mod deferral;
 mod destinations;
 mod metric;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use contracts::Contracts;
+use database::Database;
 use deferral::Deferral;
 use destinations::Destinations;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
@@ -59,6 +61,8 @@ pub(crate) struct Report {
     contracts: Option<Contracts>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     deferral: Option<Deferral>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    database: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     destinations: Option<Destinations>,
 }
@@ -111,6 +115,10 @@ impl Report {
                     Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
                 self.destinations.get_or_insert(empty).contests.push(contest);
             }
+            _ if contest.workload == Workload::Database => {
+                let empty = Database { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
+                self.database.get_or_insert(empty).contests.push(contest);
+            }
             _ => self.contests.push(contest),
         }
     }
@@ -126,7 +134,15 @@ impl Report {
         let contracts = self.contracts.take().or(published.contracts.take());
         let destinations = self.destinations.take().or(published.destinations.take());
         let deferral = self.deferral.take().or(published.deferral.take());
-        Self { polling, contracts, deferral, destinations, ..if self.contests.is_empty() { published } else { self } }
+        let database = self.database.take().or(published.database.take());
+        Self {
+            polling,
+            contracts,
+            deferral,
+            database,
+            destinations,
+            ..if self.contests.is_empty() { published } else { self }
+        }
     }
 
     pub(crate) fn read(path: &Path) -> Result<Self> {

@@ -68,9 +68,9 @@ impl<'a> Setup<'a> {
                 setup.relays.push(setup.prepare_relay(publication)?);
             }
         }
-        if contestant == Contestant::Poll {
+        if contestant.polls() && contestant.is_walpost() {
             let config = poll::config(&outbox.database, &[("route.topic.replacement", &setup.route())]);
-            setup.relays.push(Walpost::new(&testbed.walpost, &config.kafka(&setup.bootstrap()))?);
+            setup.relays.push(Walpost::new(testbed.program(contestant), &config.kafka(&setup.bootstrap()))?);
         }
         testbed.wait_until_idle()?;
         Ok(setup)
@@ -169,7 +169,7 @@ impl<'a> Setup<'a> {
     }
 
     fn prepare_relay(&self, publication: &str) -> Result<Walpost> {
-        let walpost = Walpost::new(&self.testbed.walpost, &self.config(publication))?;
+        let walpost = Walpost::new(self.testbed.program(self.contestant), &self.config(publication))?;
         if self.contestant == Contestant::ExactlyOnce {
             // In exactly-once mode, walpost uses a slot that it did not create only after `adopt-slot`.
             succeed(&walpost, "checkpoint adopt-slot")?;

@@ -1,7 +1,7 @@
 //! The servers that all contestants share.
 
 use std::cell::OnceCell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use walpost_testkit::delay::Delay;
 use walpost_testkit::servers::{Debezium, Identity, Kafka, Postgres, wait_until};
 
+use crate::contestant::Contestant;
 use crate::contracts::Fixtures;
 use crate::{TIMEOUT, meter};
 
@@ -75,6 +76,11 @@ impl Testbed {
             namastack: OnceCell::new(),
             idle_timeout,
         })
+    }
+
+    /// Returns the walpost binary of a contestant.
+    pub(crate) fn program(&self, contestant: Contestant) -> &Path {
+        self.baseline.as_ref().filter(|_| contestant.is_baseline()).unwrap_or(&self.walpost)
     }
 
     pub(crate) fn postmaster(&self) -> Result<Identity> {

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use crate::contestant::Contestant;
+use crate::database;
 use crate::deferral;
 use crate::destinations::{Case, Sink};
 use crate::network::Network;
@@ -44,6 +45,7 @@ pub(crate) enum Workload {
     Instructions,
     Contracts,
     Deferral,
+    Database,
     Destinations,
     PollDrain,
     #[value(name = "poll-10-keys")]
@@ -91,6 +93,7 @@ pub(crate) enum Task {
     Idle(u32),
     /// Defer the events of a missing topic, and send them once it exists.
     Deferral(deferral::Sizes),
+    Database(database::Case),
     /// Publish to a destination other than Kafka.
     Destination(Case),
 }
@@ -184,6 +187,7 @@ impl Workload {
             }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
+            Self::Database => Task::Database(database::Case::ONE_EVENT),
             Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
             Self::PollDrain => Task::Poll(rows),
@@ -227,8 +231,9 @@ impl Workload {
                 Contestant::Hash,
                 Contestant::Encrypt,
             ],
+            Self::Database => vec![Contestant::Kafka, Contestant::Baseline],
             Self::Deferral => vec![Contestant::Deferring],
-            Self::PollDrain => vec![Poll, Textbook, TextbookParallel, Namastack],
+            Self::PollDrain => vec![Poll, Contestant::PollBaseline, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
             Self::PollTenKeys => vec![Poll, Textbook],
             Self::PollSentRows => vec![Poll],
@@ -248,7 +253,7 @@ impl Workload {
             | Self::PollDrain
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
-            Self::Network | Self::NetworkLatency | Self::Instructions => 1..=1,
+            Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database => 1..=1,
             _ => 2..=2,
         }
     }
@@ -294,6 +299,7 @@ impl fmt::Display for Task {
             }
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
+            Self::Database(case) => case.fmt(f),
             Self::Deferral(sizes) => sizes.fmt(f),
             Self::Destination(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),

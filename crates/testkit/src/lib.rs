@@ -16,6 +16,8 @@ pub mod conformance;
 #[cfg(feature = "clients")]
 pub mod consumer;
 #[cfg(feature = "clients")]
+pub mod cost;
+#[cfg(feature = "clients")]
 pub mod delay;
 #[cfg(feature = "clients")]
 pub mod destinations;

@@ -38,7 +38,10 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
     ),
     (Suite::DeadLetters, &["dead_letters::", "deferral::", "exactly_once::", "parking::", "takeover::"]),
     (Suite::Records, &["adoption::generated::real_libraries::"]),
-    (Suite::Commands, &["adoption::", "cli::", "compat::", "health::", "polling::", "protection::", "repair::"]),
+    (
+        Suite::Commands,
+        &["adoption::", "cli::", "compat::", "cost::", "health::", "polling::", "protection::", "repair::"],
+    ),
     (
         Suite::Records,
         &[
@@ -79,6 +82,8 @@ const VERSION_DEPENDENT: &[&str] = &[
     "delivery::",
     "describing::catalog_",
     "describing::renames::",
+    "cost::plans::",
+    "health::report::",
     "health::wait::",
     "migrations::sql_",
     "polling::enqueue::",

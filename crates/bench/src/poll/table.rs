@@ -29,7 +29,10 @@ pub(crate) fn create(testbed: &Testbed, contestant: Contestant) -> Result<Outbox
     match contestant {
         Contestant::Textbook | Contestant::TextbookParallel => drop(database.psql(&textbook::schema()?)?),
         Contestant::Namastack => drop(database.psql(&namastack::schema()?)?),
-        _ => succeed(&Walpost::new(&testbed.walpost, &super::config(&database, &[]).stdout())?, "init --with-outbox")?,
+        _ => succeed(
+            &Walpost::new(testbed.program(contestant), &super::config(&database, &[]).stdout())?,
+            "init --with-outbox",
+        )?,
     }
     Ok(Outbox { database })
 }

@@ -49,6 +49,24 @@ pub(crate) enum Metric {
     SmallBacklogSeconds,
     LargeBacklogSeconds,
     BacklogRatio,
+    Connections,
+    LoginsPerMinute,
+    StatementsPerSecond,
+    WalPerSecond,
+    ServerCpuPercent,
+    DrainSeconds,
+    WalPerEvent,
+    MostLogins,
+    StartGrowth,
+    CheckGrowth,
+    StatusGrowth,
+    WaitGrowth,
+    ExplainGrowth,
+    TailGrowth,
+    ReplayGrowth,
+    ReconcileGrowth,
+    PruneGrowth,
+    RetentionGrowth,
 }
 
 /// The measurements of one turn.
@@ -110,6 +128,24 @@ impl Metric {
             Self::SmallBacklogSeconds => "time to clear the small backlog",
             Self::LargeBacklogSeconds => "time to clear ten times as many rows",
             Self::BacklogRatio => "their ratio in the same round",
+            Self::Connections => "open connections, including the walsender",
+            Self::LoginsPerMinute => "new connections in a minute",
+            Self::StatementsPerSecond => "statements that pg_stat_statements counts",
+            Self::WalPerSecond => "WAL that the relay's statements write",
+            Self::ServerCpuPercent => "CPU time of the relay's sessions, as a share of one CPU",
+            Self::DrainSeconds => "time from the start of the process to its exit",
+            Self::WalPerEvent => "WAL of an insert and its commit",
+            Self::MostLogins => "new connections of the job that opens most",
+            Self::StartGrowth
+            | Self::CheckGrowth
+            | Self::StatusGrowth
+            | Self::WaitGrowth
+            | Self::ExplainGrowth
+            | Self::TailGrowth
+            | Self::ReplayGrowth
+            | Self::ReconcileGrowth
+            | Self::PruneGrowth
+            | Self::RetentionGrowth => "buffers in the large set-up, divided by those in the small one",
         }
     }
 
@@ -153,6 +189,24 @@ impl Metric {
             Self::SmallBacklogSeconds => ("small backlog s", 2),
             Self::LargeBacklogSeconds => ("large backlog s", 2),
             Self::BacklogRatio => ("backlog ratio", 1),
+            Self::Connections => ("connections", 0),
+            Self::LoginsPerMinute => ("logins/min", 0),
+            Self::StatementsPerSecond => ("statements/s", 1),
+            Self::WalPerSecond => ("WAL kB/s", 1),
+            Self::ServerCpuPercent => ("server CPU %", 1),
+            Self::DrainSeconds => ("`run --drain` s", 2),
+            Self::WalPerEvent => ("WAL bytes for an event", 0),
+            Self::MostLogins => ("most logins", 0),
+            Self::StartGrowth => ("start", 1),
+            Self::CheckGrowth => ("check", 1),
+            Self::StatusGrowth => ("status", 1),
+            Self::WaitGrowth => ("wait", 1),
+            Self::ExplainGrowth => ("explain", 1),
+            Self::TailGrowth => ("tail", 1),
+            Self::ReplayGrowth => ("replay", 1),
+            Self::ReconcileGrowth => ("reconcile", 1),
+            Self::PruneGrowth => ("prune", 1),
+            Self::RetentionGrowth => ("retention", 1),
         }
     }
 }

@@ -19,6 +19,8 @@ const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. 
 const END_POLLING: &str = "<!-- End generated polling results. -->";
 const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not edit. -->";
 const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
+const BEGIN_DATABASE: &str = "<!-- Begin generated database results. Do not edit. -->";
+const END_DATABASE: &str = "<!-- End generated database results. -->";
 const BEGIN_DEFERRAL: &str = "<!-- Begin generated deferral results. Do not edit. -->";
 const END_DEFERRAL: &str = "<!-- End generated deferral results. -->";
 const BEGIN_DESTINATIONS: &str = "<!-- Begin generated destinations results. Do not edit. -->";
@@ -39,6 +41,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
     let destinations = report.destinations.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DESTINATIONS, END_DESTINATIONS, &destinations)?;
+    let database = report.database.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_DATABASE, END_DATABASE, &database)?;
     let deferral = report.deferral.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DEFERRAL, END_DEFERRAL, &deferral)?;
     replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
@@ -96,6 +100,7 @@ impl fmt::Display for Contest {
             | Task::Poll(_)
             | Task::Idle(_)
             | Task::Deferral(_)
+            | Task::Database(_)
             | Task::Destination(_) => None,
         };
         let name = format!("`{}`", self.workload);
@@ -143,6 +148,7 @@ mod tests {
             (BEGIN, END),
             (BEGIN_POLLING, END_POLLING),
             (BEGIN_CONTRACTS, END_CONTRACTS),
+            (BEGIN_DATABASE, END_DATABASE),
             (BEGIN_DEFERRAL, END_DEFERRAL),
             (BEGIN_DESTINATIONS, END_DESTINATIONS),
         ];

@@ -14,6 +14,7 @@ use crate::workload::Workload::{self, PollDrain, PollSentRows, PollTenKeys};
 const COMPARISONS: &[(&str, Workload, Workload, Contestant)] = &[
     ("to the textbook loop", PollDrain, PollDrain, Textbook),
     ("to four textbook workers", PollDrain, PollDrain, TextbookParallel),
+    ("to the baseline", PollDrain, PollDrain, Contestant::PollBaseline),
     ("to namastack", PollDrain, PollDrain, Namastack),
     ("with ten keys, to the textbook loop", PollTenKeys, PollTenKeys, Textbook),
     ("with ten keys, to its rate with many keys", PollTenKeys, PollDrain, Poll),

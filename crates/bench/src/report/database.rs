@@ -1,0 +1,86 @@
+//! Holds and renders the results of the database workload, which can be published separately from the others.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::page::{cell, table};
+use super::{Contest, Metric};
+use crate::contestant::Contestant::{Baseline, Kafka};
+use crate::database::Work;
+use crate::workload::Task;
+
+const STEADY: &[Metric] = &[
+    Metric::Connections,
+    Metric::LoginsPerMinute,
+    Metric::StatementsPerSecond,
+    Metric::WalPerSecond,
+    Metric::ServerCpuPercent,
+    Metric::P50Ms,
+];
+const SINGLE: &[Metric] = &[Metric::DrainSeconds, Metric::WalPerEvent];
+const ROWS: &[Metric] = &[
+    Metric::PruneGrowth,
+    Metric::RetentionGrowth,
+    Metric::TailGrowth,
+    Metric::ReplayGrowth,
+    Metric::ReconcileGrowth,
+    Metric::CheckGrowth,
+    Metric::StatusGrowth,
+];
+const TENANTS: &[Metric] = &[
+    Metric::StartGrowth,
+    Metric::CheckGrowth,
+    Metric::StatusGrowth,
+    Metric::WaitGrowth,
+    Metric::ExplainGrowth,
+    Metric::TailGrowth,
+    Metric::MostLogins,
+];
+
+/// The database results, and the run that measured them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Database {
+    pub(super) command: String,
+    pub(super) facts: Vec<(String, String)>,
+    pub(super) contests: Vec<Contest>,
+}
+
+/// Formats the results as Markdown.
+impl fmt::Display for Database {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Measured with `{}`. The baseline's results are in brackets.\n", self.command)?;
+        let growth = "growth of the buffers";
+        for (title, metrics) in [("`database`", STEADY), ("job", SINGLE), (growth, ROWS), (growth, TENANTS)] {
+            let mut headings = vec![title];
+            headings.extend(metrics.iter().map(|metric| metric.heading()));
+            table(f, &headings, self.contests.iter().filter(|contest| metrics_of(contest) == metrics).map(row))?;
+        }
+        let facts = self.facts.iter().filter(|(name, _)| ["date", "commit", "machine"].contains(&name.as_str()));
+        table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name.clone(), fact.clone()]))
+    }
+}
+
+fn metrics_of(contest: &Contest) -> &'static [Metric] {
+    let Task::Database(case) = contest.task else { return &[] };
+    match case.work {
+        Work::Steady(_) => STEADY,
+        Work::OneEvent | Work::WeekOfRows(_) => SINGLE,
+        Work::Rows(_) => ROWS,
+        Work::Tenants(_) => TENANTS,
+    }
+}
+
+fn row(contest: &Contest) -> Vec<String> {
+    let mut cells = vec![contest.task.to_string()];
+    for metric in metrics_of(contest) {
+        let [ours, baseline] = [Kafka, Baseline].map(|contestant| match contest.spread(contestant, *metric) {
+            None if metrics_of(contest) == TENANTS && contest.contestants().contains(&contestant) => {
+                "no end".to_owned()
+            }
+            spread => cell(spread, metric.decimals()),
+        });
+        cells.push(if baseline.is_empty() { ours } else { format!("{ours} [{baseline}]") });
+    }
+    cells
+}
