@@ -18,7 +18,7 @@ use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
 /// The shortest time between two reads that do not fill their batches, and between two offers to a full sink.
-const SHORT_WAIT: Duration = Duration::from_millis(5);
+const SHORT_WAIT: Duration = Duration::from_millis(6);
 
 /// The shortest time between two reads of the other buckets while one has a backlog. Reading that bucket again
 /// includes them anyway.

@@ -92,18 +92,19 @@ impl SharedSettings {
         table: &PolledTable,
         instance: &Instance,
     ) -> Result<Option<Conflict>, Error> {
-        let me = &instance.0;
+        // The lock makes instances that start together take turns, so that the second one sees the first.
+        let lock =
+            format!("SELECT pg_advisory_xact_lock(hashtext('walpost pollers')) WHERE {}", is_new(table, &instance.0));
+        let join = session.planned(true, [instance.0.clone()], |[me]| self.join_statement(table, &me));
+        let rows = session.text_rows(&format!("{lock}; {join}")).await?;
+        Ok(rows.iter().find(|row| row.len() > 1).map(read_conflict))
+    }
+
+    fn join_statement(&self, table: &PolledTable, me: &str) -> String {
         let outbox = &table.sql.name;
         let expiry = after(table.options.settings.lease);
-        let is_new = format!(
-            "NOT EXISTS (SELECT FROM walpost.poller
-                 WHERE outbox = {outbox} AND instance = {me} AND settings IS NOT NULL
-                     AND expires_at > clock_timestamp())"
-        );
-        // The lock makes instances that start together take turns, so that the second one sees the first.
-        let statements = format!(
-            "SELECT pg_advisory_xact_lock(hashtext('walpost pollers')) WHERE {is_new};
-             WITH other AS ({}), joined AS (
+        format!(
+            "WITH other AS ({}), joined AS (
                  INSERT INTO walpost.poller (outbox, instance, expires_at, settings)
                  SELECT {outbox}, {me}, {expiry},
                      jsonb_build_object('version', {VERSION}, 'table_oid', {}::int8, 'shared', {}, 'profile', {}::jsonb)
@@ -112,13 +113,11 @@ impl SharedSettings {
                  DO UPDATE SET expires_at = excluded.expires_at, settings = excluded.settings
              )
              TABLE other",
-            self.conflict_query(table, &is_new),
+            self.conflict_query(table, &is_new(table, me)),
             oid_of(&table.outbox.table),
             self.as_jsonb(),
             quote_literal(&self.profile)
-        );
-        let rows = session.text_rows(&statements).await?;
-        Ok(rows.iter().find(|row| row.len() > 1).map(read_conflict))
+        )
     }
 
     fn as_jsonb(&self) -> String {
@@ -145,6 +144,15 @@ impl SharedSettings {
             self.as_jsonb()
         )
     }
+}
+
+/// Returns the condition that an instance is not recorded as running.
+fn is_new(table: &PolledTable, instance: &str) -> String {
+    format!(
+        "NOT EXISTS (SELECT FROM walpost.poller
+             WHERE outbox = {} AND instance = {instance} AND settings IS NOT NULL AND expires_at > clock_timestamp())",
+        table.sql.name
+    )
 }
 
 fn read_conflict(row: &TextRow) -> Conflict {

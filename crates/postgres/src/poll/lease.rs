@@ -27,38 +27,18 @@ impl Instance {
     /// # Errors
     /// The statement failed.
     pub async fn lease(&self, session: &Session, table: &PolledTable, released: &[u8]) -> Result<Grant, Error> {
-        let (me, outbox, settings) = (&self.0, &table.sql.name, &table.options.settings);
-        let (expiry, released) = (after(settings.lease), array(released.iter().copied()));
-        let shared = if settings.is_ordered { BUCKETS } else { 0 };
+        let me = &self.0;
+        let outbox = &table.sql.name;
+        let expiry = after(table.options.settings.lease);
+        let renew =
+            session.planned(true, [me.clone(), array(released.iter().copied())], |arguments| renewal(table, arguments));
         let statements = format!(
             "INSERT INTO walpost.lease (outbox, bucket) SELECT {outbox}, b FROM generate_series(0, {BUCKETS} - 1) AS b
              WHERE NOT EXISTS (SELECT FROM walpost.lease WHERE outbox = {outbox} AND bucket = b) ON CONFLICT DO NOTHING;
              DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = {me} AND expires_at <= now();
              INSERT INTO walpost.poller VALUES ({outbox}, {me}, {expiry})
              ON CONFLICT (outbox, instance) DO UPDATE SET expires_at = excluded.expires_at;
-             WITH share AS (
-                 SELECT {shared} / count(*)
-                     + (count(*) FILTER (WHERE instance < {me}) < {shared} % count(*))::int AS size
-                 FROM walpost.poller WHERE outbox = {outbox} AND expires_at > now()
-             ), renewed AS (
-                 UPDATE walpost.lease SET expires_at = {expiry},
-                     owner = CASE WHEN bucket <> ALL ({released}) THEN owner END
-                 WHERE outbox = {outbox} AND owner = {me} RETURNING bucket, token, owner
-             ), taken AS (
-                 UPDATE walpost.lease SET expires_at = {expiry}, owner = {me}, token = token + 1
-                 WHERE outbox = {outbox} AND bucket = ANY (ARRAY(
-                     SELECT bucket FROM walpost.lease
-                     WHERE outbox = {outbox} AND (owner IS NULL OR (owner <> {me} AND expires_at <= now()))
-                     LIMIT greatest((SELECT size FROM share) - (SELECT count(owner) FROM renewed), 0)
-                     FOR UPDATE SKIP LOCKED))
-                 RETURNING bucket, token, owner
-             ), forgotten AS (
-                 DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = ANY (ARRAY(
-                     SELECT instance FROM walpost.poller
-                     WHERE outbox = {outbox} AND expires_at <= now() FOR UPDATE SKIP LOCKED))
-             )
-             SELECT size, bucket, token
-             FROM share LEFT JOIN (TABLE renewed UNION ALL TABLE taken) AS held ON owner IS NOT NULL"
+             {renew}"
         );
         let mut grant = Grant::default();
         for row in session.text_rows(&statements).await? {
@@ -82,4 +62,36 @@ impl Instance {
         );
         session.visit(&statements, drop).await
     }
+}
+
+/// Returns the statement that renews an instance's leases, and takes its share of the free ones.
+fn renewal(table: &PolledTable, [me, released]: [String; 2]) -> String {
+    let outbox = &table.sql.name;
+    let expiry = after(table.options.settings.lease);
+    let shared = if table.options.settings.is_ordered { BUCKETS } else { 0 };
+    format!(
+        "WITH share AS (
+             SELECT {shared} / count(*)
+                 + (count(*) FILTER (WHERE instance < {me}) < {shared} % count(*))::int AS size
+             FROM walpost.poller WHERE outbox = {outbox} AND expires_at > now()
+         ), renewed AS (
+             UPDATE walpost.lease SET expires_at = {expiry},
+                 owner = CASE WHEN bucket <> ALL ({released}::int8[]) THEN owner END
+             WHERE outbox = {outbox} AND owner = {me} RETURNING bucket, token, owner
+         ), taken AS (
+             UPDATE walpost.lease SET expires_at = {expiry}, owner = {me}, token = token + 1
+             WHERE outbox = {outbox} AND bucket = ANY (ARRAY(
+                 SELECT bucket FROM walpost.lease
+                 WHERE outbox = {outbox} AND (owner IS NULL OR (owner <> {me} AND expires_at <= now()))
+                 LIMIT greatest((SELECT size FROM share) - (SELECT count(owner) FROM renewed), 0)
+                 FOR UPDATE SKIP LOCKED))
+             RETURNING bucket, token, owner
+         ), forgotten AS (
+             DELETE FROM walpost.poller WHERE outbox = {outbox} AND instance = ANY (ARRAY(
+                 SELECT instance FROM walpost.poller
+                 WHERE outbox = {outbox} AND expires_at <= now() FOR UPDATE SKIP LOCKED))
+         )
+         SELECT size, bucket, token
+         FROM share LEFT JOIN (TABLE renewed UNION ALL TABLE taken) AS held ON owner IS NOT NULL"
+    )
 }

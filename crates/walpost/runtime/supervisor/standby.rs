@@ -1,7 +1,7 @@
 //! Waits for a slot that another process holds, with one query on one session.
 //!
 //! A whole attempt also reads the checkpoint and compares the instances, and its new connections find a server that has
-//! replaced this one. It runs less and less often while the holder stays the same.
+//! replaced this one. It runs rarely while the holder stays the same.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use super::Supervisor;
 /// A session that takes longer is replaced, because its server may be gone.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
-/// The time until the next attempt is this many times the age of the holder, within `MAX_STALLS` times
-/// `http.stalled_after_ms`.
-const GROWTH: u32 = 3;
-const MAX_STALLS: u32 = 6;
+/// A new holder records its settings and claims the checkpoint within this time, so attempts continue until then.
+const START_TIME: Duration = Duration::from_secs(5);
+
+/// The time between later attempts, as a multiple of `http.stalled_after_ms`.
+const ATTEMPT_FACTOR: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct SlotWatch {
@@ -40,16 +41,16 @@ impl Supervisor {
         // A long wait for the slot must not delay later retries.
         self.backoff.reset();
         let sql = self.slot_watch.sql.take();
-        let age = self.slot_watch.holder.map(|(_, since)| since.elapsed()).unwrap_or_default();
-        let limit = self.settings.http().stalled_after().saturating_mul(MAX_STALLS);
-        let attempt_at = Instant::now() + (age * GROWTH).min(limit);
+        let is_new = self.slot_watch.holder.is_none_or(|(_, since)| since.elapsed() < START_TIME);
+        let attempt_at = Instant::now() + self.settings.http().stalled_after().saturating_mul(ATTEMPT_FACTOR);
         loop {
             let wait = self.standby_backoff.next_wait();
             self.wait(wait).await;
             if self.is_standby() {
                 self.catch_up_dlq().await;
             }
-            if self.stop.is_asked() || Instant::now() >= attempt_at || !self.has_same_holder(sql.as_ref()).await {
+            let is_due = is_new || Instant::now() >= attempt_at;
+            if is_due || self.stop.is_asked() || !self.has_same_holder(sql.as_ref()).await {
                 return;
             }
             self.recorder.still_standing_by();
