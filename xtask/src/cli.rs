@@ -9,14 +9,15 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, instructions, contracts, deferral, destinations, poll-drain,
-                     poll-10-keys, poll-sent-rows, poll-latency, poll-idle; poll selects the last five
+                     network-latency, instructions, contracts, deferral, database, destinations,
+                     poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
+                     poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
                      encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
-                     debezium-server
+                     poll-baseline, debezium-server
   --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
   --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
   --runs N           Number of rounds per workload
@@ -24,7 +25,7 @@ Benchmark options:
                      [default: 3 for singles and latency-500, else 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
-  --baseline PATH    Also measure this binary in the destinations workload
+  --baseline PATH    Also measure this binary in singles, fifties, database, destinations and poll-drain
   --out DIR          Output directory [default: target/bench]
   --publish          Also write to docs/; each section's results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";
