@@ -66,7 +66,15 @@ impl Team {
     #[track_caller]
     fn await_health(&self) {
         self.call("wait --timeout 50s").assert_success();
-        self.call("status").assert_success();
+        // The relay reconnects when it notices a migration, and the slot is inactive meanwhile.
+        eventually("a connected relay", || {
+            let status = self.call("status");
+            let is_connected = !status.output.says("[slot_inactive]");
+            if is_connected {
+                status.assert_success();
+            }
+            is_connected
+        });
     }
 
     /// Waits for this many distinct events, and checks the order of each key's first deliveries.
