@@ -1,4 +1,4 @@
-//! The top-level modules of each crate depend on each other in one direction only.
+//! The top-level modules of each crate, and the operations, depend on each other in one direction only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +63,31 @@ fn no_crate_has_an_import_cycle() {
         assert!(graph.values().any(|imported| !imported.is_empty()), "{directory}");
         assert_eq!(cyclic_modules(graph), Vec::<String>::new(), "{directory}");
     }
+}
+
+fn graph_of_operations() -> Graph {
+    let directory = "crates/walpost/operations";
+    let mut graph = Graph::new();
+    for (path, text) in sources(&[directory]) {
+        let relative = path.strip_prefix(root().join(directory)).unwrap().with_extension("");
+        let module = relative.iter().next().unwrap().to_string_lossy().into_owned();
+        // Rewrite the paths as if `operations` were the crate.
+        let relative_prefix = "super::".repeat(relative.iter().count());
+        let text = text.replace("crate::", "top::").replace("top::operations::", "crate::");
+        let mut imported = imported_modules(&text.replace(&relative_prefix, "crate::"));
+        imported.retain(|name| *name != module && root().join(directory).join(format!("{name}.rs")).exists());
+        graph.entry(module).or_default().extend(imported);
+    }
+    graph
+}
+
+#[test]
+fn the_operations_have_no_import_cycle_and_rows_needs_none_of_them() {
+    let graph = graph_of_operations();
+    assert!(graph["switch"].contains("observed") && graph["gap"].contains("rows"), "{graph:?}");
+    assert_eq!(graph["error"], BTreeSet::new());
+    assert_eq!(Vec::from_iter(&graph["rows"]), ["error"]);
+    assert_eq!(cyclic_modules(graph), Vec::<String>::new());
 }
 
 #[test]

@@ -23,8 +23,8 @@ use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 use crate::operations::polled::refuse_errors;
-use crate::operations::setup::SetupError;
 pub(crate) use crate::telemetry::takeover::Server;
 
 /// Who runs a check.
@@ -144,6 +144,7 @@ list! {
     rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
+    rows::ids: Database, Setup, [Check, Status, Start];
     rows::costs: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];

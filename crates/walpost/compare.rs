@@ -19,7 +19,9 @@ use walpost_events::volatile;
 use walpost_sink::Stored;
 
 use crate::config::settings::Settings;
-use crate::operations::preview::REPLAY_HEADER;
+
+/// The header that `walpost replay` adds to each record.
+pub(crate) const REPLAY_HEADER: &str = "walpost-replay";
 
 /// The header in which walpost writes the event ID.
 pub(crate) const ID_HEADER: &str = "id";

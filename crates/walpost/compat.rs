@@ -94,7 +94,8 @@ pub(crate) mod in_backends {
 /// Re-exported by `commands`.
 pub(crate) mod in_commands {
     pub use crate::commands::{DlqFormat as LetterForm, RecoveryOption as Way, StatusFormat as Form};
-    pub use crate::operations::setup::{SetupError as Hindrance, create};
+    pub use crate::operations::error::SetupError as Hindrance;
+    pub use crate::operations::setup::create;
 }
 
 /// Re-exported by `config::settings`.

@@ -2,11 +2,11 @@
 
 pub(crate) mod added_outboxes;
 pub(crate) mod backfill;
-pub(crate) mod coverage;
 pub(crate) mod delivery;
 pub(crate) mod destination;
 pub(crate) mod dlq_listing;
 pub(crate) mod endpoint;
+pub(crate) mod error;
 pub(crate) mod gap;
 pub(crate) mod history;
 pub(crate) mod long_reads;
@@ -17,7 +17,10 @@ pub(crate) mod polled;
 pub(crate) mod preview;
 pub(crate) mod profile;
 pub(crate) mod prune;
+pub(crate) mod publisher;
+pub(crate) mod reconcile;
 pub(crate) mod redactions;
+pub(crate) mod reused_ids;
 pub(crate) mod rows;
 pub(crate) mod schema_check;
 pub(crate) mod selection;

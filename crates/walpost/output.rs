@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
 use walpost_core::diagnostics::code;
+pub(crate) use walpost_core::internal::counted;
 use walpost_core::internal::{Diagnostic, codes};
 
 use crate::exit::Exit;
@@ -120,11 +121,6 @@ pub fn settled(exit: Exit) -> Exit {
         Exit::Success => Exit::OutputClosed,
         failed => failed,
     }
-}
-
-/// Formats a count with its noun, whose plural must end in `s`.
-pub(crate) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ pub(crate) mod fill;
 pub(crate) mod guard;
 pub(crate) mod partitions;
 pub(crate) mod poll;
+pub(crate) mod reconcile;
 pub(crate) mod retention;
 pub mod signals;
 mod standbys;

@@ -48,11 +48,12 @@ fn start_blocked_fill(rig: &Rig) -> Relay {
 fn fills_only_the_gap_and_goes_on_streaming() {
     let mut rig = without_slot(shared_postgres(), "auto", SERIAL);
     fill_by_itself(&mut rig);
+    rig.sql("ALTER TABLE outbox RENAME created_at TO made");
     // The shared server does not track commit times.
     rig.call(&["check"]).assert_said(5, &["[fill_time_column_needed] … outbox.time_column"]);
     rig.run_until_now().assert_said(21, &["[slot_missing]", "[fill_not_possible]", "[fill_time_column_needed]"]);
 
-    fill_by_column(&mut rig);
+    rig.sql("ALTER TABLE outbox RENAME made TO created_at");
     rig.configure(|config| config.set("source", "create", "true"));
     rig.sql("DELETE FROM outbox; INSERT INTO outbox (payload) VALUES ('gap')");
     let relay = rig.start_streaming();
@@ -77,7 +78,8 @@ fn stops_for_a_truncated_tenant_and_for_a_moved_slot() {
     rig.drop_slot();
     rig.sql("INSERT INTO tenant_1.outbox DEFAULT VALUES; TRUNCATE tenant_1.outbox");
     rig.run_until_now().assert_said(21, &["[fill_not_possible]", "[fill_rows_maybe_deleted] … truncated"]);
-    rig.call(&["repair", "--fill"]).assert_said(0, &["note: [fill_rows_maybe_deleted]"]);
+    rig.call(&["repair", "--fill", "--yes"])
+        .assert_said(4, &["[fill_rows_maybe_deleted] … tenant_1.outbox", "--rows-are-kept"]);
     rig.sql(&format!("SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')"));
     rig.run_until_now().assert_said(24, &["[slot_ahead]"]);
 }
@@ -105,12 +107,16 @@ fn stops_for_a_tenant_that_was_removed_in_the_gap() {
         "ALTER TABLE tenant_2.outbox RENAME TO former; CREATE TABLE tenant_2.outbox (LIKE tenant_2.former)",
         "DROP TABLE tenant_parts.rest",
     ];
-    for removal in removals {
+    for (removal, table) in removals.into_iter().zip(["tenant_1.outbox", "tenant_2.outbox", "tenant_parts.rest"]) {
         rig.drop_slot();
         rig.sql(removal);
-        rig.run_until_now().assert_said(21, &["[fill_not_possible]", "[fill_rows_maybe_deleted]"]);
-        rig.call(&["repair", "--fill", "--yes"]).assert_said(0, &["note: [fill_rows_maybe_deleted]"]);
+        rig.run_until_now().assert_said(21, &["[fill_not_possible]", "[fill_rows_maybe_deleted]", table]);
+        rig.call(&["repair", "--fill", "--rows-are-kept", "--yes"])
+            .assert_said(0, &["warning: [fill_rows_maybe_deleted]"]);
     }
+    rig.drop_slot();
+    rig.sql(include_str!("../formats/files-1.sql"));
+    rig.run_until_now().assert_said(21, &["tenant_gone.outbox"]);
 }
 
 #[test]
@@ -208,15 +214,19 @@ fn published_rows_and_earlier_migrations_do_not_matter() {
 }
 
 #[test]
-fn preview_names_every_requirement_and_the_guard_vouches_for_deletes() {
+fn preview_names_every_requirement_and_no_setting_hides_deletes() {
     let mut rig = without_slot(shared_postgres(), "auto_preview", SERIAL);
-    rig.sql("DELETE FROM outbox");
+    rig.sql("DELETE FROM outbox; ALTER TABLE outbox RENAME created_at TO made");
     eventually("the statistics", || {
         rig.value("SELECT n_tup_del FROM pg_stat_user_tables WHERE relname = 'outbox'") == "1"
     });
     rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_time_column_needed]", "[fill_rows_deleted]"]);
-    rig.configure(|config| config.set("guard", "rows_are_kept", "true").outbox_key("time_column", r#""created_at""#));
-    rig.call(&["repair", "--fill"]).assert_success();
+    rig.configure(|config| config.set("guard", "rows_are_kept", "true").outbox_key("time_column", r#""made""#));
+    rig.call(&["repair", "--fill"]).assert_said(0, &["warning: [fill_rows_deleted]"]);
+    fill_by_itself(&mut rig);
+    let relay = rig.start_streaming();
+    assert!(relay.log().says("[fill_rows_deleted]"), "{}", relay.log());
+    rig.status_of(&relay, &[]).assert_said(0, &["warning: … [fill_rows_deleted]"]);
 }
 
 #[test]
@@ -270,8 +280,11 @@ fn another_instance_replaces_one_that_froze_during_its_fill() {
 #[ignore = "slow: starts many processes or waits for timers"]
 fn gives_up_after_three_unfinished_fills() {
     let postgres = tracking().start().unwrap();
-    let (rig, topic) = with_blocked_gap(&postgres, "auto_three");
+    let (mut rig, topic) = with_blocked_gap(&postgres, "auto_three");
+    rig.configure(|config| config.set("stop", "timeout_ms", "500"));
     for _ in 0..3 {
+        // A clean stop does not count.
+        start_blocked_fill(&rig).stop(LIMIT).unwrap();
         start_blocked_fill(&rig).kill9().unwrap();
     }
     rig.start().wait(LIMIT).unwrap().assert_said(24, &["[fill_gave_up]", "walpost repair --fill"]);
@@ -363,7 +376,10 @@ fn a_partition_that_a_prune_has_dropped_is_no_loss() {
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]
 fn two_instances_go_on_after_a_failover_without_the_slot() {
-    let (mut primary, standby, rig, relay) = with_a_standby(None, "auto_failover", fill_by_itself);
+    let (mut primary, standby, rig, relay) = with_a_standby(None, "auto_failover", |rig| {
+        rig.sql(super::forecast::ADD_INSERT_TIME);
+        fill_by_itself(rig);
+    });
     let other = rig.start();
     other.wait_for_log("[standing_by]", LIMIT).unwrap();
     rig.call(&["check"]).assert_said(0, &["[failover_needs_fill] … the relay would recover"]);

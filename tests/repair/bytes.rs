@@ -152,7 +152,7 @@ fn fill_merges_outboxes_in_order_and_reads_partitions_through_root() {
         script += "INSERT INTO whole (payload, n) VALUES ('filtered', 13);";
     }
     rig.sql(&(script + "COMMIT; INSERT INTO parted (payload, n) VALUES ('20', 1)"));
-    rig.call(&["repair", "--fill"]).assert_said(4, &["[fill_since_needed]", "--since TIME"]);
+    rig.call(&["repair", "--fill"]).assert_said(0, &["21 rows"]);
     let filled = rig.call(&["repair", "--fill", "--since", "2026-01-01T00:00:00+00:00", "--rows-are-kept", "--yes"]);
     filled.assert_said(0, &[&wording::published(21)]);
     let mut consumer = rig.consumer();
@@ -198,5 +198,5 @@ fn refuses_fill_if_commit_timestamps_do_not_cover_gap() {
     postgres.restart(Stop::Fast).unwrap();
     rig.insert("lost", 10, 10);
     rig.call(&["repair", "--fill", "--yes"])
-        .assert_said(4, &["[fill_commit_times_unknown] … 20 … public.outbox", "--by COLUMN"]);
+        .assert_said(4, &["[fill_commit_times_unknown]", "public.outbox", "--by COLUMN"]);
 }

@@ -67,8 +67,10 @@ fn updated_rows_keep_their_order_or_the_fill_is_refused() {
 
     let rig = without_slot(postgres.endpoint(), "unconfigured", CREATED_AT, &[]);
     insert_and_update(&rig, false);
-    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["--by COLUMN", "created_at"]);
-    assert_eq!(filled(&rig, &["--by", "created_at"]), in_order);
+    rig.sql("ALTER TABLE outbox RENAME created_at TO made");
+    rig.call(&["repair", "--fill", "--yes"]).assert_said(4, &["--by COLUMN", "made"]);
+    rig.sql("ALTER TABLE outbox RENAME made TO created_at");
+    assert_eq!(filled(&rig, &[]), in_order);
 
     let rig = without_slot(postgres.endpoint(), "undated", "", &[]);
     insert_and_update(&rig, false);
@@ -78,7 +80,7 @@ fn updated_rows_keep_their_order_or_the_fill_is_refused() {
 
 #[test]
 fn offers_fill_first_with_its_requirements_to_role_without_select() {
-    let mut rig = without_slot(shared_postgres(), "grant", CREATED_AT, &[]);
+    let mut rig = without_slot(shared_postgres(), "grant", ", made timestamptz DEFAULT now()", &[]);
     let role = format!("{}_role", rig.database.name());
     rig.sql(&format!(
         "CREATE ROLE {role} LOGIN REPLICATION; GRANT USAGE ON SCHEMA walpost TO {role};
@@ -86,14 +88,14 @@ fn offers_fill_first_with_its_requirements_to_role_without_select() {
     ));
     let url = shared_postgres().url_for(&role, None, rig.database.name());
     rig.configure(|config| config.set("source", "url", &toml_string(&url)));
-    let grant = format!("GRANT SELECT ON public.outbox TO \"{role}\"");
+    let grant = format!("GRANT SELECT ON \"public\".\"outbox\" TO \"{role}\"");
     let report = rig.call(&["repair"]);
     let expected = ["repair --fill", &grant, "--by COLUMN", "repair --recreate"];
     report.assert_said(21, &expected);
     assert!(expected.map(|text| report.output.find(text)).is_sorted(), "{}", report.output);
     rig.sql(&grant);
     insert_and_update(&rig, false);
-    assert_eq!(filled(&rig, &["--by", "created_at"]), ["Created", "Cancelled"]);
+    assert_eq!(filled(&rig, &["--by", "made"]), ["Created", "Cancelled"]);
 }
 
 #[test]

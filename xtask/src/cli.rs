@@ -9,7 +9,7 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, instructions, contracts, deferral, database, destinations,
+                     network-latency, instructions, contracts, deferral, database, fill, destinations,
                      poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
                      poll selects the last five
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,

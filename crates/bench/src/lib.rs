@@ -14,6 +14,7 @@ mod database;
 mod deferral;
 mod destinations;
 mod drain;
+mod fill;
 mod instructions;
 mod machine;
 mod meter;
@@ -83,7 +84,10 @@ fn measure(options: &Options) -> Result<Report> {
     let mut report = Report::new(options, &testbed)?;
     let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
-    if options.plans().any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database)) {
+    if options
+        .plans()
+        .any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill))
+    {
         warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     }
     let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
@@ -209,6 +213,10 @@ fn run_workload(testbed: &Testbed, plan: &Plan) -> Result<Contest> {
         }
         Task::Deferral(sizes) => rounds(&|_, _| deferral::turn(testbed, sizes))?,
         Task::Database(case) => rounds(&|contestant, _| case.turn(testbed, contestant))?,
+        Task::Fill(case) => {
+            let prepared = fill::Prepared::new(testbed, case)?;
+            rounds(&|contestant, _| prepared.turn(testbed, contestant))?
+        }
         Task::Idle(seconds) => rounds(&|contestant, _| poll::idle(testbed, seconds, contestant))?,
     };
     Ok(Contest { workload: plan.workload, task: plan.task, network, turns })

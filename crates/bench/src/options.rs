@@ -50,7 +50,7 @@ pub struct Options {
     /// The walpost binary to measure [default: the one next to this binary]
     #[arg(long, value_name = "PATH")]
     walpost: Option<PathBuf>,
-    /// Another walpost binary, which singles, fifties, database, destinations and poll-drain measure in the same rounds
+    /// Another walpost binary, which singles, fifties, database, fill, destinations and poll-drain also measure
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Output directory [default: target/bench]
@@ -96,6 +96,7 @@ impl Options {
                 return destinations::plans(&or(&self.round_trips, &destinations::ROUND_TRIPS), self.scale);
             }
             Workload::Database => return crate::database::plans(self.scale),
+            Workload::Fill => return crate::fill::plans(self.scale),
             Workload::Singles | Workload::Fifties => {
                 let mut plan = workload.plan(self.scale);
                 plan.contestants.push(Contestant::Baseline);

@@ -64,6 +64,8 @@ pub(crate) struct Report {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     database: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    fill: Option<Database>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     destinations: Option<Destinations>,
 }
 
@@ -115,9 +117,10 @@ impl Report {
                     Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
                 self.destinations.get_or_insert(empty).contests.push(contest);
             }
-            _ if contest.workload == Workload::Database => {
+            _ if matches!(contest.workload, Workload::Database | Workload::Fill) => {
                 let empty = Database { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
-                self.database.get_or_insert(empty).contests.push(contest);
+                let results = if contest.workload == Workload::Fill { &mut self.fill } else { &mut self.database };
+                results.get_or_insert(empty).contests.push(contest);
             }
             _ => self.contests.push(contest),
         }
@@ -140,6 +143,7 @@ impl Report {
             contracts,
             deferral,
             database,
+            fill: self.fill.take().or(published.fill.take()),
             destinations,
             ..if self.contests.is_empty() { published } else { self }
         }

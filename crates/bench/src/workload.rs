@@ -10,6 +10,7 @@ use crate::contestant::Contestant;
 use crate::database;
 use crate::deferral;
 use crate::destinations::{Case, Sink};
+use crate::fill;
 use crate::network::Network;
 use crate::options::value_name;
 use crate::report::number;
@@ -46,6 +47,7 @@ pub(crate) enum Workload {
     Contracts,
     Deferral,
     Database,
+    Fill,
     Destinations,
     PollDrain,
     #[value(name = "poll-10-keys")]
@@ -93,6 +95,8 @@ pub(crate) enum Task {
     Idle(u32),
     /// Defer the events of a missing topic, and send them once it exists.
     Deferral(deferral::Sizes),
+    /// Recover a small gap in a large table.
+    Fill(fill::Case),
     Database(database::Case),
     /// Publish to a destination other than Kafka.
     Destination(Case),
@@ -188,6 +192,7 @@ impl Workload {
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
             Self::Database => Task::Database(database::Case::ONE_EVENT),
+            Self::Fill => Task::Fill(fill::Case::at(scale)),
             Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
             Self::PollDrain => Task::Poll(rows),
@@ -231,7 +236,7 @@ impl Workload {
                 Contestant::Hash,
                 Contestant::Encrypt,
             ],
-            Self::Database => vec![Contestant::Kafka, Contestant::Baseline],
+            Self::Database | Self::Fill => vec![Contestant::Kafka, Contestant::Baseline],
             Self::Deferral => vec![Contestant::Deferring],
             Self::PollDrain => vec![Poll, Contestant::PollBaseline, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
@@ -253,7 +258,7 @@ impl Workload {
             | Self::PollDrain
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
-            Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database => 1..=1,
+            Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill => 1..=1,
             _ => 2..=2,
         }
     }
@@ -300,6 +305,7 @@ impl fmt::Display for Task {
             Self::Instructions(events) => write!(f, "Instructions per event, over {} events", number(*events, 0)),
             Self::Poll(rows) => rows.fmt(f),
             Self::Database(case) => case.fmt(f),
+            Self::Fill(case) => case.fmt(f),
             Self::Deferral(sizes) => sizes.fmt(f),
             Self::Destination(case) => case.fmt(f),
             Self::Idle(seconds) => write!(f, "An empty table for {seconds} s"),

@@ -4,7 +4,8 @@ pub use crate::delivery::attempts::{RetryLimit, RetryLimits};
 pub use crate::delivery::resender::Resender;
 pub use crate::diagnostic::Diagnostic;
 pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
-pub use crate::router::internal::TYPE_HEADER;
+pub use crate::router::internal::{TYPE_HEADER, unique_id};
+pub use crate::util::counted::counted;
 pub use crate::util::quotable::is_quotable;
 
 /// The table of all error and log codes.
@@ -17,6 +18,11 @@ pub mod deferral {
     pub use crate::dlq::deferral::*;
     pub use crate::dlq::probes::Probes;
     pub use crate::router::adoption::Adoption;
+}
+
+/// The plan of a fill.
+pub mod fill {
+    pub use crate::fill::*;
 }
 
 /// The rules of `[guard]`.

@@ -23,6 +23,7 @@ pub mod delivery;
 mod diagnostic;
 pub mod diagnostics;
 pub mod dlq;
+mod fill;
 mod guard;
 #[doc(hidden)]
 pub mod internal;

@@ -297,10 +297,19 @@ impl Router {
         if !binding.filters.is_empty() {
             filter::apply(&binding.filters, event)?;
         }
-        match &self.transform {
+        let mut routed = match &self.transform {
             None => Self::record(binding, event),
             Some(transform) => self.route_transformed(&*transform.0, binding, event),
+        };
+        // The header `id` would not do, because a converter or a redaction rule can give two events the same one.
+        if let Some((table, index)) = &binding.unique_id
+            && let Some(Cell::Text(id @ [_, ..])) = event.cells.get(*index)
+            && let Ok(Routed::Record(record)) = &mut routed
+        {
+            let name = format!("{}{table} {}", internal::UNIQUE_ID, id.escape_ascii());
+            record.headers.push(Header { name: name.into(), value: None });
         }
+        routed
     }
 
     /// Returns the caller's error type, because converting the result would copy the record.

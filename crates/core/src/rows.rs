@@ -181,13 +181,14 @@ impl State {
 }
 
 /// Whether rows were updated, or whether rows were deleted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Changed {
     /// The statistics rule it out.
     No,
     /// The statistics have counted such a change in the table.
     Yes,
     /// The statistics do not cover the period.
+    #[default]
     Unknown,
 }
 

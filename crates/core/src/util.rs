@@ -1,6 +1,7 @@
 //! Small utilities without domain logic.
 
 pub mod backoff;
+pub(crate) mod counted;
 pub(crate) mod json_object;
 pub mod nearest;
 pub mod options;

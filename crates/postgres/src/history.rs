@@ -8,8 +8,12 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::statistics::RESET_AT;
 
 const FORMAT_VERSION: i32 = 1;
+
+/// Ends the subject of an operation that was asked to stop. Its progress must stay as it is for earlier releases.
+const STOPPED: &str = ", stopped by a signal";
 
 /// An operation that is about to start.
 #[derive(Debug, Clone, Copy)]
@@ -127,14 +131,39 @@ pub async fn progress(session: &Session, relay: &str, id: i64) -> Result<Option<
     session.query_value(query, &[&id, &relay, &FORMAT_VERSION]).await
 }
 
-/// Counts a relay's unfinished operations of one kind that have this progress.
+/// Records that an unfinished operation was asked to stop.
+///
+/// # Errors
+/// The table cannot be written.
+pub async fn mark_stopped(session: &Session, id: i64) -> Result<(), Error> {
+    let update = format!("UPDATE walpost.history SET subject = subject || '{STOPPED}' WHERE id = {id}");
+    session.execute_batch(&format!("{BACKGROUND_WRITE}; {update}")).await
+}
+
+/// Looks for a relay's unfinished operations of one kind that have this progress. If there are any, returns how many of
+/// them were not asked to stop.
 ///
 /// # Errors
 /// The table cannot be read.
-pub async fn count_unfinished(session: &Session, relay: &str, operation: &str, progress: &str) -> Result<i64, Error> {
-    let query = "SELECT count(*) FROM walpost.history
+pub async fn failures(session: &Session, relay: &str, operation: &str, progress: &str) -> Result<Option<i64>, Error> {
+    let query = "SELECT sum((subject NOT LIKE '%' || $4)::int) FROM walpost.history
                  WHERE (relay, operation, progress) = ($1, $2, $3::text::jsonb) AND finished_at IS NULL";
-    session.query_value(query, &[&relay, &operation, &progress]).await
+    session.query_value(query, &[&relay, &operation, &progress, &STOPPED]).await
+}
+
+/// Returns whether the prunes of a table and the erasures since the last reset of the statistics account for this many
+/// deletes. A prune that is running or was killed has no count, and accounts for all.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn explains_deletes(session: &Session, table: &str, deletes: i64) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT (sum(events) >= $2::int8 OR bool_or(finished_at IS NULL AND operation = 'prune')) IS TRUE
+         FROM walpost.history
+         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ') OR operation LIKE '%erase')
+           AND coalesce(finished_at, started_at) >= ({RESET_AT})"
+    );
+    session.query_value(&query, &[&table, &deletes]).await
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.

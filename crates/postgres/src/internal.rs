@@ -138,7 +138,7 @@ pub mod retention {
 
 /// The table reads that the released types lack.
 pub mod reads {
-    pub use crate::snapshot::gap::{GapTable, Surplus};
+    pub use crate::snapshot::gap::{EarlierKeys, GapColumns, GapScan, GapStart, GapTable, tally_of};
     pub use crate::snapshot::held::HeldRows;
     pub use crate::snapshot::local_time::{earliest_from, has_repeated_hour};
     pub use crate::snapshot::preparation::estimated_rows;

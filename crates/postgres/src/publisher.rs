@@ -113,6 +113,12 @@ impl Publisher {
     }
 }
 
+/// Returns the name under which a slot's records are stored.
+#[must_use]
+pub fn slot_source(slot: &SlotName) -> String {
+    format!("slot {slot}")
+}
+
 /// Returns what the relay of a source has observed under this name, if that is stored and readable.
 ///
 /// # Errors
@@ -126,15 +132,18 @@ pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name
     Ok(serde_json::from_str(field(&row, 0)?).ok())
 }
 
-/// Stores an observation, unless the relay has no record.
+/// Stores an observation, unless the relay has no record, or the record already has it.
 ///
 /// # Errors
 /// The session has ended, or the table is locked.
 pub async fn observe(session: &Session, source: &str, name: &str, value: &impl Serialize) -> Result<(), Error> {
     let member = quote_literal(&serde_json::json!({ name: value }).to_string());
     let source = quote_literal(source);
-    write(session, &format!("UPDATE walpost.publisher SET observed = observed || {member} WHERE source = {source}"))
-        .await
+    let update = format!(
+        "UPDATE walpost.publisher SET observed = observed || member FROM CAST({member} AS jsonb) AS member
+         WHERE source = {source} AND observed <> observed || member"
+    );
+    write(session, &update).await
 }
 
 /// Returns the profiles of the other relays that have a slot.

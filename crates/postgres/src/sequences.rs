@@ -1,10 +1,11 @@
-//! Finds and advances the sequences of walpost's own tables that are behind their rows.
+//! Finds the sequences that can fall behind: those of walpost's own tables, and those that number events.
 //!
 //! Logical replication copies rows but no sequences. A new dead letter would then sort before the older ones of its key.
 
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
+use walpost_core::table::TableName;
 
 const SEQUENCES: &str = "
 SELECT seqrelid::regclass::text AS sequence, refobjid::regclass::text AS owning_table,
@@ -56,4 +57,33 @@ pub async fn behind(session: &Session) -> Result<Vec<Behind>, Error> {
 pub(crate) async fn are_owned(session: &Session) -> Result<bool, Error> {
     let query = format!("SELECT coalesce(bool_and(is_owned), false) FROM ({SEQUENCES}) AS sequences");
     session.query_value(&query, &[]).await
+}
+
+/// Returns the sequence that a column owns, or that its default uses.
+///
+/// # Errors
+/// The session has ended.
+pub async fn of_column(session: &Session, table: &TableName, column: &str) -> Result<Option<String>, Error> {
+    const SEQUENCE: &str = "
+SELECT min(seqrelid::regclass::text)
+FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attname = $3::text::name
+CROSS JOIN LATERAL (
+    SELECT objid AS seqrelid FROM pg_depend
+    WHERE (classid, refclassid, refobjid, refobjsubid) = (c.tableoid, c.tableoid, c.oid, a.attnum)
+    UNION
+    SELECT refobjid FROM pg_attrdef e JOIN pg_depend ON (classid, objid, refclassid) = (e.tableoid, e.oid, c.tableoid)
+    WHERE (adrelid, adnum) = (c.oid, a.attnum)) AS used
+JOIN pg_sequence USING (seqrelid)
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name";
+    session.query_value(SEQUENCE, &[&table.schema, &table.table, &column]).await
+}
+
+/// Returns whether `walpost.enqueue` has numbered an event. That needs no privilege on its table.
+///
+/// # Errors
+/// The session has ended.
+pub async fn has_event_numbers(session: &Session) -> Result<bool, Error> {
+    let query = "SELECT coalesce(max(pg_relation_size(oid)) > 0, false) FROM pg_class
+                 WHERE relname = 'sequence' AND relnamespace = to_regnamespace('walpost')";
+    session.query_value(query, &[]).await
 }

@@ -29,6 +29,12 @@ pub(crate) fn of_row() -> String {
     widened("o.xmin")
 }
 
+/// Returns the condition that [`of_row`] is this ID or later. It converts nothing to text, so it suits a whole table.
+pub(crate) fn is_row_since(xid: i64) -> String {
+    let greatest_age = format!("(SELECT age(pg_snapshot_xmax(pg_current_snapshot())::xid) + {NEXT} - {xid})");
+    format!("(age(o.xmin)::int8 & {}) <= {greatest_age}", EPOCH - 1)
+}
+
 /// Returns the oldest running transaction ID, and a WAL position before which all older transactions have ended.
 ///
 /// # Errors

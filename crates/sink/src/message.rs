@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use sha2::{Digest as _, Sha256};
-use walpost_core::internal::TYPE_HEADER;
+use walpost_core::internal::{TYPE_HEADER, unique_id};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::record::Record;
 
@@ -66,7 +66,7 @@ impl Message {
     /// release.
     ///
     /// The event ID alone would make a destination discard events, because two outboxes can use the same IDs, and a
-    /// failover can reuse serial ones.
+    /// failover can reuse serial ones. So the position counts too, unless the configuration vouches for the ID.
     #[must_use]
     pub fn deduplication_id(&self) -> String {
         let record = &*self.record;
@@ -79,6 +79,10 @@ impl Message {
         add(self.relay.as_bytes());
         add(record.topic.as_bytes());
         add(record.key.as_deref().unwrap_or_default());
+        if let Some(id) = record.headers.iter().rev().find_map(unique_id) {
+            add(id.as_bytes());
+            return hex(hash);
+        }
         add(&commit_lsn.get().to_be_bytes());
         add(&ordinal.to_be_bytes());
         if timeline == NO_TIMELINE {
@@ -94,8 +98,12 @@ impl Message {
                 add(id);
             }
         }
-        format!("{:032x}", u128::from_be_bytes(hash.finalize().first_chunk().copied().unwrap_or_default()))
+        hex(hash)
     }
+}
+
+fn hex(hash: Sha256) -> String {
+    format!("{:032x}", u128::from_be_bytes(hash.finalize().first_chunk().copied().unwrap_or_default()))
 }
 
 #[cfg(test)]

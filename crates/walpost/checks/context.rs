@@ -23,9 +23,10 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::{checkpoint, factory};
 use crate::config::Settings;
 use crate::operations::gap::unfinished::start_state;
+use crate::operations::patterns;
 use crate::operations::polled::Polled;
+use crate::operations::rows::coverage;
 use crate::operations::trial::Trial;
-use crate::operations::{coverage, patterns};
 
 /// `status` must answer soon, even while a table is locked.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);

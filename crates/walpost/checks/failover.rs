@@ -6,12 +6,16 @@ use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
+use walpost_core::internal::fill::{self, CommitTimes, Effect, Facts, TableFacts};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::standby::{self, Server, SlotCopy};
+use walpost_postgres::internal::support::SupportTable;
 
 use super::{Checked, Context};
-use crate::operations::gap::outlook::{self, Outlook};
+use crate::operations::gap::facts::{self, OutboxAnalysis};
+use crate::operations::gap::unfinished;
+use crate::operations::rows::coverage;
 
 /// The most causes that a note lists, because each tenant can add the same one.
 const MAX_CAUSES: usize = 3;
@@ -23,18 +27,51 @@ pub(super) async fn automatic_fill(context: &Context) -> Checked {
     if !context.configured.source().fills_lost_slot() {
         return Ok(Vec::new());
     }
-    let sql = context.sql().await?;
-    let primary = standby::read(sql, context.configured.source().slot()).await?;
-    let inspection = context.inspection().await?;
-    let mut findings = Vec::new();
-    // Other checks report what the setup has yet to create.
-    if inspection.tables.iter().all(|table| table.found.is_some()) {
-        findings = Outlook::of(sql, context.expanded().await?, primary.tracks_commits).await?.obstacles;
+    let primary = standby::read(context.sql().await?, context.configured.source().slot()).await?;
+    let Outlook { facts, tables, mut errors } = Outlook::read(context, primary.tracks_commits).await?;
+    for (concern, diagnostic) in fill::plan(&facts, &tables).concerns {
+        if concern.prevents_fill(false) {
+            errors.push(Finding::error("source.on_slot_lost", diagnostic.to_string(), ""));
+        }
     }
-    if inspection.slot.is_some() {
-        findings.extend(outlook::missing_history(sql).await?);
+    Ok(errors)
+}
+
+/// The facts of a fill whose gap is still empty.
+struct Outlook {
+    facts: Facts,
+    tables: Vec<TableFacts>,
+    /// The missing privileges and tables.
+    errors: Vec<Finding>,
+}
+
+impl Outlook {
+    /// `tracks_commits` is whether the server that would fill has commit times.
+    async fn read(context: &Context, tracks_commits: bool) -> Result<Self, PostgresError> {
+        let sql = context.sql().await?;
+        let settings = context.expanded().await?;
+        let facts = Facts {
+            is_automatic: settings.source().fills_lost_slot(),
+            has_horizon: SupportTable::Horizon.is_usable(sql).await?,
+            commit_times: if tracks_commits { CommitTimes::Complete } else { CommitTimes::Off },
+            ..facts::configured(settings)
+        };
+        let mut tables = Vec::new();
+        let mut errors = Vec::new();
+        let publications = coverage::publications(sql, settings).await?;
+        // Other checks report what the setup has yet to create.
+        for outbox in settings.outboxes().iter() {
+            if let Some(mut analysis) = OutboxAnalysis::read(sql, settings, outbox, &publications, None).await? {
+                analysis.update_facts(sql).await?;
+                tables.push(analysis.facts);
+                errors.extend(analysis.access_error);
+            }
+        }
+        if facts.is_automatic && context.inspection().await?.slot.is_some() {
+            errors.extend(unfinished::missing_history(sql).await?);
+        }
+        Ok(Self { facts, tables, errors })
     }
-    Ok(findings)
 }
 
 /// Reports a standby's slot that the stream would wait for without end, as a copied setting causes after a promotion.
@@ -138,19 +175,19 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
 }
 
 async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String, PostgresError> {
-    let sql = context.sql().await?;
-    let mut outlook = Outlook::of(sql, context.expanded().await?, tracks_commits).await?;
-    if context.configured.source().fills_lost_slot() {
-        outlook.obstacles.extend(outlook::missing_history(sql).await?);
+    let Outlook { facts, tables, errors } = Outlook::read(context, tracks_commits).await?;
+    let mut forecast = fill::forecast(&facts, &tables);
+    for error in errors {
+        forecast.entry(Effect::Refusal).or_default().insert(without_code_and_hint(&error.sentence));
     }
-    let mut obstacles = outlook.decisions;
-    obstacles.extend(outlook.obstacles.iter().map(|finding| without_code_and_hint(&finding.sentence)));
     let mut risks = Vec::new();
     let mut causes = Vec::new();
-    for (risk, found) in
-        [("lose events", outlook.losses), ("reorder events", outlook.reorderings), ("need an operator", obstacles)]
-    {
-        risks.extend((!found.is_empty()).then_some(risk));
+    for (effect, found) in forecast {
+        risks.push(match effect {
+            Effect::Loss => "lose events",
+            Effect::Reordering => "reorder events",
+            _ => "need an operator",
+        });
         causes.extend(found.into_iter().take(MAX_CAUSES));
     }
     let (code, outcome) = if !risks.is_empty() {

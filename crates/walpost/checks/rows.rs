@@ -3,6 +3,7 @@
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::dlq::OnBadRow;
 use walpost_core::internal::codes;
+use walpost_core::internal::fill::Deleted;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
 use walpost_postgres::internal::checks::table_costs;
@@ -13,9 +14,10 @@ use walpost_postgres::internal::table_shape;
 use super::{Checked, Context, User, is_error};
 use crate::operations::history;
 use crate::operations::profile::Profile;
+use crate::operations::rows::changes::Changes;
 use crate::operations::rows::tables::time_column;
 use crate::operations::trial::shown_values;
-use crate::operations::{redactions, switch};
+use crate::operations::{redactions, reused_ids, switch};
 
 /// Routes the newest rows. For `status`, rows that would fail count once several have become dead letters.
 pub(super) async fn trial(context: &Context) -> Checked {
@@ -101,23 +103,41 @@ pub(super) async fn deletes(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let mut findings = Vec::new();
     for outbox in context.configured.outboxes().iter() {
-        if repair::outbox(sql, &outbox.table).await?.is_none_or(|table| table.changes.deletes == 0) {
+        if repair::outbox(sql, &outbox.table).await?.is_none() {
             continue;
         }
-        let remedy = match context.configured.rows_are_kept() {
-            false => "if only walpost prunes the table, set guard.rows_are_kept = true",
-            true if history::pruned_before(sql, &outbox.table).await?.is_some() => continue,
-            true => "the configuration states that only walpost removes rows, but it has recorded no prune",
+        let changes = Changes::read(sql, &context.configured, &outbox.table).await?;
+        let remedy = match (changes.deleted(sql, &outbox.table, 0).await?, context.configured.rows_are_kept()) {
+            (Deleted::No | Deleted::Unknown, _) | (Deleted::Pruned, true) => continue,
+            (Deleted::Pruned, false) => "if only walpost removes rows, set guard.rows_are_kept = true",
+            (Deleted::Unexplained, _) => {
+                "no recorded prune accounts for them, so replace other deletes with [retention]"
+            }
         };
         let message = format!(
             "{} rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot publish a \
              row that is gone",
             codes::OUTBOX_ROWS_DELETED
         );
-        let severity = if context.configured.source().fills_lost_slot() { Severity::Warning } else { Severity::Note };
+        // An interrupted round of retention leaves no count, so beside prunes, the surplus may be walpost's own.
+        let is_certain = history::pruned_before(sql, &outbox.table).await?.is_none();
+        let severity = if is_certain && context.configured.source().fills_lost_slot() {
+            Severity::Warning
+        } else {
+            Severity::Note
+        };
         findings.push(Finding::new(severity, format!("outbox {}", outbox.table), message, remedy));
     }
     Ok(findings)
+}
+
+/// Reports the IDs and numbers that can repeat. Only `check` looks for those that are merely worth a note.
+pub(super) async fn ids(context: &Context) -> Checked {
+    let is_relied_on = context.configured.all_outboxes().iter().any(|outbox| outbox.router.extensions().id_is_unique);
+    if !is_relied_on && context.user != User::Check {
+        return Ok(Vec::new());
+    }
+    reused_ids::risks(context.sql().await?, context.expanded().await?).await
 }
 
 /// Suggests cheaper IDs and an index. The first tables stand for the other tenants, which have the same definition.

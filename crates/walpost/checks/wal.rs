@@ -9,8 +9,9 @@ use walpost_postgres::admin::{failover, inspect, patroni, preflight, synchronous
 use super::{Checked, Context, User, is_error};
 use crate::backends::factory;
 use crate::operations::rows::changes;
+use crate::operations::rows::coverage;
 use crate::operations::rows::tables::time_column;
-use crate::operations::{added_outboxes, backfill, coverage, patterns, prune, schema_check};
+use crate::operations::{added_outboxes, backfill, patterns, prune, schema_check};
 
 /// The preflight errors about what the relay stores, which stop its first stream.
 const STORAGE_ERRORS: [Code; 5] = [

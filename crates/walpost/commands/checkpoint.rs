@@ -14,9 +14,8 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
-use crate::operations::setup::start_error;
-
-use crate::operations::rows::origin;
+use crate::operations::error::start_error;
+use crate::operations::history::Audit;
 use crate::telemetry::events;
 
 /// A `walpost checkpoint` subcommand.
@@ -126,10 +125,8 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
     if matches!(state, StartState::WrongDatabase { .. }) {
         return Err(start_error(&state));
     }
-    origin::end_periods(settings).await?;
-    let mut store = factory::store(settings);
-    let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
-    say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    super::repair::adopt_slot(&sql, settings, &server, &slot, &Audit::new(settings, None, &[])).await?;
     if let Some(pid) = slot.active_pid {
         say!(
             "note: process {pid} is using the slot and will restart its stream; if it exits because the slot is ahead \

@@ -33,7 +33,7 @@ use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::operations::trial;
 use crate::output;
 
@@ -74,6 +74,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let sql = sql::Session::connect(&connection, STATEMENT_TIMEOUT).await?;
     let found = choice::find(&sql, name).await?;
     let request = Request {
+        deduplicates: matches!(options.sink, NewSink::Other(_)),
         has_password: url != options.url,
         url: &url,
         with_backfill: options.with_backfill,

@@ -23,11 +23,12 @@ use crate::compare::label;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
+use crate::operations::error::SetupError;
+use crate::operations::polled::require_setup;
 use crate::operations::rows::dead_letters::may_be_of;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{discarded, order};
-use crate::operations::setup::SetupError;
 use crate::operations::{destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy};
 use crate::output;
 
@@ -88,6 +89,7 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     for finding in destination::changes(sql, settings).await? {
         complain!("warning: {}", finding.without_severity());
     }
+    require_setup(sql, settings).await?;
     let explainer = Explainer { sql, settings, tables: &tables };
     let mut states = States::new(sql, settings, explainer.evidence().await?).await?;
     let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();

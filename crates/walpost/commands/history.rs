@@ -9,8 +9,8 @@ use super::counted;
 use super::dlq::printable;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::error::SetupError;
 use crate::operations::history::connect;
-use crate::operations::setup::SetupError;
 use crate::operations::support;
 
 /// The options of `walpost history`.

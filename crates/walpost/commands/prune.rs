@@ -18,11 +18,11 @@ use crate::operations::rows::dead_letters::DeadLetters;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
-use crate::operations::setup::SetupError;
 use crate::operations::{long_reads, orphaned_dlq, slot_copy};
 use crate::progress;
 

@@ -1,154 +1,24 @@
-//! `walpost reconcile`: compares the rows of the outbox tables with the records in the topics.
-//!
-//! The order of the reads makes the result exact while the application and the relay run:
-//!
-//! 1. Copy the slot. Every earlier transaction is in the topics or in the DLQ.
-//! 2. Read the rows.
-//! 3. Read the DLQ. An entry that is replayed later still counts as a dead letter.
-//! 4. Read the topics.
-//! 5. Read the slot's copy. Its events are in flight, and may or may not be among the rows and the records.
-//!
-//! Poll mode has no slot and no DLQ. Each row's status says whether it must be in the topics.
+//! `walpost reconcile`: prints a [comparison](crate::operations::reconcile), and publishes its missing events.
 
-mod buckets;
-mod collect;
-mod matching;
 mod publish;
-pub(super) mod scheduled;
-mod topics;
-mod unrepaired;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use collect::{Collector, Table};
-use matching::Matcher;
 use tokio::task::LocalSet;
-use topics::Topics;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::router::Input;
-use walpost_core::time::Timestamp;
-use walpost_postgres::admin::repair;
-use walpost_postgres::client::sql;
 
 use super::counted;
-use crate::compare::{Ignored, Kind, Report};
+use crate::compare::Report;
 use crate::config::Settings;
-use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::polled::Polled;
-use crate::operations::rows::state::{Evidence, States};
-use crate::operations::rows::tables;
-use crate::operations::schema_check::local_time;
-use crate::operations::setup::SetupError;
-use crate::operations::{backfill, coverage, long_reads, orphaned_dlq, patterns, slot_copy, support};
-
-/// A client's clock can be this far ahead of the server's, if it is in another time zone.
-const ZONE_DIFFERENCE: Duration = Duration::from_hours(26);
-
-/// The options of `walpost reconcile`.
-#[derive(Debug, Clone)]
-pub(crate) struct Reconcile {
-    pub(crate) since: Timestamp,
-    pub(crate) margin: Duration,
-    pub(crate) by: Option<String>,
-    pub(crate) topics: Vec<String>,
-    pub(crate) ignored: Ignored,
-    pub(crate) is_json: bool,
-    /// With `--publish-missing`, whether `--yes` was given.
-    pub(crate) publishes: Option<bool>,
-    /// Whether a row counts as missing even if the broker may have removed its record.
-    pub(crate) include_unverifiable: bool,
-    pub(crate) note: Option<String>,
-}
+use crate::exit::{Exit, Outcome};
+use crate::operations::error::SetupError;
+use crate::operations::long_reads;
+pub(crate) use crate::operations::reconcile::Reconcile;
+use crate::operations::reconcile::{Comparison, compare, matching};
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
     let work = async { Ok(run(&settings, &options).await?) };
     LocalSet::new().run_until(long_reads::command(&settings, work)).await
-}
-
-/// A finished comparison, with what is needed to publish its missing events.
-struct Comparison {
-    sql: sql::Session,
-    settings: Settings,
-    tables: Vec<Table>,
-    matched: matching::Matched,
-    /// The sought event IDs that no row and no record has.
-    not_found: BTreeSet<String>,
-}
-
-async fn compare(
-    configured: &Settings,
-    mut options: Reconcile,
-    sought: BTreeSet<String>,
-) -> Result<Comparison, SetupError> {
-    let mut reader = Topics::open(configured).await?;
-    reader.require_existing(&options.topics).await?;
-    let expanded = patterns::expand(configured.clone()).await?;
-    let settings = &expanded;
-    let session = settings.connect(sql::BULK_TIMEOUT).await?;
-    let sql = &session;
-    let mut states = States::new(sql, settings, Evidence::Topics).await?;
-    let tables = open_tables(sql, settings, &states, options.by.as_deref()).await?;
-    if options.publishes.is_some() {
-        ensure_discards_are_known(sql, settings).await?;
-    }
-    let now = repair::now(sql).await?;
-    let (unknown_since, note) = unknown_since(settings, &options, now);
-    options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
-    let options = &options;
-    let slot = if settings.is_polling() { None } else { Some(slot_copy::create(sql, settings).await?) };
-    let mut collector = Collector::new(sql, settings, options, sought)?;
-    collector.read_rows(&tables, Some(options.since)).await?;
-    states.read_dead_letters().await?;
-    let mut of_tables = Vec::new();
-    for table in &tables {
-        of_tables.push((table.outbox.table.clone(), states.of_table(&table.query.table).await?));
-    }
-    collector.read_topics(&mut reader, unknown_since.map_or(i64::MAX, Timestamp::unix_millis)).await?;
-    if let Some(slot) = slot {
-        collector.read_slot(slot).await?;
-    }
-    let topics = collector.topic_names();
-    let mut matcher = Matcher { tables: of_tables, topics, unverifiable_until: BTreeMap::new(), options };
-    let mut result = matcher.run(&mut collector.buckets)?;
-    if result.report.count(Kind::Unknown) > 0 {
-        // Such a record may belong to a row that is much older, such as a backfilled or replayed one.
-        collector.read_rows(&tables, None).await?;
-        result = matcher.run(&mut collector.buckets)?;
-    }
-    let lead = collector.lead(repair::now(sql).await?);
-    if result.report.count(Kind::Missing) > 0 {
-        // A row's time can be later than its commit, and so than its record. A used reader would only continue.
-        reader = Topics::open(configured).await?;
-        collector.read_earlier_records(&mut reader, lead.saturating_add(ZONE_DIFFERENCE)).await?;
-        result = matcher.run(&mut collector.buckets)?;
-    }
-    if result.report.count(Kind::Missing) > 0 && !options.include_unverifiable {
-        let unverifiable = reader.unverifiable(&matcher.topics, options.margin.saturating_add(lead)).await?;
-        if !unverifiable.until.is_empty() {
-            matcher.unverifiable_until = unverifiable.until;
-            result = matcher.run(&mut collector.buckets)?;
-        }
-        if result.report.count(Kind::Unverifiable) > 0 {
-            result.report.notes = unverifiable.notes;
-        }
-    }
-    result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
-    let not_found = collector.sought;
-    drop(states);
-    Ok(Comparison { sql: session, settings: expanded, tables, matched: result, not_found })
-}
-
-/// Fails if an event could count as missing although it is a dead letter, or was dropped or erased.
-async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    if let Some(finding) = support::hidden_erasures(sql).await? {
-        return Err(CommandError::refusal(&finding).into());
-    }
-    if !settings.is_polling() {
-        orphaned_dlq::ensure_none(sql, settings).await?;
-    }
-    Ok(())
 }
 
 async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {
@@ -185,69 +55,4 @@ fn conclude(report: &Report, published: u64, is_requeued: bool) -> Exit {
         _ => say!("found {}", counted(left, "difference")),
     }
     if left == 0 { Exit::Success } else { Exit::Findings }
-}
-
-/// Returns the usual harmless causes of the differences, and the tables that were left out.
-async fn notes(sql: &sql::Session, settings: &Settings, report: &Report) -> Result<Vec<String>, SetupError> {
-    let mut notes: Vec<_> = patterns::unpublished(sql, settings).await?.iter().map(Finding::without_severity).collect();
-    notes.extend(local_time::of_outboxes(sql, settings).await?.iter().map(Finding::without_severity));
-    if report.count(Kind::Unknown) > 0 {
-        notes.push("the events of pruned rows count as unknown; shorten --since, or add --ignore unknown".to_owned());
-    }
-    let is_partial = settings.backfills().iter().any(|backfill| backfill.selection.condition.is_some());
-    if report.count(Kind::Missing) > 0 && is_partial {
-        notes.push(
-            "old rows that the backfill's `where` excluded count as missing, unless they are in the topics".to_owned(),
-        );
-    }
-    Ok(notes)
-}
-
-async fn open_tables(
-    sql: &sql::Session,
-    settings: &Settings,
-    states: &States<'_>,
-    by: Option<&str>,
-) -> Result<Vec<Table>, SetupError> {
-    let usage = |message: &str| Err(CommandError::usage(message).into());
-    if !backfill::pending(sql, settings, true).await?.is_empty() {
-        return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");
-    }
-    if settings.outboxes().is_empty() {
-        return usage("cannot reconcile this configuration: it has no outbox table");
-    }
-    let publications = match Polled::of(settings) {
-        Some(polled) if polled.options.deletes => {
-            return usage("cannot reconcile: the relay deletes each published row; set poll.after_publish = \"mark\"");
-        }
-        Some(polled) => polled.open(sql, None).await.map(|_| Vec::new())?,
-        None => coverage::publications(sql, settings).await?,
-    };
-    let mut opened = Vec::new();
-    for outbox in settings.outboxes().iter() {
-        let readable = tables::open(sql, settings, outbox, &publications, by).await?;
-        readable.require_time()?;
-        opened.push(Table::new(sql, settings, states, outbox, &readable).await?);
-    }
-    Ok(opened)
-}
-
-/// Returns the time from which every record must have a row, if there is one, and a note if it is not `--since`.
-fn unknown_since(settings: &Settings, options: &Reconcile, now: Timestamp) -> (Option<Timestamp>, Option<String>) {
-    let unchecked = |reason: &str| (None, Some(format!("unknown events are not reported, because {reason}")));
-    match settings.retention().older_than {
-        _ if settings.reads(Input::Messages) => unchecked("logical messages leave no rows"),
-        Some(age) if age <= options.margin => unchecked("the relay prunes rows soon after they are published"),
-        Some(age) if now.before(age.saturating_sub(options.margin)) > options.since => {
-            let kept = now.before(age.saturating_sub(options.margin));
-            (
-                Some(kept),
-                Some(format!(
-                    "unknown events are not reported before {}, because the relay prunes older rows",
-                    kept.to_rfc3339()
-                )),
-            )
-        }
-        _ => (Some(options.since), None),
-    }
 }

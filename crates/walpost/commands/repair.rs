@@ -11,6 +11,7 @@ mod options;
 mod recreate;
 mod show;
 
+pub(super) use recreate::adopt_slot;
 use tokio::task::LocalSet;
 
 use super::Outcome;
@@ -75,8 +76,8 @@ async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outco
     }
     match request.way {
         None => show::report(&settings, &diagnosis, &request).await,
-        Some(RecoveryOption::AdoptSlot) => recreate::adopt(&settings, &mut diagnosis, request.is_agreed).await,
-        Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut diagnosis, request.is_agreed).await,
+        Some(RecoveryOption::AdoptSlot) => recreate::adopt(&diagnosis, request.is_agreed, audit).await,
+        Some(RecoveryOption::Recreate) => recreate::recreate(&settings, &mut diagnosis, request.is_agreed, audit).await,
         Some(RecoveryOption::Fill) => fill::fill(settings, diagnosis, request.fill, lock.as_ref(), audit).await,
     }
 }

@@ -27,8 +27,8 @@ use super::resend::{Sorted, Spool};
 use crate::config::Settings;
 
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry};
-use crate::operations::setup::SetupError;
 use crate::operations::{added_outboxes, long_reads, patterns, selection};
 use crate::output;
 

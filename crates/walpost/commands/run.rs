@@ -136,7 +136,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
-    super::reconcile::scheduled::start(&settings, &status)?;
+    crate::runtime::reconcile::start(&settings, &status)?;
     tokio::task::spawn_local(guard::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));
     tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));

@@ -24,8 +24,8 @@ use super::counted;
 use crate::compare::{self, Ignored};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::error::SetupError;
 use crate::operations::preview;
-use crate::operations::setup::SetupError;
 use crate::progress;
 use crate::runtime::signals::Stop;
 

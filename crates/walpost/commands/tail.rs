@@ -23,9 +23,9 @@ use walpost_postgres::{Class, Error as PostgresError};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::selection::Selection;
-use crate::operations::setup::SetupError;
 use crate::operations::{long_reads, patterns, preview};
 use crate::output;
 

@@ -14,7 +14,7 @@ use crate::operations::delivery::{OpenDeadLetters, Watch, no_relay};
 use crate::operations::polled::refuse_errors;
 use crate::output;
 
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::operations::slot_copy;
 
 /// How long a command that has timed out looks for a dead letter that explains it.

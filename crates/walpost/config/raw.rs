@@ -208,7 +208,7 @@ section! {
         failover: bool = false, "true" | "false";
         /// What the relay does when its slot is missing or invalid, as after a failover. `stop` exits. `fill` recreates
         /// the slot, publishes the gap from the outbox tables, and goes on streaming. With it, you state that only
-        /// walpost removes outbox rows. It needs `track_commit_timestamp` or `outbox.time_column`. Turn it off for a
+        /// walpost removes outbox rows. It needs `track_commit_timestamp` or a time column. Turn it off for a
         /// restored copy of the database. See `docs/failover.md`.
         on_slot_lost: OnSlotLost = OnSlotLost::Stop, "\"fill\"" | "\"stop\"";
         /// PostgreSQL's `wal_sender_timeout` for the replication connection; at least 1000. The server closes the
@@ -278,8 +278,8 @@ section! {
         /// The name of a header that holds the name of the table's schema. Use it with `table_pattern`.
         schema_header: Option<Text> = None, "\"tenant\"" | "\"schema\"";
         /// The timestamp column that holds a row's insert time, for pruning, reconciliation and fills. Defaults to
-        /// the router's `table.field.event.timestamp`. Except in a fill, it then defaults to a column with a usual name
-        /// such as `created_at`.
+        /// the router's `table.field.event.timestamp`. It then defaults to a column with a usual name such
+        /// as `created_at`.
         time_column: Option<Text> = None, "\"created_at\"" | "\"occurred_at\"";
         /// The IANA name of the zone in which the table's columns of type `timestamp` (without time zone) are written.
         /// `DEFAULT now()` writes the writer's local time there. The zone applies to the record timestamp, to the age
@@ -303,6 +303,10 @@ section! {
         exclude_types: Option<Names> = None, "[\"OrderPlaced\", \"OrderPaid\"]" | "\"OrderPlaced\"";
         /// Whether the records have a key. With `false`, the table needs no key column, and events have no order.
         has_key: bool = true, "false" | "true";
+        /// States that no two events of a table ever get the same ID, as with UUIDs. The deduplication ID then survives a
+        /// fill, a resumed backfill and a change of mode. A destination discards an event that repeats an ID, so do not
+        /// set it if a sequence fills the column. Kafka has no deduplication IDs.
+        id_is_unique: bool = false, "true" | "false";
         /// Whether the events of a key keep their order, and are parked together, even if they go to different topics.
         /// Defaults to `true` if the sink is not Kafka and `route_column` is `type_column`. Kafka has no order across
         /// topics, so there it only parks the events that are not sent yet.

@@ -13,9 +13,9 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::outbox_records::{OutboxRecord, OutboxRecords, record_sql};
 use walpost_postgres::internal::support::SupportTable;
 
-use super::coverage;
 use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::rows::coverage;
 
 /// The operation in the audit trail that deletes a record.
 pub(crate) const RETIRE: &str = "retire";

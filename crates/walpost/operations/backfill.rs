@@ -21,8 +21,9 @@ use walpost_postgres::{Error as PostgresError, backfill, snapshot};
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::operations::history;
+use crate::operations::long_reads;
+use crate::operations::rows::coverage;
 use crate::operations::rows::tables::{Readable, kind_of};
-use crate::operations::{coverage, long_reads};
 
 /// The next step for a table whose existing rows would not be published.
 pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with order_by = \"COLUMN\" below that \

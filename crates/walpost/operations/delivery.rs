@@ -19,10 +19,10 @@ use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::Committed;
 
 use super::polled::Polled;
-use super::setup::SetupError;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 
 /// The pause between two looks is at least this long, and `PAUSE_FACTOR` times as long as the last look.
 const MIN_PAUSE: Duration = Duration::from_millis(100);

@@ -10,13 +10,15 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::destination::{self, Destination};
 
+use super::publisher::source;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
+use crate::operations::backfill;
 use crate::operations::observed::{self, ADDRESS_PARTITIONS};
-use crate::operations::switch::{self, source};
-use crate::operations::{backfill, coverage};
+use crate::operations::rows::coverage;
+use crate::operations::switch;
 use crate::telemetry::events;
 
 /// Returns an error for each change of the sink or the mode that needs a confirmation, and a warning for any other.

@@ -9,8 +9,8 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
-use crate::operations::setup::SetupError;
 use crate::telemetry::page::dead_letters::ListingCache;
 use crate::telemetry::page::report::{FailedRow, Listing, shortened};
 

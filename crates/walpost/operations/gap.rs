@@ -3,8 +3,8 @@
 pub(crate) mod analysis;
 pub(crate) mod backfills;
 pub(crate) mod dead_letters;
-mod order;
-pub(crate) mod outlook;
+pub(crate) mod facts;
+mod start;
 pub(crate) mod unfinished;
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage::{self, Occasion};
+use crate::operations::rows::coverage::{self, Occasion};
 use crate::operations::rows::origin;
 
 /// Long, because counting the rows of a large outbox table is slow.
@@ -75,8 +75,6 @@ pub(crate) struct Diagnosis {
     can_store_checkpoint: bool,
     /// Whether the relay fills by itself, so that no operator can add an option.
     pub(crate) is_automatic: bool,
-    /// Whether a fill has replaced `slot` by now.
-    pub(crate) has_new_slot: bool,
 }
 
 impl Diagnosis {
@@ -128,7 +126,6 @@ impl Diagnosis {
             slot_alone,
             can_store_checkpoint,
             is_automatic: false,
-            has_new_slot: false,
         })
     }
 

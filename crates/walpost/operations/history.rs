@@ -18,10 +18,8 @@ use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 use crate::config::settings::Backfill;
 use crate::config::{Environment, Process, Settings};
 use crate::operations::profile;
-use crate::operations::prune::Request;
 use crate::operations::support;
 use crate::output;
-use crate::wall_clock::wall_clock;
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -59,17 +57,6 @@ impl<'a> Audit<'a> {
         self.write(self.start(operation, subject)).await
     }
 
-    pub(crate) async fn begin_prune(&self, table: &TableName, request: Request<'_>) -> Entry {
-        self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
-    }
-
-    /// Adds a round of `[retention]` to the entry of this day.
-    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, rows: u64) {
-        if rows > 0 {
-            self.add_to_today(self.prune_start("retention", &prune_subject(table, request), request), rows).await;
-        }
-    }
-
     /// Records a backfill that has finished.
     pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
         self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows).await;
@@ -94,11 +81,7 @@ impl<'a> Audit<'a> {
         Start { relay, operation, subject, note: self.note.as_deref(), operator: &self.operator, pruned_before: None }
     }
 
-    fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
-        Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
-    }
-
-    async fn write(&self, start: Start<'_>) -> Entry {
+    pub(super) async fn write(&self, start: Start<'_>) -> Entry {
         let write = async {
             let sql = connect(self.settings.source().connection()).await?;
             if SupportTable::History.is_usable(&sql).await? {
@@ -172,16 +155,6 @@ fn backfill_subject(backfill: &Backfill) -> String {
         Some(condition) => format!("{}, the rows of condition {}", backfill.table, profile::digest(condition.trim())),
         None => format!("{}, all rows", backfill.table),
     }
-}
-
-fn prune_subject(table: &TableName, request: Request<'_>) -> String {
-    let age = match request.older_than.as_secs() {
-        0 => "of any age".to_owned(),
-        seconds if seconds.is_multiple_of(86_400) => format!("older than {}d", seconds / 86_400),
-        seconds => format!("older than {seconds}s"),
-    };
-    let archived = request.archive.map(|directory| format!(", archived in {}", directory.display()));
-    format!("{table}, published rows {age}{}", archived.unwrap_or_default())
 }
 
 fn not_recorded() -> Diagnostic {

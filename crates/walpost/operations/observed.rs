@@ -18,7 +18,7 @@ use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::{DeleteSurplus, file_of, records_removals};
 
 use super::polled::Polled;
-use super::switch;
+use super::publisher::{has_streamed, source};
 use crate::config::Settings;
 
 // These names are part of a stored format.
@@ -44,7 +44,7 @@ pub(super) async fn load<T: DeserializeOwned>(
     settings: &Settings,
     name: &str,
 ) -> Result<Option<T>, PostgresError> {
-    publisher::observed(sql, &switch::source(settings), name).await
+    publisher::observed(sql, &source(settings), name).await
 }
 
 pub(super) async fn store(
@@ -53,12 +53,12 @@ pub(super) async fn store(
     name: &str,
     value: &(impl Serialize + Sync),
 ) -> Result<(), PostgresError> {
-    publisher::observe(sql, &switch::source(settings), name, value).await
+    publisher::observe(sql, &source(settings), name, value).await
 }
 
 /// Returns the SQL by which an operator dismisses a warning that rests on an observation.
 pub(super) fn reset_statement(settings: &Settings, name: &str) -> String {
-    let source = quote_literal(&switch::source(settings));
+    let source = quote_literal(&source(settings));
     format!("UPDATE walpost.publisher SET observed = observed - '{name}' WHERE source = {source}")
 }
 
@@ -212,7 +212,7 @@ impl Counters {
     /// Returns `None` if they include a period in which the relay marked no rows.
     pub(crate) async fn read(sql: &sql::Session, polled: Polled<'_>) -> Result<Option<Self>, PostgresError> {
         let start: Option<Option<Self>> = load(sql, polled.settings, COUNTERS).await?;
-        if matches!(start, Some(None)) || switch::has_streamed(sql, polled.settings).await? {
+        if matches!(start, Some(None)) || has_streamed(sql, polled.settings).await? {
             return Ok(None);
         }
         let now = Self::totals(sql, polled).await?;

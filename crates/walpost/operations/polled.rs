@@ -16,11 +16,11 @@ use walpost_postgres::poll::{Options, PolledTable};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::profile::Profile;
 use crate::operations::rows::tables;
 use crate::operations::schema_check;
 use crate::operations::schema_check::local_time;
-use crate::operations::setup::SetupError;
 
 pub(crate) const STOP_ALL: &str = "to change this setting, stop all instances first";
 
@@ -152,6 +152,14 @@ pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
     let errors: Vec<String> = errors.map(Finding::without_severity).collect();
     if errors.is_empty() { Ok(()) } else { Err(CommandError::with_messages(Exit::SourceRefused, &errors)) }
+}
+
+/// Fails in poll mode if the table is not set up.
+pub(crate) async fn require_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    if let Some(polled) = Polled::of(settings) {
+        polled.open(sql, None).await?;
+    }
+    Ok(())
 }
 
 /// Fails in poll mode, for a command or option that needs the WAL.

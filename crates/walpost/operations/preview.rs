@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::RouteError;
+use walpost_core::internal::{RouteError, unique_id};
 use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
@@ -21,13 +21,10 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
 use crate::progress;
 use crate::wall_clock::wall_clock;
-
-/// The header that `walpost replay` adds to each record.
-pub(crate) const REPLAY_HEADER: &str = "walpost-replay";
 
 /// How long to wait for a schema registry. It exceeds the timeout of one request.
 const SCHEMA_WAIT: Duration = Duration::from_secs(12);
@@ -43,7 +40,11 @@ pub(crate) async fn route(
     let routed = loop {
         let pending = match without_streaks(|| preview.try_apply(message)).map_err(malformed)? {
             None | Some(Err(RouteError::Filtered)) => break None,
-            Some(Ok(record)) => break Some(Ok(record)),
+            Some(Ok(mut record)) => {
+                // A resent event needs a new deduplication ID.
+                record.headers.retain(|header| unique_id(header).is_none());
+                break Some(Ok(record));
+            }
             Some(Err(RouteError::Rejected(error))) => break Some(Err(error)),
             Some(Err(RouteError::Pending(pending))) => pending,
         };

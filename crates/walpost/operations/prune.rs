@@ -3,6 +3,7 @@
 //! [`rows`](super::rows) says which those are.
 
 pub(crate) mod archive;
+mod audit;
 mod other_readers;
 mod poll;
 mod target;
@@ -32,12 +33,13 @@ use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
 use crate::operations::rows::dead_letters::DeadLetters;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::proof::{Prover, SET_UP, unproven};
 use crate::operations::rows::tables::{self, Readable};
-use crate::operations::setup::SetupError;
-use crate::operations::{coverage, support};
+use crate::operations::support;
 
 const DAY: Duration = Duration::from_hours(24);
 const DAY_MICROS: i64 = 24 * 3600 * 1_000_000;

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | Which columns and rows does the relay publish? | [`tables`] |
 //! | What became of this row? | [`state`], from [`proof`], [`dead_letters`] and [`discarded`] |
+//! | Since when has the relay followed this table? | [`coverage`] |
 //! | May rows have been updated or deleted? | [`changes`] |
 //! | In which order did a key's rows commit? | [`order`] |
 //! | Did the stored progress come from this database? | [`origin`] |
 
 pub(crate) mod changes;
+pub(crate) mod coverage;
 pub(crate) mod dead_letters;
 pub(crate) mod discarded;
 pub(crate) mod order;

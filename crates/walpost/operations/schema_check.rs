@@ -20,6 +20,7 @@ use walpost_postgres::client::sql;
 
 use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::rows::tables::is_published;
 
 /// Returns the schema mismatches of every outbox table that exists.
 ///
@@ -74,17 +75,6 @@ pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
     binding.errors().map(|error| Finding::error(subject.clone(), error.reason.clone(), remedy)).collect()
-}
-
-/// Returns whether the stream includes a column. It must not be generated, and it must be in a publication's column
-/// list if there is one. PostgreSQL 15 and later report a list for every table, and 15 includes generated columns in
-/// it.
-pub(crate) fn is_published(column: &str, outbox: &Outbox, table: &Table, publications: &[Publication]) -> bool {
-    let inserts = publications.iter().filter(|publication| publication.inserts);
-    let members = inserts.flat_map(|publication| &publication.tables).filter(|member| member.name == outbox.table);
-    let mut lists = members.filter_map(|member| member.columns.as_ref()).peekable();
-    let is_listed = lists.peek().is_none() || lists.any(|list| list.iter().any(|listed| listed == column));
-    is_listed && table.columns.iter().any(|found| found.name == column && !found.is_generated)
 }
 
 /// Converts a column to the form that the router binds, with a domain resolved to its base type.

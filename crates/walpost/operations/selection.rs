@@ -12,9 +12,10 @@ use walpost_postgres::internal::table_shape;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
 use crate::operations::rows::tables::{self, Readable};
-use crate::operations::setup::SetupError;
-use crate::operations::{coverage, support};
+use crate::operations::support;
 
 /// An event must have one of the values of each list that is not empty.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -20,18 +20,20 @@ use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need, Plan, StepKind};
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
-use walpost_postgres::checkpoint::{Error as StoreError, at_slot};
+use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::support::Wanted;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
-use crate::backends::dlq::{AnyDlq, Error as DlqError};
+use crate::backends::dlq::AnyDlq;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage::Occasion;
+use crate::operations::error::{SetupError, start_error};
+use crate::operations::rows::coverage;
+use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
-use crate::operations::{added_outboxes, backfill, coverage, destination, patterns, schema_check, support, switch};
+use crate::operations::{added_outboxes, backfill, destination, patterns, schema_check, support, switch};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -88,85 +90,6 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
 pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<String> {
     let without_backfill = applied.unpublished.iter().filter(|rows| !backfill::is_configured(settings, &rows.table));
     without_backfill.map(|rows| format!("{rows}; {}", backfill::SUGGESTION)).collect()
-}
-
-/// An error from creating the objects that a relay needs.
-#[derive(Debug)]
-pub enum SetupError {
-    /// PostgreSQL is unreachable or rejected a statement.
-    Postgres(PostgresError),
-    /// The checkpoint store is unreachable or rejected a request.
-    Checkpoint(CheckpointError),
-    /// The DLQ store is unreachable or rejected a request.
-    Letters(DlqError),
-    /// A problem that the operator must fix prevents the setup.
-    Refused(CommandError),
-}
-
-impl From<PostgresError> for SetupError {
-    fn from(error: PostgresError) -> Self {
-        Self::Postgres(error)
-    }
-}
-
-impl From<CheckpointError> for SetupError {
-    fn from(error: CheckpointError) -> Self {
-        Self::Checkpoint(error)
-    }
-}
-
-impl From<DlqError> for SetupError {
-    fn from(error: DlqError) -> Self {
-        Self::Letters(error)
-    }
-}
-
-impl From<StoreError> for SetupError {
-    fn from(error: StoreError) -> Self {
-        Self::Checkpoint(error.into())
-    }
-}
-
-impl From<CommandError> for SetupError {
-    fn from(error: CommandError) -> Self {
-        Self::Refused(error)
-    }
-}
-
-impl From<&PostgresError> for CommandError {
-    fn from(error: &PostgresError) -> Self {
-        let message = events::with_remedy(&chain(error), error.remedy());
-        Self::with_message(Exit::of_source(error.class()), message)
-    }
-}
-
-impl From<PostgresError> for CommandError {
-    fn from(error: PostgresError) -> Self {
-        Self::from(&error)
-    }
-}
-
-impl From<CheckpointError> for CommandError {
-    fn from(error: CheckpointError) -> Self {
-        Self::with_message(error.exit(), error.with_remedy())
-    }
-}
-
-impl From<SetupError> for CommandError {
-    fn from(error: SetupError) -> Self {
-        match error {
-            SetupError::Postgres(error) => error.into(),
-            SetupError::Checkpoint(error) => error.into(),
-            SetupError::Letters(error) => error.into(),
-            SetupError::Refused(error) => error,
-        }
-    }
-}
-
-/// Returns the error of a relay that cannot start in this state.
-pub(crate) fn start_error(state: &StartState) -> CommandError {
-    let message = events::with_remedy(&state.message(), state.remedy().as_deref());
-    CommandError::with_message(Exit::of_start(state), message)
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running

@@ -11,13 +11,13 @@ use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::wal::temporary::TemporarySlot;
 
-use super::setup::start_error;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::error::start_error;
 use crate::operations::gap::unfinished;
 use crate::operations::rows::origin;
-use crate::operations::setup::SetupError;
 
 /// The most unconfirmed WAL that is decoded for a horizon. The server stores everything that it decodes for a query.
 const MAX_DECODED_BYTES: i64 = 8 << 20;

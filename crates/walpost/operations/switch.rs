@@ -5,7 +5,6 @@ use walpost_postgres::internal::table_shape;
 
 use walpost_core::internal::codes;
 use walpost_core::router::outbox::Outbox;
-use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self};
 use walpost_postgres::admin::repair;
@@ -13,19 +12,20 @@ use walpost_postgres::client::identifier::SlotName;
 use walpost_postgres::client::sql;
 use walpost_postgres::dlq::orphaned;
 use walpost_postgres::internal::publisher::{self, Publisher};
-use walpost_postgres::internal::{horizon, outbox_records, retention};
+use walpost_postgres::internal::{horizon, retention};
 use walpost_postgres::poll::PolledTable;
 
+use super::backfill;
 use super::history::Audit;
 use super::observed::{self, Counters};
 use super::polled::Polled;
 use super::profile::Profile;
+use super::publisher::{current, previous, readable_topic, source};
 use super::rows::{discarded, tables};
-use super::setup::SetupError;
-use super::{backfill, coverage};
 use crate::backends::dlq::drop_owner;
 use crate::config::Settings;
-use crate::config::settings::DlqStoreKind;
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
 
 /// Returns an error if the first start would abandon something, and a warning if the relay already publishes this way.
 /// `has_left_kafka` is whether the sink was Kafka and is not any more.
@@ -61,11 +61,6 @@ pub(super) async fn adopt(
     Counters::advance(sql, polled, has_polled).await
 }
 
-/// Returns whether the relay last published in WAL mode.
-pub(super) async fn has_streamed(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    Ok(previous(sql, settings).await?.is_some_and(|previous| previous.slot().is_some()))
-}
-
 /// Returns the profiles of the other relays in WAL mode.
 pub(crate) async fn other_profiles(sql: &sql::Session, settings: &Settings) -> Result<Vec<String>, PostgresError> {
     publisher::other_profiles(sql, &source(settings)).await
@@ -93,44 +88,6 @@ pub(crate) async fn record_dead_letters(
         return Ok(());
     }
     current.store_open_dead_letters(sql, count).await
-}
-
-/// Names what holds the position. The relay's name does not, because a renamed relay continues from its slot.
-pub(super) fn source(settings: &Settings) -> String {
-    match Polled::of(settings) {
-        Some(polled) => polled_source(&polled.outbox.table),
-        None => format!("slot {}", settings.source().slot()),
-    }
-}
-
-/// Returns the name under which a polled table's destination is stored.
-pub(crate) fn polled_source(table: &TableName) -> String {
-    format!("table {table}")
-}
-
-fn current(settings: &Settings) -> Publisher {
-    let mut profile = serde_json::json!(Profile::of(settings));
-    if !settings.is_polling() {
-        profile[outbox_records::DEFERS] = settings.dead_letter().defers.into();
-    }
-    Publisher {
-        relay: settings.name().to_owned(),
-        source: source(settings),
-        profile: profile.to_string(),
-        dlq_topic: readable_topic(settings).filter(|_| settings.dead_letter().is_used()).map(str::to_owned),
-        open_dead_letters: 0,
-    }
-}
-
-/// Returns the DLQ topic that this configuration can read, even if it writes no dead letters.
-fn readable_topic(settings: &Settings) -> Option<&str> {
-    let dead_letter = settings.dead_letter();
-    (!settings.is_polling() && dead_letter.store() != &DlqStoreKind::Postgres).then(|| dead_letter.topic())
-}
-
-async fn previous(sql: &sql::Session, settings: &Settings) -> Result<Option<Publisher>, PostgresError> {
-    let outboxes: Vec<String> = settings.outboxes().iter().map(|outbox| outbox.table.to_string()).collect();
-    current(settings).previous(sql, &outboxes).await
 }
 
 /// Like [`previous`]. The first poller of a table also succeeds a stopped relay with another name, because the name

@@ -25,8 +25,9 @@ use walpost_postgres::internal::sample::{Unsampled, has_large_object, newest_row
 use walpost_postgres::internal::table_shape;
 
 use super::rows::tables;
-use super::{coverage, schema_check};
+use super::schema_check;
 use crate::config::Settings;
+use crate::operations::rows::coverage;
 
 /// No further table is tried after this time, and no schema is awaited.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
@@ -129,7 +130,7 @@ impl TableTrial<'_> {
         columns.extend(outbox.router.optional_columns());
         columns.sort_unstable();
         columns.dedup();
-        columns.retain(|column| schema_check::is_published(column, outbox, shape, publications));
+        columns.retain(|column| tables::is_published(column, outbox, shape, publications));
         let order_by = newest_first_by(settings, outbox, shape);
         let filter = tables::publication_filter(outbox, publications);
         let rows = newest_rows(sql, &outbox.table, shape, &columns, order_by, filter.as_deref()).await?;

@@ -7,9 +7,10 @@ use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::internal::standby;
 use walpost_postgres::poll::internal::old_snapshot;
 
-use super::standbys::Standbys;
+use super::standbys::{IdleSlots, Standbys};
 use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
 use crate::operations::observed::{self, Counters};
@@ -29,10 +30,12 @@ struct Checker {
     /// The last result of each check that has run, so that a finding is logged once.
     results: BTreeMap<&'static str, Vec<Finding>>,
     standbys: Standbys,
+    idle_slots: IdleSlots,
 }
 
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
-    let mut checker = Checker { status, results: BTreeMap::new(), standbys: Standbys::default() };
+    let mut checker =
+        Checker { status, results: BTreeMap::new(), standbys: Standbys::default(), idle_slots: IdleSlots::default() };
     sleep(FIRST_DELAY).await;
     if let Err(error) = checker.round(&settings).await {
         tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
@@ -67,7 +70,7 @@ impl Checker {
             }
         }
         outcome?;
-        if settings.source().is_for_standbys() && !settings.is_polling() {
+        if settings.source().connection().endpoints().len() > 1 && !settings.is_polling() {
             self.watch_standbys(&context).await?;
         }
         if let Some(polled) = Polled::of(settings)
@@ -85,9 +88,14 @@ impl Checker {
     async fn watch_standbys(&mut self, context: &Context) -> Result<(), PostgresError> {
         let found = checks::failover::standbys(context).await?;
         let now = self.status.clock().now();
-        self.standbys.observe(found, now);
-        self.status.measurements().standbys = self.standbys.times(now);
-        let findings = self.standbys.findings(now);
+        let source = context.configured.source();
+        let primary = standby::read(context.sql().await?, source.slot()).await?;
+        let mut findings = self.idle_slots.observe(&found, primary, source.slot().as_str(), now);
+        if source.is_for_standbys() {
+            self.standbys.observe(found, now);
+            self.status.measurements().standbys = self.standbys.times(now);
+            findings.extend(self.standbys.findings(now));
+        }
         self.status.show_findings(STANDBYS, findings.clone());
         self.log_new(STANDBYS, findings);
         Ok(())

@@ -10,7 +10,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::telemetry::status::SharedStatus;
 use crate::wall_clock::wall_clock;
 

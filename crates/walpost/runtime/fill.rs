@@ -32,6 +32,7 @@ use walpost_core::wal::startup::StartState;
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::{inspect, repair, setup};
+use walpost_postgres::internal::history;
 use walpost_postgres::internal::long_reads::end_slot_creation;
 use walpost_postgres::internal::reads::HeldRows;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
@@ -82,8 +83,8 @@ pub(crate) struct Filled {
     pub(crate) position: Lsn,
     /// The time of the last published row.
     pub(crate) last: Option<Timestamp>,
-    /// The notes of the last analysis.
-    pub(crate) notes: Vec<String>,
+    /// The warnings of the last analysis.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// Runs a fill, and records it in the audit trail. `status` receives the state of its session.
@@ -120,7 +121,11 @@ pub(crate) async fn run(
         dead_lettered: Arc::default(),
     };
     let result = filling.run().await;
-    let Filling { entry, sink, count, skipped, dead_lettered, analysis, .. } = filling;
+    let Filling { entry, sink, count, skipped, dead_lettered, analysis, stop, .. } = filling;
+    if let Some(id) = entry.id.filter(|_| result.is_err() && stop.is_asked()) {
+        // Without the mark, the stop merely counts as a failure.
+        let _ = timeout(CLOSE_TIMEOUT, history::mark_stopped(lock.session(), id)).await;
+    }
     entry.end(count, result.is_ok()).await;
     sink.close(CLOSE_TIMEOUT).await;
     let (position, last) = result?;
@@ -130,7 +135,7 @@ pub(crate) async fn run(
         dead_letters: dead_lettered.count(),
         position,
         last,
-        notes: analysis.notes,
+        warnings: analysis.warnings(),
     })
 }
 
@@ -206,6 +211,8 @@ impl Filling<'_> {
         let endpoint = self.diagnosis.sql.endpoint().clone();
         let slot = NewSlot::create(source.connection(), &endpoint, source.slot(), for_standbys).await?;
         let created = CreatedSlot { position: slot.consistent, time: repair::now(&self.diagnosis.sql).await? };
+        // The command has printed these.
+        let printed = [self.analysis.warnings(), self.analysis.notes()].concat();
         self.analyze_again().await?;
         tracing::info!(
             code = "fill_started",
@@ -213,16 +220,34 @@ impl Filling<'_> {
             since = self.since.to_rfc3339(),
             "recreated the slot; publishing the rows of the gap"
         );
-        let gaps = self.analysis.gaps();
-        let held = HeldRows::read(source.connection(), &endpoint, &slot.snapshot, &gaps).await?;
-        let held = held.map_err(|table| {
-            let message = format!(
-                "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after the slot \
-                 was created"
-);
-self.incomplete(Exit::SlotAhead, &message)
-        })?;
+        let held = self.read(&slot.snapshot).await?;
+        for message in [self.analysis.warnings(), self.analysis.notes()].concat() {
+            if self.diagnosis.is_automatic || !printed.contains(&message) {
+                events::warning(&message);
+            }
+        }
         Ok((created, held))
+    }
+
+    /// Reads the gap. It starts again only if the rows that were written since the first scan need another order.
+    async fn read(&mut self, snapshot: &str) -> Result<HeldRows, CommandError> {
+        let sql = &self.diagnosis.sql;
+        loop {
+            let gaps = self.analysis.gaps();
+            let held = HeldRows::read(self.settings.source().connection(), sql.endpoint(), snapshot, &gaps).await?;
+            let held = held.map_err(|table| {
+                let message = format!(
+                    "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after \
+                     the slot was created"
+                );
+                self.incomplete(Exit::SlotAhead, &message)
+            })?;
+            self.analysis.revise(sql, &held.scans).await?;
+            self.analysis.ensure_possible(&self.request)?;
+            if self.analysis.gaps() == gaps {
+                return Ok(held);
+            }
+        }
     }
 
     /// Repeats the analysis, which may be outdated. Creating the slot has waited for open transactions, which may have
@@ -232,14 +257,8 @@ self.incomplete(Exit::SlotAhead, &message)
         let facts = setup::facts(&self.diagnosis.sql, &factory::setup(&settings, false)).await?;
         self.diagnosis.facts.tables = facts.tables;
         self.diagnosis.facts.publications = facts.publications;
-        self.diagnosis.has_new_slot = true;
-        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request).await?;
+        let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request, Some(&self.analysis)).await?;
         analysis.ensure_possible(&self.request)?;
-        // The command has printed the earlier notes.
-        let is_new = |note: &&String| self.diagnosis.is_automatic || !self.analysis.notes.contains(note);
-        for note in analysis.notes.iter().filter(is_new) {
-            events::warning(note);
-        }
         self.settings = settings;
         self.analysis = analysis;
         Ok(())
@@ -248,7 +267,7 @@ self.incomplete(Exit::SlotAhead, &message)
     /// Returns the error for a fill that did not finish, with the next step.
     fn incomplete(&self, exit: Exit, reason: &str) -> CommandError {
         let next_step = if self.diagnosis.is_automatic {
-            "the relay fills again, unless three fills have not finished"
+            "the relay fills again, unless three fills have failed"
         } else {
             "run this command again"
         };

@@ -23,11 +23,11 @@ use crate::operations::rows::dead_letters::DeadLetters;
 
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
-use crate::operations::setup::SetupError;
 use crate::telemetry::events;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;

@@ -1,4 +1,4 @@
-//! Holds and renders the results of the database workload, which can be published separately from the others.
+//! Holds and renders the results of the database and fill workloads, which can each be published separately.
 
 use std::fmt;
 
@@ -19,6 +19,7 @@ const STEADY: &[Metric] = &[
     Metric::P50Ms,
 ];
 const SINGLE: &[Metric] = &[Metric::DrainSeconds, Metric::WalPerEvent];
+const FILL: &[Metric] = &[Metric::AutomaticFillSeconds, Metric::ManualFillSeconds];
 const ROWS: &[Metric] = &[
     Metric::PruneGrowth,
     Metric::RetentionGrowth,
@@ -51,7 +52,11 @@ impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Measured with `{}`. The baseline's results are in brackets.\n", self.command)?;
         let growth = "growth of the buffers";
-        for (title, metrics) in [("`database`", STEADY), ("job", SINGLE), (growth, ROWS), (growth, TENANTS)] {
+        let tables = [("`database`", STEADY), ("job", SINGLE), (growth, ROWS), (growth, TENANTS), ("`fill`", FILL)];
+        for (title, metrics) in tables {
+            if self.contests.iter().all(|contest| metrics_of(contest) != metrics) {
+                continue;
+            }
             let mut headings = vec![title];
             headings.extend(metrics.iter().map(|metric| metric.heading()));
             table(f, &headings, self.contests.iter().filter(|contest| metrics_of(contest) == metrics).map(row))?;
@@ -62,7 +67,7 @@ impl fmt::Display for Database {
 }
 
 fn metrics_of(contest: &Contest) -> &'static [Metric] {
-    let Task::Database(case) = contest.task else { return &[] };
+    let Task::Database(case) = contest.task else { return FILL };
     match case.work {
         Work::Steady(_) => STEADY,
         Work::OneEvent | Work::WeekOfRows(_) => SINGLE,

@@ -55,6 +55,8 @@ pub(crate) enum Metric {
     WalPerSecond,
     ServerCpuPercent,
     DrainSeconds,
+    AutomaticFillSeconds,
+    ManualFillSeconds,
     WalPerEvent,
     MostLogins,
     StartGrowth,
@@ -134,6 +136,9 @@ impl Metric {
             Self::WalPerSecond => "WAL that the relay's statements write",
             Self::ServerCpuPercent => "CPU time of the relay's sessions, as a share of one CPU",
             Self::DrainSeconds => "time from the start of the process to its exit",
+            Self::AutomaticFillSeconds | Self::ManualFillSeconds => {
+                "time from the start of the process to its first event"
+            }
             Self::WalPerEvent => "WAL of an insert and its commit",
             Self::MostLogins => "new connections of the job that opens most",
             Self::StartGrowth
@@ -195,6 +200,8 @@ impl Metric {
             Self::WalPerSecond => ("WAL kB/s", 1),
             Self::ServerCpuPercent => ("server CPU %", 1),
             Self::DrainSeconds => ("`run --drain` s", 2),
+            Self::AutomaticFillSeconds => ("automatic s", 2),
+            Self::ManualFillSeconds => ("by hand s", 2),
             Self::WalPerEvent => ("WAL bytes for an event", 0),
             Self::MostLogins => ("most logins", 0),
             Self::StartGrowth => ("start", 1),

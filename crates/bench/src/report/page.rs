@@ -21,6 +21,8 @@ const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not ed
 const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
 const BEGIN_DATABASE: &str = "<!-- Begin generated database results. Do not edit. -->";
 const END_DATABASE: &str = "<!-- End generated database results. -->";
+const BEGIN_FILL: &str = "<!-- Begin generated fill results. Do not edit. -->";
+const END_FILL: &str = "<!-- End generated fill results. -->";
 const BEGIN_DEFERRAL: &str = "<!-- Begin generated deferral results. Do not edit. -->";
 const END_DEFERRAL: &str = "<!-- End generated deferral results. -->";
 const BEGIN_DESTINATIONS: &str = "<!-- Begin generated destinations results. Do not edit. -->";
@@ -43,6 +45,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let page = replace(&page, BEGIN_DESTINATIONS, END_DESTINATIONS, &destinations)?;
     let database = report.database.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DATABASE, END_DATABASE, &database)?;
+    let fill = report.fill.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_FILL, END_FILL, &fill)?;
     let deferral = report.deferral.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DEFERRAL, END_DEFERRAL, &deferral)?;
     replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
@@ -100,6 +104,7 @@ impl fmt::Display for Contest {
             | Task::Poll(_)
             | Task::Idle(_)
             | Task::Deferral(_)
+            | Task::Fill(_)
             | Task::Database(_)
             | Task::Destination(_) => None,
         };
@@ -150,6 +155,7 @@ mod tests {
             (BEGIN_CONTRACTS, END_CONTRACTS),
             (BEGIN_DATABASE, END_DATABASE),
             (BEGIN_DEFERRAL, END_DEFERRAL),
+            (BEGIN_FILL, END_FILL),
             (BEGIN_DESTINATIONS, END_DESTINATIONS),
         ];
         let page =

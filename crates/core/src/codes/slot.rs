@@ -38,6 +38,12 @@ section! {
     SLOT_NOT_ON_STANDBYS = "slot_not_on_standbys": "The slot will be missing after a failover. Set `source.failover`.";
     STANDBY_LACKS_SLOT = "standby_lacks_slot":
         "A standby has had no synchronized copy of the slot for five minutes. See [failover.md](failover.md).";
+    STANDBY_RETAINS_WAL = "standby_retains_wal":
+        "A former primary still has the relay's old slot, which retains WAL until its disk is full. Drop it there.";
+    EVENT_IDS_MAY_REPEAT = "event_ids_may_repeat":
+        "A sequence can give two events the same ID or number. See [After a restore](repair.md#after-a-restore).";
+    ADOPTION_SKIPS_EVENTS = "adoption_skips_events":
+        "The checkpoint has moved past events that may be unpublished. Send them with `repair --fill --since TIME`.";
     FAILOVER_KEEPS_SLOT = "failover_keeps_slot": "The standby has the slot, so the relay would resume there.";
     FAILOVER_NEEDS_FILL = "failover_needs_fill": "A failover would lose the slot, and a fill would recover the events.";
     FAILOVER_UNSAFE = "failover_unsafe": "A failover would lose the slot, and could lose or reorder events.";

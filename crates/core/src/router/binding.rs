@@ -49,6 +49,8 @@ pub struct Binding {
     pub(super) context: Vec<Header>,
     /// The `id` header, then the additional columns in configured order.
     pub(super) placed: Vec<Placed>,
+    /// If event IDs are unique, the outbox and the index of its ID column.
+    pub(super) unique_id: Option<(TableName, usize)>,
     /// The column that holds the version of the envelope's schema.
     pub(super) version: Option<Slot<Column>>,
     pub(super) key: Slot<ConvertedColumn>,
@@ -149,7 +151,12 @@ impl Binding {
         });
         let is_enveloped = options.is_enveloped();
         let version = options.table_field_event_schema_version.as_ref().filter(|_| is_enveloped);
+        let streamed = || TableName { schema: relation.namespace.to_owned(), table: relation.name.to_owned() };
+        let id = relation.columns.iter().position(|column| column.name == options.table_field_event_id);
         Self {
+            unique_id: id
+                .filter(|_| extensions.id_is_unique)
+                .map(|id| (extensions.table.clone().unwrap_or_else(streamed), id)),
             width: relation.columns.len(),
             extractions: None,
             filters: extensions.filters.iter().map(|filter| finder.filter(filter)).collect(),

@@ -60,6 +60,12 @@ pub struct Extensions {
     /// Unstable. Whether rows are ordered and parked by their key alone.
     #[doc(hidden)]
     pub orders_across_topics: bool,
+    /// Unstable. Whether each record gets the [mark](super::internal::unique_id) of a unique event ID.
+    #[doc(hidden)]
+    pub id_is_unique: bool,
+    /// Unstable. The configured table, unless it is a pattern. The stream can use a former name.
+    #[doc(hidden)]
+    pub table: Option<crate::table::TableName>,
     /// Unstable. Only the rows that pass all these filters are published.
     #[doc(hidden)]
     pub filters: Vec<super::internal::Filter>,

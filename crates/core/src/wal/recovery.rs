@@ -3,15 +3,16 @@
 use super::startup::StartState;
 
 /// The number of fills in a row that may fail. It ends a loop of crashes, each of which sends duplicates.
-pub const MAX_UNFINISHED_FILLS: u32 = 3;
+pub const MAX_UNFINISHED_FILLS: i64 = 3;
 
 /// What the database shows besides the start state.
 #[derive(Debug, Clone, Copy)]
 pub struct Evidence {
     /// Whether the relay's horizon is valid on this server.
     pub has_horizon: bool,
-    /// The number of fills that began at the stored checkpoint. A fill that finishes moves it.
-    pub unfinished_fills: u32,
+    /// Is set if fills have begun at the stored checkpoint, which a finished one moves. It counts those that were not
+    /// asked to stop.
+    pub failed_fills: Option<i64>,
 }
 
 /// What the relay does.
@@ -28,7 +29,7 @@ pub enum Recovery {
 /// Returns whether some evidence could make the relay fill in this state.
 #[must_use]
 pub fn may_fill(state: &StartState) -> bool {
-    decide(state, Evidence { has_horizon: true, unfinished_fills: 1 }) == Recovery::Fill
+    decide(state, Evidence { has_horizon: true, failed_fills: Some(0) }) == Recovery::Fill
 }
 
 /// Decides for the state that the relay has found.
@@ -39,12 +40,12 @@ pub fn decide(state: &StartState, evidence: Evidence) -> Recovery {
         // The checkpoint's time comes from the former primary, so only the horizon shows where the gap starts.
         StartState::Promoted { .. } => evidence.has_horizon,
         // Unless a fill has created this slot, another client is using it.
-        StartState::SlotAhead { .. } | StartState::SlotUnfinished { .. } => evidence.unfinished_fills > 0,
+        StartState::SlotAhead { .. } | StartState::SlotUnfinished { .. } => evidence.failed_fills.is_some(),
         _ => false,
     };
     match is_fillable {
         false => Recovery::None,
-        true if evidence.unfinished_fills >= MAX_UNFINISHED_FILLS => Recovery::GiveUp,
+        true if evidence.failed_fills >= Some(MAX_UNFINISHED_FILLS) => Recovery::GiveUp,
         true => Recovery::Fill,
     }
 }
@@ -65,20 +66,21 @@ mod tests {
         let ahead = StartState::SlotAhead { slot: slot(), confirmed: Lsn::new(20), position };
         let restored = StartState::Future { position, flushed: Lsn::new(5) };
         let moved = StartState::OtherSystem { checkpoint: SystemIdentifier(1), server: SystemIdentifier(2) };
-        for (state, has_horizon, unfinished_fills, expected) in [
-            (&missing, false, 0, Recovery::Fill),
-            (&missing, true, 3, Recovery::GiveUp),
-            (&lost, true, 0, Recovery::Fill),
-            (&promoted, true, 0, Recovery::Fill),
-            (&promoted, false, 1, Recovery::None),
-            (&ahead, true, 0, Recovery::None),
-            (&ahead, true, 2, Recovery::Fill),
-            (&ahead, true, 3, Recovery::GiveUp),
-            (&restored, true, 1, Recovery::None),
-            (&moved, true, 1, Recovery::None),
-            (&StartState::Fresh { slot: slot() }, true, 0, Recovery::None),
+        for (state, has_horizon, failed_fills, expected) in [
+            (&missing, false, None, Recovery::Fill),
+            (&missing, true, Some(3), Recovery::GiveUp),
+            (&lost, true, None, Recovery::Fill),
+            (&promoted, true, None, Recovery::Fill),
+            (&promoted, false, Some(1), Recovery::None),
+            (&ahead, true, None, Recovery::None),
+            (&ahead, true, Some(0), Recovery::Fill),
+            (&ahead, true, Some(2), Recovery::Fill),
+            (&ahead, true, Some(3), Recovery::GiveUp),
+            (&restored, true, Some(1), Recovery::None),
+            (&moved, true, Some(1), Recovery::None),
+            (&StartState::Fresh { slot: slot() }, true, None, Recovery::None),
         ] {
-            assert_eq!(decide(state, Evidence { has_horizon, unfinished_fills }), expected, "{state:?}");
+            assert_eq!(decide(state, Evidence { has_horizon, failed_fills }), expected, "{state:?}");
         }
     }
 }

@@ -149,6 +149,22 @@ pub async fn serial_column(session: &Session, table: &TableName) -> Result<Optio
     rows.first().map(|row| field(row, "name")).transpose()
 }
 
+/// Returns the UUID columns that are unique. A partitioned table's index must also have the partition key.
+///
+/// # Errors
+/// The session has ended.
+pub async fn unique_uuids(session: &Session, table: &TableName) -> Result<Vec<String>, Error> {
+    const UNIQUE: &str = "
+SELECT attname::text
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+JOIN pg_index ON indrelid = c.oid AND indisunique AND indisvalid AND indpred IS NULL
+JOIN pg_attribute ON attrelid = c.oid AND attnum = indkey[0] AND atttypid = 'uuid'::regtype
+LEFT JOIN pg_partitioned_table ON partrelid = c.oid
+WHERE (nspname::text, relname::text) = ($1, $2)
+  AND (indnkeyatts = 1 OR atthasdef AND indnkeyatts = 2 AND indkey[1] = partattrs[0])";
+    session.query_values(UNIQUE, &[&table.schema, &table.table]).await
+}
+
 /// Returns the values of a status column. They come from the start of the table, where a sample of the newest rows
 /// does not look. If the server refuses that read, only the constraints are returned.
 ///

@@ -10,6 +10,7 @@
 //! transaction ids, and a row without a timestamp is older than that whole range. If any known timestamp is before the
 //! gap, so is every unknown one ([`TracksCommits::reaches`]).
 
+use walpost_core::internal::fill::Counts;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
@@ -17,8 +18,8 @@ use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
-use crate::snapshot::gap::GapTable;
 pub use crate::snapshot::gap::Tally;
+use crate::snapshot::gap::{GapTable, tally_of};
 use crate::snapshot::{Table, Time};
 
 /// Which commit timestamps the server has.
@@ -121,7 +122,14 @@ pub async fn tracks_commits(session: &Session) -> Result<TracksCommits, Error> {
 /// # Errors
 /// The session has ended, or the table cannot be read.
 pub async fn tally(session: &Session, table: &Table, id: &str, since: Timestamp) -> Result<Tally, Error> {
-    Ok(GapTable::new(table.clone(), since).tally(session, id).await?.0)
+    let mut gap = GapTable::new(table.clone(), since);
+    gap.columns.id = table.columns.iter().any(|column| column.name == id).then(|| id.to_owned());
+    Ok(tally_of(&count(session, &gap).await?))
+}
+
+async fn count(session: &Session, gap: &GapTable) -> Result<Counts, Error> {
+    let scan = gap.scan(session).await?;
+    Ok(if gap.table.time == Time::Commit { scan.by_commit } else { scan.by_column })
 }
 
 /// Counts the rows since `since` that, in the table's order, follow a row with the same `key` and a greater value in
@@ -136,7 +144,10 @@ pub async fn reordered_rows(
     reference: &str,
     since: Timestamp,
 ) -> Result<i64, Error> {
-    GapTable::new(table.clone(), since).reordered_rows(session, key, reference).await
+    let mut gap = GapTable::new(table.clone(), since);
+    gap.columns.key = Some(key.to_owned());
+    gap.columns.reference = Some(reference.to_owned());
+    Ok(count(session, &gap).await?.contradicted)
 }
 
 /// Finds the rows that were committed since `since` although the column `time` holds an earlier time. Returns their

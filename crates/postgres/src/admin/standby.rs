@@ -1,8 +1,10 @@
 //! Reads what another server of the cluster would offer the relay after a promotion.
 
+use walpost_core::protocol::lsn::Lsn;
+
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, lsn};
 
 // The columns that PostgreSQL 17 added are read through JSON.
 const STATE: &str = "
@@ -11,7 +13,7 @@ SELECT pg_is_in_recovery() AS is_standby, (pg_control_system()).system_identifie
        current_setting('wal_level') = 'logical' AS is_logical, coalesce(s.temporary, false) AS is_temporary,
        coalesce(s.slot_name IS NOT NULL AND s.wal_status IS DISTINCT FROM 'lost'
                 AND to_jsonb(s) ->> 'invalidation_reason' IS NULL, false) AS is_usable,
-       coalesce((to_jsonb(s) ->> 'synced')::bool, false) AS is_synced
+       coalesce((to_jsonb(s) ->> 'synced')::bool, false) AS is_synced, s.confirmed_flush_lsn AS confirmed
 FROM (SELECT) AS one_row LEFT JOIN pg_replication_slots s ON s.slot_name = $1";
 
 /// The relay's slot on a standby.
@@ -40,6 +42,8 @@ pub struct Server {
     pub is_logical: bool,
     /// Its copy of the slot.
     pub slot: SlotCopy,
+    /// The confirmed position of that slot.
+    pub confirmed: Option<Lsn>,
 }
 
 /// Describes the session's server.
@@ -60,6 +64,7 @@ pub async fn read(session: &Session, slot: &SlotName) -> Result<Server, Error> {
         tracks_commits: field(&row, "tracks_commits")?,
         is_logical: field(&row, "is_logical")?,
         slot,
+        confirmed: lsn(&row, "confirmed")?,
     })
 }
 

@@ -64,7 +64,8 @@ WITH RECURSIVE tree(oid) AS (
     SELECT c.oid FROM tree JOIN pg_inherits i ON i.inhparent = tree.oid
     JOIN pg_class c ON c.oid = i.inhrelid AND c.relispartition
 )
-SELECT c.relfilenode AS file FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence = 'p'";
+SELECT c.relfilenode AS file, c.oid::regclass::text AS name
+FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence = 'p'";
 
 // ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
 const SCHEMA_MOVE: &str = "
@@ -84,7 +85,8 @@ pub struct Leaf {
     pub file: u32,
     /// If it was ever truncated or rewritten, that happened in this transaction or an earlier one.
     pub refiled_xid: Option<i64>,
-    pub(super) name: TableName,
+    /// Its name.
+    pub name: TableName,
     /// The 32-bit ID of the transaction that created it. Together with the OID, it is never reused.
     pub(super) created_by: i64,
     pub(super) created_xid: i64,
@@ -135,9 +137,9 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
 ///
 /// # Errors
 /// The session has ended.
-pub async fn matching_files(session: &Session, pattern: &TableName) -> Result<Vec<u32>, Error> {
+pub async fn matching_files(session: &Session, pattern: &TableName) -> Result<Vec<(u32, String)>, Error> {
     let rows = session.query(MATCHING_FILES, &[&like_pattern(&pattern.schema), &like_pattern(&pattern.table)]).await?;
-    rows.iter().map(|row| field(row, "file")).collect()
+    rows.iter().map(|row| Ok((field(row, "file")?, field(row, "name")?))).collect()
 }
 
 /// Converts a pattern in which only `*` is special to a pattern for LIKE.

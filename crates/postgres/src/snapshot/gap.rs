@@ -14,47 +14,108 @@
 //! Rows are sorted by time, and those of one transaction by `cmin`, the statement number. A time column usually holds
 //! the start of the transaction, which is not the order in which two transactions wrote to one key. A [`Sequence`]
 //! corrects that: a row then gets the latest time of all rows before it in its key.
+//!
+//! # Cost
+//!
+//! Each query reads the table once, into the common table expression `found`. It keeps the rows that either source of
+//! times would select, so one scan answers every question of the plan.
 
+use serde::Deserialize;
+use walpost_core::internal::fill::{Counts, Serial};
 use walpost_core::internal::rows::Sequence;
 use walpost_core::time::Timestamp;
 
-use super::writers::Writers;
-use super::{Table, Time};
+use super::writers::last_rewrite;
+use super::{Table, Time, micros};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::{Session, field};
+use crate::client::sql::Session;
 use crate::xid;
 
 /// The earliest time that a row gets, in microseconds since 2000. The time becomes an LSN, which must be after the
 /// first.
 const EARLIEST: i64 = 2;
 
-const COMMIT_TIME: &str = "pg_xact_commit_timestamp(o.xmin)";
-const STATEMENT: &str = "o.cmin::text::int8";
+/// The orders of `found`. An update changes a row's statement number, so with a time column, the serial comes first.
+const BY_COMMIT: &str = "committed, statement, serial, clock, leaf, place";
+const BY_COLUMN: &str = "written, serial, statement, clock, leaf, place";
+const BY_SERIAL: &str = "serial, statement, clock, leaf, place";
+
+/// Limits the number of different hashes in [`EarlierKeys`].
+const HASH_MASK: u32 = 0xFFFF;
 
 /// The rows of a gap in one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GapTable {
-    /// The table, with the source of its rows' times.
+    /// The table, with the chosen source of its rows' times.
     pub table: Table,
-    /// The start of the gap.
+    /// What corrects the order of a time column.
+    pub sequence: Sequence,
+    /// Where the gap starts.
+    pub start: GapStart,
+    /// The columns that select and order the rows.
+    pub columns: GapColumns,
+    /// The result of an earlier scan. Without it, the settled rows that follow an unsettled one are not selected.
+    pub earlier_keys: Option<EarlierKeys>,
+}
+
+/// Where a gap starts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GapStart {
+    /// Its time.
     pub since: Timestamp,
     /// The relay's horizon.
     pub horizon: Option<i64>,
-    /// Whether a row's time can select it even though there is a horizon.
+    /// Whether a row's time can select it. That is required without a horizon.
     pub selects_by_time: bool,
-    /// Whether to select a row by its commit time, even if the table's time is a column.
-    pub selects_by_commit: bool,
+    /// Whether the server has commit times.
+    pub tracks_commits: bool,
+}
+
+/// The names of a table's columns, and SQL conditions on its row `o`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct GapColumns {
+    /// The event ID.
+    pub id: Option<String>,
+    /// The key.
+    pub key: Option<String>,
+    /// The time column.
+    pub time: Option<String>,
     /// The time zone of a time column that has none.
     pub zone: Option<String>,
-    /// The key column.
-    pub key: Option<String>,
     /// A serial or identity column that counts upwards.
     pub serial: Option<String>,
     /// A timestamp column, which may order the rows of one statement.
     pub clock: Option<String>,
-    /// What corrects the order of a time column.
-    pub sequence: Sequence,
+    /// The column with which the commit order is compared.
+    pub reference: Option<String>,
+    /// The condition that the row was dropped.
+    pub is_dropped: Option<String>,
+    /// The condition that the row was erased.
+    pub is_erased: Option<String>,
+    /// The condition of an unfinished backfill.
+    pub is_backfilled: Option<String>,
+}
+
+/// The keys that have an unsettled row whose time column is before the start of the gap.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct EarlierKeys {
+    /// The earliest such time, in microseconds since 2000.
+    since: i64,
+    /// An SQL array. Hashes have a bounded size, and keep the keys out of the server's log.
+    hashes: String,
+}
+
+/// The result of reading a table once.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct GapScan {
+    /// The gap that commit times select.
+    pub by_commit: Counts,
+    /// The gap that the time column selects.
+    pub by_column: Counts,
+    /// See [`GapTable::earlier_keys`].
+    pub earlier_keys: Option<EarlierKeys>,
 }
 
 /// The rows of an outbox before and after the start of a gap.
@@ -72,251 +133,243 @@ pub struct Tally {
     pub unknown: i64,
 }
 
-/// The counts that [`Tally`] lacks.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Surplus {
-    /// The selected rows whose time is before the start of the gap.
-    pub earlier: i64,
-    /// The rows that belong to the gap and have no time.
-    pub without_time: i64,
+/// Returns the counts that [`Tally`] has.
+#[must_use]
+pub fn tally_of(counts: &Counts) -> Tally {
+    let Counts { rows, older, unknown, span, ids: (first_id, last_id), .. } = counts.clone();
+    let time = Timestamp::from_postgres_micros;
+    Tally {
+        rows,
+        span: span.map(|(first, last)| (time(first), time(last))),
+        ids: first_id.zip(last_id),
+        older,
+        unknown,
+    }
+}
+
+impl GapScan {
+    /// Runs statements whose only row has the summary as its second value.
+    pub(super) async fn read(session: &Session, statements: &str) -> Result<Self, Error> {
+        let row = session.text_row(statements).await?;
+        let scan = serde_json::from_str(row.text(1).unwrap_or_default());
+        scan.map_err(|error| Error::Unexpected { what: "the counts of a gap", value: error.to_string() })
+    }
 }
 
 impl GapTable {
     /// Selects and orders the rows by their time alone.
     #[must_use]
     pub fn new(table: Table, since: Timestamp) -> Self {
-        Self {
-            table,
-            since,
-            horizon: None,
-            selects_by_time: true,
-            selects_by_commit: false,
-            zone: None,
-            key: None,
-            serial: None,
-            clock: None,
-            sequence: Sequence::Time,
-        }
+        let time = if let Time::Column(name) = &table.time { Some(name.clone()) } else { None };
+        let start = GapStart { since, horizon: None, selects_by_time: true, tracks_commits: time.is_none() };
+        let columns = GapColumns { time, ..GapColumns::default() };
+        Self { table, sequence: Sequence::Time, start, columns, earlier_keys: None }
     }
 
-    /// Looks up the serial column. Returns whether its values follow the order of the inserts of different sessions
-    /// too.
+    /// Looks up the serial column.
     ///
     /// # Errors
     /// The session has ended.
-    pub async fn find_serial(&mut self, session: &Session) -> Result<bool, Error> {
-        let serial = super::reader::serial_column(session, &self.table).await?;
-        let is_ordered = serial.as_ref().is_some_and(|serial| !serial.is_cached);
-        self.serial = serial.map(|serial| serial.name);
-        Ok(is_ordered)
+    pub async fn find_serial(&mut self, session: &Session) -> Result<Option<Serial>, Error> {
+        let Some(serial) = super::reader::serial_column(session, &self.table).await? else { return Ok(None) };
+        self.columns.serial = Some(serial.name);
+        Ok(Some(if serial.is_cached { Serial::Cached } else { Serial::Ordered }))
     }
 
-    /// Counts the rows within and before the gap. `id` is the event ID column.
+    /// Counts the rows of the gap. If their times select them, it also counts the other rows.
     ///
     /// # Errors
     /// The session has ended, or the table cannot be read.
-    pub async fn tally(&self, session: &Session, id: &str) -> Result<(Tally, Surplus), Error> {
-        let count = format!(
-            "SELECT count(t) FILTER (WHERE is_selected) AS rows, min(t) FILTER (WHERE is_selected) AS first,
-                    max(t) FILTER (WHERE is_selected) AS last, count(t) FILTER (WHERE NOT is_selected) AS older,
-                    count(*) FILTER (WHERE t IS NULL) AS unknown,
-                    count(*) FILTER (WHERE is_selected AND t < $1) AS earlier,
-                    count(*) FILTER (WHERE is_selected AND t IS NULL) AS without_time
-             FROM (SELECT {} AS t, ({}) IS TRUE AS is_selected {} OFFSET 0) AS counted",
-            self.time(),
-            self.is_selected(),
-            self.table.source_clause()
-        );
-        let row = session.query_one(&count, &[&self.since.postgres_micros()]).await?;
-        let time = |column| field::<Option<i64>>(&row, column).map(|time| time.map(Timestamp::from_postgres_micros));
-        let span = time("first")?.zip(time("last")?);
-        let ids = match span {
-            Some(_) => self.id_at(session, id, "").await?.zip(self.id_at(session, id, "DESC").await?),
-            None => None,
-        };
-        let tally = Tally {
-            rows: field(&row, "rows")?,
-            span,
-            ids,
-            older: field(&row, "older")?,
-            unknown: field(&row, "unknown")?,
-        };
-        Ok((tally, Surplus { earlier: field(&row, "earlier")?, without_time: field(&row, "without_time")? }))
+    pub async fn scan(&self, session: &Session) -> Result<GapScan, Error> {
+        let source = if self.start.selects_by_time { self.counting_source() } else { self.source("") };
+        GapScan::read(session, &format!("SET LOCAL jit = off; {}", self.summary(&source))).await
     }
 
-    /// Counts the rows that, in the order of their times, follow a row with the same `key` and a greater value in the
-    /// column `reference`.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
-    pub async fn reordered_rows(&self, session: &Session, key: &str, reference: &str) -> Result<i64, Error> {
-        let key = column(key);
-        let reference = column(reference);
-        let order = self.by_time().join(", ");
-        let is_reordered = format!("{reference} < lag({reference}) OVER (PARTITION BY {key}::text ORDER BY {order})");
-        self.count(session, &is_reordered).await
-    }
-
-    /// Counts the rows whose time the sequence changes.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
-    pub async fn corrected_rows(&self, session: &Session) -> Result<i64, Error> {
-        self.count(session, &format!("{} <> {}", self.corrected_time(), self.time())).await
-    }
-
-    /// Describes the transactions that wrote the rows.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
-    pub async fn writers(&self, session: &Session) -> Result<Writers, Error> {
-        Writers::of(session, &self.table, &self.source()).await
-    }
-
-    /// Counts the rows that may be unpublished and do not meet an SQL condition.
-    ///
-    /// # Errors
-    /// The session has ended, the table cannot be read, or the server rejects the condition.
-    pub async fn unpublished_rows_without(&self, session: &Session, condition: &str) -> Result<i64, Error> {
-        let is_unsettled = self.is_unsettled().unwrap_or_else(|| "true".to_owned());
-        self.count(session, &format!("{is_unsettled} AND ({condition}\n) IS NOT TRUE")).await
-    }
-
-    /// Counts the keys for whose rows nothing proves the order.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
-    pub async fn unproven_keys(&self, session: &Session) -> Result<i64, Error> {
-        let Some(key) = self.key.as_deref().map(column) else { return Ok(0) };
-        let is_by_commit = self.table.time == Time::Commit || self.sequence == Sequence::Commit;
-        if self.serial.is_some() && (is_by_commit || self.sequence == Sequence::Serial) {
-            return Ok(0);
-        }
-        // The rows of one statement are in order on each page, but a later row may find room on an earlier page.
-        let ambiguous = if is_by_commit {
-            let clock = self.clock.as_deref().map_or_else(|| "o.tableoid".to_owned(), column);
-            format!(", {COMMIT_TIME}, {STATEMENT}, {clock} HAVING count(DISTINCT split_part(o.ctid::text, ',', 1)) > 1")
-        } else {
-            " HAVING count(*) > 1".to_owned()
-        };
-        let query = format!(
-            "SELECT count(DISTINCT key) FROM (SELECT {key}::text AS key {} GROUP BY 1{ambiguous}) AS keys",
-            self.source()
-        );
-        session.query_value(&query, &[]).await
-    }
-
-    /// Returns the query for the rows, in order. Each starts with its time and its statement number.
+    /// Returns the query for the summary, followed by the rows in order. Each starts with its time and its statement
+    /// number.
     pub(super) fn query(&self) -> String {
-        let time = format!("greatest({}, {EARLIEST})", self.corrected_time());
-        let order = self.in_sequence().unwrap_or_else(|| self.by_time()).join(", ");
-        format!("SELECT {time}, o.cmin{} {} ORDER BY 1, {order}", self.table.column_list(), self.source())
-    }
-
-    /// Returns the time of the row `o` in microseconds since 2000, or NULL.
-    fn time(&self) -> String {
-        match (&self.table.time, &self.zone) {
-            (Time::Column(name), Some(zone)) => {
-                super::micros(&format!("({} AT TIME ZONE {})", column(name), quote_literal(zone)))
-            }
-            (time, _) => time.sql(),
+        let mut values = String::new();
+        let mut cells = String::new();
+        for (index, published) in self.table.columns.iter().enumerate() {
+            values += &format!(", {} AS cell_{index}", column(&published.name));
+            cells += &format!(", cell_{index}");
         }
-    }
-
-    fn corrected_time(&self) -> String {
-        let (Some(order), Some(key)) = (self.in_sequence(), self.key.as_deref().map(column)) else {
-            return self.time();
+        let (time, order) = match (&self.table.time, self.sequence) {
+            (Time::Commit, _) => ("committed", BY_COMMIT),
+            (_, Sequence::Commit) => ("written", BY_COMMIT),
+            (_, Sequence::Serial) => ("written", BY_SERIAL),
+            (_, Sequence::Time) => ("written", BY_COLUMN),
         };
-        let order = order.join(", ");
-        format!("max({}) OVER (PARTITION BY {key}::text ORDER BY {order} ROWS UNBOUNDED PRECEDING)", self.time())
+        let corrected = match order.starts_with(time) || self.columns.key.is_none() {
+            true => time.to_owned(),
+            false => format!("max({time}) OVER (PARTITION BY key ORDER BY {order} ROWS UNBOUNDED PRECEDING)"),
+        };
+        format!(
+            "{}{} UNION ALL
+             (SELECT greatest({corrected}, {EARLIEST}), statement::text{cells} FROM selected
+              WHERE is_{time}_in_gap AND (is_dropped OR is_erased) IS NOT TRUE ORDER BY 1, {order})",
+            self.summary(&self.source(&values)),
+            ", NULL".repeat(self.table.columns.len()),
+        )
     }
 
-    fn is_unsettled(&self) -> Option<String> {
-        self.horizon.map(|horizon| format!("{} >= {horizon}", xid::of_row()))
+    /// Returns the end of the select list of `found`, and its FROM and WHERE clauses.
+    fn source(&self, values: &str) -> String {
+        let source = self.table.source_where([self.is_candidate(self.commit_time())]);
+        format!("0 AS total, 0 AS total_committed, 0 AS total_written{values} {source}")
     }
 
-    fn is_selected(&self) -> String {
-        let mut conditions = vec![self.is_in_gap()];
-        conditions.extend(self.follows_an_earlier_row());
+    /// Like [`Self::source`], with running totals. The table's last row is kept for its totals.
+    fn counting_source(&self) -> String {
+        format!(
+            "walpost_total AS total, walpost_committed AS total_committed, walpost_written AS total_written
+             FROM (SELECT *, row_number() OVER running AS walpost_total,
+                          count(walpost_commit) OVER running AS walpost_committed,
+                          count(*) FILTER (WHERE isfinite({})) OVER running AS walpost_written,
+                          lead(false, 1, true) OVER running AS walpost_is_last
+                   FROM (SELECT o.*, o.xmin, o.cmin, o.tableoid, o.ctid, {} AS walpost_commit {} OFFSET 0) AS o
+                   WINDOW running AS (ROWS UNBOUNDED PRECEDING)) AS o
+             WHERE walpost_is_last OR {}",
+            self.column_time(),
+            self.commit_time(),
+            self.table.source_clause(),
+            self.is_candidate("walpost_commit")
+        )
+    }
+
+    /// Returns a cheap condition that every selected row meets.
+    fn is_candidate(&self, commit_time: &str) -> String {
+        let column_time = self.column_time();
+        let mut conditions = vec![self.is_unsettled()];
+        if self.start.selects_by_time {
+            conditions.extend([&column_time, commit_time].map(|time| is_about_since(time, self.start.since)));
+        }
+        if let Some(EarlierKeys { since, hashes }) = &self.earlier_keys {
+            conditions.push(format!(
+                "{} AND (hashtext({}::text) & {HASH_MASK}) = ANY ({})",
+                is_about_since(&column_time, Timestamp::from_postgres_micros(*since)),
+                optional(self.columns.key.as_ref()),
+                quote_literal(hashes)
+            ));
+        }
         conditions.join(" OR ")
     }
 
-    /// Returns the condition that an unsettled row of the same key has an earlier time.
-    fn follows_an_earlier_row(&self) -> Option<String> {
-        let key = self.key.as_deref().map(column).filter(|_| self.table.time != Time::Commit)?;
-        let time = self.time();
-        let is_earlier = format!("{key} IS NOT NULL AND {time} < {}", self.since.postgres_micros());
-        let earlier_rows = self.table.source_where([is_earlier, self.is_unsettled()?]);
-        // The server builds this object once. It would repeat a correlated subquery for every row.
-        let first_times = format!(
-            "SELECT jsonb_object_agg(key, first_time)
-             FROM (SELECT {key}::text AS key, min({time}) AS first_time {earlier_rows} GROUP BY 1) AS keys"
-        );
-        Some(format!("{time} >= (({first_times}) ->> {key}::text)::int8"))
-    }
-
-    fn is_in_gap(&self) -> String {
-        let mut conditions = vec![format!("{} >= {}", self.time(), self.since.postgres_micros())];
-        if self.horizon.is_some() && !self.selects_by_time {
-            conditions.clear();
+    /// Returns the query for one row with a [`GapScan`].
+    fn summary(&self, source: &str) -> String {
+        let GapStart { since, horizon, selects_by_time, tracks_commits } = self.start;
+        let columns = &self.columns;
+        let [id, key, serial, clock, reference] =
+            [&columns.id, &columns.key, &columns.serial, &columns.clock, &columns.reference]
+                .map(Option::as_ref)
+                .map(optional);
+        let is_dropped = columns.is_dropped.as_deref().unwrap_or("false");
+        let is_erased = columns.is_erased.as_deref().unwrap_or("false");
+        let is_backfilled = columns.is_backfilled.as_deref().unwrap_or("true");
+        let mut members = String::new();
+        if tracks_commits {
+            members += &format!("'by_commit', ({}),", self.counts("committed", BY_COMMIT));
         }
-        conditions.extend(self.is_unsettled());
-        if self.selects_by_commit {
-            conditions.push(Time::Commit.compared(">=", self.since));
+        if columns.time.is_some() {
+            members += &format!("'by_column', ({}),", self.counts("written", BY_COLUMN));
         }
-        conditions.join(" OR ")
+        // The server builds the object of the first times once. It would repeat a correlated subquery for every row.
+        format!(
+            "WITH found AS MATERIALIZED (
+                 SELECT {id}::text AS id, {key}::text AS key, {serial} AS serial, {clock} AS clock,
+                        {reference} AS reference, {xid} AS xid, {committed} AS committed, {written} AS written,
+                        o.cmin::text::int8 AS statement, o.tableoid AS leaf, o.ctid AS place,
+                        {is_unsettled} AS is_unsettled, {is_dropped} AS is_dropped, {is_erased} AS is_erased,
+                        ({is_backfilled}\n) AS is_backfilled, {source}
+             ), earlier_keys AS (
+                 SELECT key, min(written) AS first_time FROM found
+                 WHERE is_unsettled AND written < {since} AND key IS NOT NULL GROUP BY key
+             ), selected AS NOT MATERIALIZED (
+                 SELECT *, is_unsettled OR {lacks_horizon} AS may_be_unpublished,
+                        is_unsettled OR {selects_by_time} AND committed >= {since} AS is_committed_in_gap,
+                        is_unsettled OR {selects_by_time} AND written >= {since}
+                            OR {lacks_horizon} AND committed >= {since}
+                            OR written >= ((SELECT jsonb_object_agg(key, first_time) FROM earlier_keys) ->> key)::int8
+                            AS is_written_in_gap
+                 FROM found
+             )
+             SELECT 0::int8, json_build_object({members} 'earlier_keys', (
+                 SELECT json_build_object('since', min(first_time),
+                                          'hashes', array_agg(DISTINCT hashtext(key) & {HASH_MASK})::text)
+                 FROM earlier_keys HAVING count(*) > 0))::text",
+            xid = xid::of_row(),
+            committed = micros(self.commit_time()),
+            written = micros(&self.column_time()),
+            is_unsettled = self.is_unsettled(),
+            since = since.postgres_micros(),
+            lacks_horizon = horizon.is_none(),
+        )
     }
 
-    fn source(&self) -> String {
-        self.table.source_where([self.is_selected()])
+    /// Returns the query for the [`Counts`] of one source of times.
+    fn counts(&self, time: &str, order: &str) -> String {
+        format!(
+            "WITH gap AS MATERIALIZED (
+                 SELECT id, key, xid, committed, written, statement, serial, clock, leaf, place, is_dropped,
+                        may_be_unpublished AND is_backfilled IS NOT TRUE AS is_outside_backfill,
+                        split_part(place::text, ',', 1) AS page,
+                        reference < lag(reference) OVER (PARTITION BY key ORDER BY {compared}) AS is_contradicted
+                 FROM selected WHERE is_{time}_in_gap
+             )
+             SELECT to_json(counts) FROM (SELECT
+                 count({time}) AS rows,
+                 count(*) - count({time}) AS without_time,
+                 count(*) FILTER (WHERE {time} < {since}) AS earlier,
+                 greatest((SELECT max(total_{time}) FROM found) - count({time}), 0) AS older,
+                 greatest((SELECT max(total - total_{time}) FROM found), count(*) - count({time})) AS unknown,
+                 count(key) FILTER (WHERE is_contradicted) AS contradicted,
+                 (SELECT count(key) FROM (SELECT key FROM gap GROUP BY key HAVING count(*) > 1) AS keys) AS shared_keys,
+                 (SELECT count(DISTINCT key) FROM (
+                     SELECT key FROM gap GROUP BY key, written HAVING min(xid) < max(xid) OR min(page) < max(page)
+                 ) AS keys) AS tied_keys,
+                 (SELECT count(DISTINCT key) FROM (
+                     SELECT key FROM gap GROUP BY key, committed, statement, clock HAVING min(page) < max(page)
+                 ) AS keys) AS split_keys,
+                 count(*) FILTER (WHERE is_dropped) AS dropped,
+                 count(*) FILTER (WHERE is_outside_backfill) AS outside_backfill,
+                 min(xid) AS oldest_xid,
+                 {tracks_commits} AND count(committed) = count(*) AND (min(xid) <= {last_rewrite}) IS NOT TRUE
+                     AS has_commit_times,
+                 CASE WHEN count({time}) > 0 THEN ARRAY[min({time}), max({time})] END AS span,
+                 ARRAY[(SELECT id FROM gap ORDER BY {order} LIMIT 1),
+                       (SELECT id FROM gap ORDER BY {time} IS NULL, ROW({order}) DESC LIMIT 1)] AS ids
+             FROM gap) AS counts",
+            compared = if self.start.tracks_commits { BY_COMMIT } else { order },
+            since = self.start.since.postgres_micros(),
+            tracks_commits = self.start.tracks_commits,
+            last_rewrite = last_rewrite(&self.table),
+        )
     }
 
-    fn by_time(&self) -> Vec<String> {
-        let mut order = vec![self.time()];
-        if self.table.time != Time::Commit {
-            // An update changes a row's statement number.
-            order.extend(self.serial.as_deref().map(column));
+    fn is_unsettled(&self) -> String {
+        self.start.horizon.map_or("false".to_owned(), xid::is_row_since)
+    }
+
+    fn commit_time(&self) -> &'static str {
+        if self.start.tracks_commits { "pg_xact_commit_timestamp(o.xmin)" } else { "NULL::timestamptz" }
+    }
+
+    fn column_time(&self) -> String {
+        match (&self.columns.time, &self.columns.zone) {
+            (Some(name), Some(zone)) => format!("({} AT TIME ZONE {})", column(name), quote_literal(zone)),
+            (Some(name), None) => column(name),
+            (None, _) => "NULL::timestamptz".to_owned(),
         }
-        order.extend(self.within_transaction());
-        order
     }
+}
 
-    fn in_sequence(&self) -> Option<Vec<String>> {
-        let first = match self.sequence {
-            Sequence::Time => return None,
-            Sequence::Serial => column(self.serial.as_deref()?),
-            Sequence::Commit => COMMIT_TIME.to_owned(),
-        };
-        Some([vec![first], self.within_transaction()].concat())
-    }
+/// Returns the condition that a time is not before the second in which `since` falls.
+fn is_about_since(time: &str, since: Timestamp) -> String {
+    format!("{time} >= to_timestamp({})", since.unix_micros().div_euclid(1_000_000))
+}
 
-    fn within_transaction(&self) -> Vec<String> {
-        let mut order = vec![STATEMENT.to_owned()];
-        order.extend(self.serial.as_deref().map(column));
-        order.extend(self.clock.as_deref().map(column));
-        order.extend(["o.tableoid".to_owned(), "o.ctid".to_owned()]);
-        order
-    }
-
-    /// Counts the rows that meet an SQL condition.
-    ///
-    /// # Errors
-    /// The session has ended, or the table cannot be read.
-    pub async fn count(&self, session: &Session, condition: &str) -> Result<i64, Error> {
-        let query =
-            format!("SELECT count(*) FROM (SELECT {condition} AS is_met {}) AS rows WHERE is_met", self.source());
-        session.query_value(&query, &[]).await
-    }
-
-    /// Returns the ID of the first row in the given sort direction, or `None` if the column does not exist.
-    async fn id_at(&self, session: &Session, id: &str, direction: &str) -> Result<Option<String>, Error> {
-        if !self.table.columns.iter().any(|column| column.name == id) {
-            return Ok(None);
-        }
-        let order: Vec<String> = self.by_time().iter().map(|key| format!("{key} {direction} NULLS LAST")).collect();
-        let query = format!("SELECT {}::text {} ORDER BY {} LIMIT 1", column(id), self.source(), order.join(", "));
-        session.query(&query, &[]).await?.first().map(|row| field(row, 0)).transpose().map(Option::flatten)
-    }
+fn optional(name: Option<&String>) -> String {
+    name.map_or("NULL::int".to_owned(), |name| column(name))
 }
 
 fn column(name: &str) -> String {
@@ -343,13 +396,10 @@ mod tests {
         };
         let mut gap = GapTable::new(table, Timestamp::from_postgres_micros(7));
         let query = gap.query();
-        assert!(query.contains(r#", o."id", o."O'x" FROM ONLY "My Schema"."a""b" AS o WHERE (CASE"#), "{query}");
+        assert!(query.contains(r#"o."O'x" AS cell_1 FROM ONLY "My Schema"."a""b" AS o WHERE ("#), "{query}");
         gap.table.filter = Some("(kind = 1) OR (kind = 2)".to_owned());
         gap.table.is_partitioned = true;
         let query = gap.query();
-        assert!(
-            query.contains(r#"FROM "My Schema"."a""b" AS o WHERE ((kind = 1) OR (kind = 2)) AND (CASE"#),
-            "{query}"
-        );
+        assert!(query.contains(r#"FROM "My Schema"."a""b" AS o WHERE ((kind = 1) OR (kind = 2)) AND ("#), "{query}");
     }
 }

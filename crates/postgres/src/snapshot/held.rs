@@ -14,7 +14,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use super::gap::GapTable;
+use super::gap::{GapScan, GapTable};
 use super::reader::{TableReader, begin};
 use super::{Rows, SkippedRows, Table};
 use crate::client::connection::{ConnectionSettings, Endpoint};
@@ -51,6 +51,8 @@ SELECT $1::oid <> $2::text::regclass OR EXISTS (
 pub struct HeldRows {
     session: Arc<Session>,
     tables: Vec<Table>,
+    /// The counts of each table, which are the first row of its cursor.
+    pub scans: Vec<GapScan>,
 }
 
 impl HeldRows {
@@ -68,10 +70,12 @@ impl HeldRows {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
         let shares = gaps.len().div_ceil(TABLES_WITH_FULL_WORK_MEM).max(1);
         let share_work_mem = format!(
-            "SELECT set_config('work_mem', greatest(setting::int / {shares}, 64)::text, false)
+            "SET jit = off;
+             SELECT set_config('work_mem', greatest(setting::int / {shares}, 64)::text, false)
              FROM pg_settings WHERE name = 'work_mem'"
         );
         session.execute_batch(&share_work_mem).await?;
+        let mut scans = Vec::new();
         for (index, gap) in gaps.iter().enumerate() {
             let Table { id, name, .. } = &gap.table;
             begin(&session, &gap.table, Some(snapshot)).await?;
@@ -81,8 +85,9 @@ impl HeldRows {
             session
                 .execute_batch(&format!("DECLARE gap_{index} SCROLL CURSOR WITH HOLD FOR {}; COMMIT", gap.query()))
                 .await?;
+            scans.push(GapScan::read(&session, &format!("FETCH FIRST FROM gap_{index}")).await?);
         }
-        Ok(Ok(Self { session: Arc::new(session), tables: gaps.iter().map(|gap| gap.table.clone()).collect() }))
+        Ok(Ok(Self { session: Arc::new(session), scans, tables: gaps.iter().map(|gap| gap.table.clone()).collect() }))
     }
 
     /// Returns the rows whose time is `since` or later, as [`Rows::open`] describes.
@@ -96,7 +101,7 @@ impl HeldRows {
         let max_bytes = (TOTAL_BYTES / self.tables.len().max(1)).clamp(BATCH_BYTES.0, BATCH_BYTES.1);
         let reader = |(index, table): (usize, &Table)| {
             let session = Arc::clone(&self.session);
-            let next = Fetch { session, index, since, max_bytes, after: 0, rows: FIRST_BATCH_ROWS };
+            let next = Fetch { session, index, since, max_bytes, after: 1, rows: FIRST_BATCH_ROWS };
             TableReader::of_cursor(table, HeldCursor { next: Some(next), fetching: None, lines: VecDeque::new() })
         };
         Rows::of_readers(self.tables.iter().enumerate().map(reader).collect(), skipped, dead_lettered)

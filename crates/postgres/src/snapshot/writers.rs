@@ -5,11 +5,6 @@ use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::xid;
 
-// ALTER TABLE gives the rows that it rewrites its own commit time, and only the new file shows that.
-const REWRITTEN: &str = "
-SELECT xmin FROM pg_class
-WHERE (oid = $1 OR oid IN (SELECT relid FROM pg_partition_tree($1::oid::regclass))) AND relfilenode NOT IN (0, oid)";
-
 /// The transactions that wrote some rows.
 #[derive(Debug, Clone, Copy)]
 pub struct Writers {
@@ -26,15 +21,28 @@ impl Writers {
             "SELECT min({row_xid}) AS oldest_xid,
                     bool_and(CASE WHEN current_setting('track_commit_timestamp')::bool
                                   THEN pg_xact_commit_timestamp(o.xmin) IS NOT NULL ELSE false END) AS has_times,
-                    (SELECT max({}) FROM ({REWRITTEN}) AS rewritten) AS rewritten_until
+                    {} AS rewritten_until
              {source}",
-            xid::widened("rewritten.xmin"),
+            last_rewrite(table),
             row_xid = xid::of_row(),
         );
-        let row = session.query_one(&query, &[&table.id]).await?;
+        let row = session.query_one(&query, &[]).await?;
         let oldest_xid = field::<Option<i64>>(&row, "oldest_xid")?.unwrap_or(i64::MAX);
         let may_be_rewritten = field::<Option<i64>>(&row, "rewritten_until")?.is_some_and(|until| oldest_xid <= until);
         let has_times = field::<Option<bool>>(&row, "has_times")?.unwrap_or(false);
         Ok(Self { oldest_xid, has_commit_times: has_times && !may_be_rewritten })
     }
+}
+
+/// Returns the expression for the last transaction that may have rewritten the table, which is NULL if none has.
+///
+/// ALTER TABLE gives the rows that it rewrites its own commit time, and only the new file shows that.
+pub(super) fn last_rewrite(table: &Table) -> String {
+    format!(
+        "(SELECT max({}) FROM pg_class
+          WHERE oid = ANY ('{id}'::oid || ARRAY(SELECT relid::oid FROM pg_partition_tree('{id}')))
+            AND relfilenode NOT IN (0, oid))",
+        xid::widened("pg_class.xmin"),
+        id = table.id
+    )
 }

@@ -18,7 +18,7 @@ bootstrap:
       parameters:
         wal_level: logical
         wal_log_hints: "on"
-        track_commit_timestamp: "on"
+        #18 track_commit_timestamp: "on"
         # synchronized_standby_slots stays empty: Patroni does not maintain it, so a dead node would stall the relay.
         #18 sync_replication_slots: "on"
         #18 hot_standby_feedback: "on"

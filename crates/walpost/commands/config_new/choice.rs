@@ -10,7 +10,7 @@ use super::{guess, usage};
 use crate::config::table_name;
 use crate::exit::CommandError;
 use crate::hint;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use walpost_import::tables;
 
 /// Parts of the names of tables that have the columns of a library's outbox, but another purpose.

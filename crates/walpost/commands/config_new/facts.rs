@@ -23,6 +23,7 @@ pub(super) struct Facts {
     pub(super) default_zone: Option<String>,
     /// The integer column that a sequence fills.
     pub(super) serial: Option<String>,
+    pub(super) unique_uuids: Vec<String>,
     /// The values of each column that may be a status.
     pub(super) statuses: BTreeMap<String, Values>,
     /// The values of each column in the newest rows. It is empty if the role cannot read them.
@@ -52,7 +53,8 @@ impl Facts {
         }
         let has_rows = inspect::has_rows(sql, &name).await.unwrap_or(false);
         let default_zone = local_time::default_zone(connection, &name).await?;
-        Ok(Self { name, table, has_rows, default_zone, serial, statuses, sample })
+        let unique_uuids = discovery::unique_uuids(sql, &name).await?;
+        Ok(Self { name, table, has_rows, default_zone, serial, unique_uuids, statuses, sample })
     }
 
     /// Returns the names of the columns that are not generated.

@@ -15,12 +15,15 @@ use crate::config::time_zone;
 use crate::operations::rows::tables::usual_time_column;
 
 /// What the command line and the server ask of the file.
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Request<'a> {
     /// The URL without its passwords.
     pub(super) url: &'a str,
     pub(super) has_password: bool,
     pub(super) with_backfill: bool,
     pub(super) is_polling: bool,
+    /// Whether the destination has deduplication IDs.
+    pub(super) deduplicates: bool,
 }
 
 /// An outbox table, and what its columns are for.
@@ -110,10 +113,18 @@ pub(super) fn starter(request: &Request<'_>) -> Draft {
     if !request.is_polling {
         draft.key("type_header", "eventType");
     }
+    unique_id(&mut draft, request);
     draft.comment("To write an event, run:");
     draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
     dead_letter(&mut draft, request);
     draft
+}
+
+fn unique_id(draft: &mut Draft, request: &Request<'_>) {
+    if request.deduplicates {
+        draft.comment("No event ID is used twice, so the destination can recognize every duplicate.");
+        draft.raw("id_is_unique = true");
+    }
 }
 
 fn dead_letter(draft: &mut Draft, request: &Request<'_>) {
@@ -198,6 +209,9 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     }
     draft.key("topic", &mapping.topic);
     required_column(draft, facts, "id", mapping.id.as_deref());
+    if mapping.id.as_ref().is_some_and(|id| facts.unique_uuids.contains(id)) {
+        unique_id(draft, request);
+    }
     required_column(draft, facts, "payload", mapping.payload.as_deref());
     if mapping.key.is_none() {
         draft.comment("Records have no key, so Kafka does not keep them in order.");

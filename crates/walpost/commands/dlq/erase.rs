@@ -30,7 +30,7 @@ use crate::hint::{command, quoted};
 use crate::operations::history::{Audit, Entry, operator_name};
 use crate::operations::polled::Polled;
 
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::progress;
 
 /// How often to check whether the relay has dropped the dead letters.

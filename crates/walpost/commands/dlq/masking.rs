@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use walpost_core::connect::postgres_text::parse_bytea;
 use walpost_core::dlq::DeadLetter;
+use walpost_core::internal::unique_id;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Tuple};
 use walpost_core::router::{Router, Target};
 use walpost_core::table::TableName;
@@ -88,6 +89,7 @@ impl<'a> Masking<'a> {
         if let Some(value) = &mut record.value {
             *value = payload.unwrap_or_else(|| MASK.into());
         }
+        record.headers.retain(|header| unique_id(header).is_none());
         for header in &mut record.headers {
             if let Some(value) = &mut header.value
                 && self.redactor.redacts_header(&header.name)

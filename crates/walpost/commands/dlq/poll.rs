@@ -20,9 +20,9 @@ use crate::commands::counted;
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::hint::command;
+use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::{Polled, keeps_order, require_wal};
-use crate::operations::setup::SetupError;
 use crate::output;
 
 /// The number of rows that a preview lists.

@@ -14,9 +14,9 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::compare::label;
 use crate::config::Settings;
 use crate::hint::command;
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
-use crate::operations::setup::SetupError;
 
 #[allow(clippy::large_enum_variant, reason = "a command has one")]
 pub(super) enum Queue<'a> {

@@ -35,8 +35,8 @@ use crate::backends::factory;
 use crate::commands::checkpoint::server_and_slot;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::rows::origin;
-use crate::operations::setup::SetupError;
 use crate::operations::setup::create_for_another_checkpoint;
 
 /// A generous limit: a real offsets file is a few kilobytes.

@@ -18,9 +18,10 @@ use crate::checks::{self, Context, Server, User};
 use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::polled::{Polled, refuse_errors, require_wal};
 use crate::operations::rows::origin;
-use crate::operations::setup::{Extras, SetupError};
+use crate::operations::setup::Extras;
 use crate::operations::trial::statuses;
 use crate::operations::{destination, switch};
 

@@ -14,16 +14,16 @@ use walpost_postgres::internal::stored::RowReader;
 use walpost_postgres::snapshot::place_of;
 
 use super::Reconcile;
-use super::collect::{Table, key_of};
 use crate::commands::counted;
 use crate::commands::resend::{Interruption, Position, Sender, Spool};
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::preview;
+use crate::operations::reconcile::collect::{Table, key_of};
 use crate::operations::rows::order;
-use crate::operations::setup::SetupError;
 use crate::progress;
 
 /// The number of rows that one statement makes pending again.

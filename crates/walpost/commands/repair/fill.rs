@@ -23,7 +23,10 @@ pub(super) async fn fill(
     audit: &Audit<'_>,
 ) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
-    let mut analysis = GapAnalysis::run(&settings, &diagnosis, &request).await?;
+    let mut analysis = match lock {
+        Some(_) => GapAnalysis::run(&settings, &diagnosis, &request, None).await?,
+        None => GapAnalysis::preview(&settings, &diagnosis, &request).await?,
+    };
     // The fill itself checks this with another exit code.
     if lock.is_none()
         && let Err(error) = orphaned_dlq::ensure_none(&diagnosis.sql, &settings).await
@@ -35,10 +38,10 @@ pub(super) async fn fill(
     let is_quiet = lock.is_some() && settings.prints_records();
     let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
     print(&format!("filling the gap {outcome}"));
-    for line in analysis.outboxes.iter().flat_map(|outbox| show::tally(&analysis, outbox)) {
+    for line in show::lines(&analysis) {
         print(&line);
     }
-    for note in analysis.notes.iter().chain(&dead_letters::preview_note(&settings).await?) {
+    if let Some(note) = dead_letters::preview_note(&settings).await? {
         print(&format!("note: {note}"));
     }
     let Some(lock) = lock else {

@@ -2,10 +2,12 @@
 
 use serde::Serialize;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_postgres::admin::repair::Tally;
 
 use super::Diagnosis;
 use super::options::EvaluatedOption;
-use crate::operations::gap::analysis::{GapAnalysis, OutboxAnalysis};
+use crate::operations::gap::analysis::GapAnalysis;
+use crate::operations::gap::facts::OutboxAnalysis;
 
 /// Prints the report as indented JSON with sorted keys.
 pub(super) fn print(
@@ -116,7 +118,7 @@ struct Gap<'a> {
     /// The outbox tables that a fill can read.
     outboxes: Vec<Outbox<'a>>,
     /// Information that does not prevent a fill.
-    notes: &'a [String],
+    notes: Vec<String>,
 }
 
 impl<'a> Gap<'a> {
@@ -128,7 +130,7 @@ impl<'a> Gap<'a> {
             to: range.map(|(_, to)| to.to_string()),
             bytes: range.map(|(from, to)| to.get() - from.get()),
             outboxes: analysis.outboxes.iter().map(Outbox::new).collect(),
-            notes: &analysis.notes,
+            notes: [analysis.warnings(), analysis.notes()].concat(),
         }
     }
 }
@@ -136,7 +138,7 @@ impl<'a> Gap<'a> {
 #[derive(Serialize)]
 struct Outbox<'a> {
     /// The outbox table, as `schema.table`.
-    table: String,
+    table: &'a str,
     /// The number of its rows in the gap, if known.
     rows: Option<i64>,
     /// The time of the first of those rows.
@@ -144,23 +146,23 @@ struct Outbox<'a> {
     /// The time of the last of those rows.
     last: Option<String>,
     /// The event ID of the first of those rows.
-    first_id: Option<&'a str>,
+    first_id: Option<String>,
     /// The event ID of the last of those rows.
-    last_id: Option<&'a str>,
+    last_id: Option<String>,
 }
 
 impl<'a> Outbox<'a> {
     fn new(outbox: &'a OutboxAnalysis) -> Self {
-        let tally = outbox.tally.as_ref();
-        let span = tally.and_then(|tally| tally.span);
-        let ids = tally.and_then(|tally| tally.ids.as_ref());
+        let tally = outbox.tally();
+        let Tally { span, ids, .. } = tally.clone().unwrap_or_default();
+        let (first_id, last_id) = ids.unzip();
         Self {
-            table: outbox.table.name.to_string(),
+            table: &outbox.facts.name,
             rows: tally.map(|tally| tally.rows),
             first: span.map(|(first, _)| first.to_rfc3339()),
             last: span.map(|(_, last)| last.to_rfc3339()),
-            first_id: ids.map(|(first, _)| first.as_str()),
-            last_id: ids.map(|(_, last)| last.as_str()),
+            first_id,
+            last_id,
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The recovery options for a state: what each one loses or duplicates, or why it is not possible.
 
+use walpost_core::internal::fill::rows;
+use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
 use super::{Diagnosis, Fill};
-use crate::operations::gap::analysis::{GapAnalysis, rows};
+use crate::operations::gap::analysis::GapAnalysis;
 
 /// A recovery option, evaluated against the current state.
 #[derive(Debug)]
@@ -37,7 +39,11 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
     };
     let adopt = EvaluatedOption {
         name: "adopt-slot",
-        loses_rows: !is_adoption_lossless(diagnosis),
+        loses_rows: diagnosis
+            .slot
+            .as_ref()
+            .and_then(|slot| slot.confirmed)
+            .is_none_or(|confirmed| adoption_loss(Some(&diagnosis.state), confirmed).is_some()),
         command: "walpost repair --adopt-slot --yes".to_owned(),
         outcome: unless_blocked(adopting(diagnosis)),
     };
@@ -75,14 +81,23 @@ pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<String>> {
         "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \
          already published after that position"
     );
-    if is_adoption_lossless(diagnosis) {
-        return Ok(loses_nothing);
-    }
-    Ok(match &diagnosis.state {
-        StartState::SlotAhead { position, .. } => {
+    Ok(adoption_loss(Some(&diagnosis.state), confirmed).unwrap_or(loses_nothing))
+}
+
+/// Says which unpublished rows a slot at this position no longer has. An unreadable checkpoint has no state.
+pub(super) fn adoption_loss(state: Option<&StartState>, confirmed: Lsn) -> Option<String> {
+    Some(match state {
+        Some(
+            StartState::Resume { .. }
+            | StartState::ResumePromoted { .. }
+            | StartState::Future { .. }
+            | StartState::CheckpointMissing { .. },
+        ) => return None,
+        Some(StartState::Promoted { switch: Some(switch), .. }) if confirmed <= *switch => return None,
+        Some(StartState::SlotAhead { position, .. }) => {
             format!("LOSES the unpublished rows committed between {position} and {confirmed}; duplicates nothing")
         }
-        StartState::Promoted { switch: Some(switch), .. } => format!(
+        Some(StartState::Promoted { switch: Some(switch), .. }) => format!(
             "LOSES the rows that this server committed between its promotion at {switch} and {confirmed}; duplicates \
              any rows already published after that position"
         ),
@@ -90,19 +105,6 @@ pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<String>> {
             "LOSES the unpublished rows that this server committed before {confirmed}, and continues from there"
         ),
     })
-}
-
-/// Returns whether the slot still retains every row that this server has and the relay has not published.
-fn is_adoption_lossless(diagnosis: &Diagnosis) -> bool {
-    let confirmed = diagnosis.slot.as_ref().and_then(|slot| slot.confirmed);
-    match &diagnosis.state {
-        StartState::Promoted { switch: Some(switch), .. } => confirmed.is_some_and(|confirmed| confirmed <= *switch),
-        StartState::Resume { .. }
-        | StartState::ResumePromoted { .. }
-        | StartState::Future { .. }
-        | StartState::CheckpointMissing { .. } => true,
-        _ => false,
-    }
 }
 
 /// Describes the outcome of recreating the slot without a fill.

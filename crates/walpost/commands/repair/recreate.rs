@@ -1,16 +1,21 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
+use walpost_core::wal::startup::{ServerState, SlotState};
 use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::client::sql;
 
 use super::{Diagnosis, Fill, Outcome, options};
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::exit::Exit;
+use crate::exit::{CommandError, Exit};
 use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::impossible;
+use crate::operations::gap::{impossible, unfinished};
+use crate::operations::history::Audit;
+use crate::operations::reused_ids;
+use crate::operations::rows::{coverage, origin};
 
 /// Sets the checkpoint to the slot's confirmed position.
-pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
+pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let outcome = options::adopting(diagnosis).map_err(|reasons| impossible(&reasons))?;
     say!("adopting the slot {outcome}");
@@ -18,29 +23,71 @@ pub(super) async fn adopt(settings: &Settings, diagnosis: &mut Diagnosis, is_agr
         say!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
         return Ok(Exit::Success);
     }
-    diagnosis.begin_repair(settings, true).await?;
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
-    let adopted = diagnosis.store.adopt_slot(&diagnosis.server, slot, &factory::wanted(settings)).await;
-    let adopted = adopted?;
-    say!(
-        "the checkpoint of relay {:?} is now at the slot's position, {}; to resume streaming, run: walpost run",
-        adopted.relay,
-        adopted.position
-    );
+    adopt_slot(&diagnosis.sql, &diagnosis.configured, &diagnosis.server, slot, audit).await?;
+    say!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
 }
 
+/// Moves the checkpoint to the slot at once, records that, and warns of its effects. It also replaces a checkpoint that
+/// cannot be read.
+pub(crate) async fn adopt_slot(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    slot: &SlotState,
+    audit: &Audit<'_>,
+) -> Result<(), CommandError> {
+    let mut store = factory::store(settings);
+    let mut stored = None;
+    let mut state = None;
+    if let Ok((found, _)) = store.peek().await {
+        let idle = SlotState { active_pid: None, ..slot.clone() };
+        state = Some(unfinished::start_state(sql, settings, server, Some(&idle), found.as_ref()).await?);
+        stored = found;
+    }
+    origin::claim(sql, settings, server, stored.as_ref()).await?;
+    // No skipped row may count as published.
+    coverage::end_all(sql, settings).await?;
+    let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));
+    let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
+    let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
+    entry.finish(0).await;
+    say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
+    if let Some(loss) = loss {
+        let since = stored.as_ref().and_then(|stored| stored.commit_time);
+        let since = since.map_or("TIME".to_owned(), |time| time.before(Fill::default().margin).to_rfc3339());
+        complain!(
+            "warning: [adoption_skips_events] this {loss}. To send those rows, run: walpost repair --fill --since {since}"
+        );
+    }
+    for finding in reused_ids::after_lost_commits(sql, settings, server, stored.as_ref()).await? {
+        complain!("{finding}");
+    }
+    Ok(())
+}
+
 /// Recreates the slot and sets the checkpoint to the new slot's position.
-pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_agreed: bool) -> Outcome {
+pub(super) async fn recreate(
+    settings: &Settings,
+    diagnosis: &mut Diagnosis,
+    is_agreed: bool,
+    audit: &Audit<'_>,
+) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
-    let analysis = GapAnalysis::run(settings, diagnosis, &fill).await?;
-    say!("recreating the slot {}", options::recreating(diagnosis, &analysis));
+    let analysis = GapAnalysis::run(settings, diagnosis, &fill, None).await?;
+    let outcome = options::recreating(diagnosis, &analysis);
+    say!("recreating the slot {outcome}");
+    for warning in &analysis.reused_ids {
+        complain!("warning: {warning}");
+    }
     if !is_agreed {
         say!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
         return Ok(Exit::Success);
     }
     diagnosis.begin_repair(settings, true).await?;
+    let entry = audit.begin("recreate slot", &outcome).await;
     let name = settings.source().slot();
     if diagnosis.slot.is_some() {
         repair::drop_slot(&diagnosis.sql, name).await?;
@@ -59,6 +106,7 @@ pub(super) async fn recreate(settings: &Settings, diagnosis: &mut Diagnosis, is_
             adopted.position
         );
     }
+    entry.finish(0).await;
     say!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
 }

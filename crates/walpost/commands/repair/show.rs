@@ -1,19 +1,21 @@
 //! The report of `walpost repair` without an option: the problem, the extent of the gap, and the recovery options.
 
+use walpost_core::internal::fill::rows;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::options::{EvaluatedOption, evaluate};
 use super::{Diagnosis, Outcome, Repair, json};
 use crate::config::Settings;
 use crate::exit::Exit;
-use crate::operations::gap::analysis::{GapAnalysis, OutboxAnalysis, rows};
+use crate::operations::gap::analysis::GapAnalysis;
+use crate::operations::gap::facts::OutboxAnalysis;
 
 /// Prints the report. Exits with 0 if the relay can start, and otherwise with the code that `walpost run` would exit
 /// with.
 pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: &Repair) -> Outcome {
     let needs_analysis = diagnosis.state.start().is_none() && !diagnosis.server.in_recovery;
     let analysis = match needs_analysis {
-        true => GapAnalysis::run(settings, diagnosis, &request.fill).await?,
+        true => GapAnalysis::preview(settings, diagnosis, &request.fill).await?,
         false => GapAnalysis::default(),
     };
     let options = evaluate(diagnosis, &analysis, &request.fill);
@@ -66,18 +68,23 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
     if let Some((from, to)) = diagnosis.gap_range() {
         say!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
-    for line in analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)) {
+    for line in lines(analysis) {
         say!("{line}");
-    }
-    for note in &analysis.notes {
-        say!("            note: {note}");
     }
 }
 
+/// Describes the rows of the gap.
+pub(super) fn lines(analysis: &GapAnalysis) -> Vec<String> {
+    let mut lines: Vec<String> = analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)).collect();
+    lines.extend(analysis.warnings().iter().map(|warning| format!("warning: {warning}")));
+    lines.extend(analysis.notes().iter().map(|note| format!("note: {note}")));
+    lines
+}
+
 /// Returns the lines that say how many rows of an outbox are in the gap, with their time and ID ranges.
-pub(super) fn tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) -> Vec<String> {
-    let (Some(since), Some(tally)) = (analysis.since, &outbox.tally) else { return Vec::new() };
-    let name = &outbox.table.name;
+fn tally(analysis: &GapAnalysis, outbox: &OutboxAnalysis) -> Vec<String> {
+    let (Some(since), Some(tally)) = (analysis.since, outbox.tally()) else { return Vec::new() };
+    let name = &outbox.facts.name;
     let has_earlier_rows = tally.span.is_some_and(|(first, _)| first < since);
     let earlier = if has_earlier_rows { ", or of transactions that were not settled" } else { "" };
     let mut lines = vec![format!("            {} of {name} since {}{earlier}", rows(tally.rows), since.to_rfc3339())];

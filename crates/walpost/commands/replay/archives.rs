@@ -20,8 +20,8 @@ use crate::commands::counted;
 use crate::config::{Process, Settings, key_file};
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
+use crate::operations::error::SetupError;
 use crate::operations::prune::archive::{OpenError, Rows, name_of_table, name_of_time};
-use crate::operations::setup::SetupError;
 use crate::output;
 
 /// The size of the lines that one statement converts.

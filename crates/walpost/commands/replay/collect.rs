@@ -20,8 +20,8 @@ use super::plan::Plan;
 use crate::commands::counted;
 use crate::commands::resend::Spool;
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 use crate::operations::preview;
-use crate::operations::setup::SetupError;
 use crate::wall_clock::wall_clock;
 use crate::{output, progress};
 

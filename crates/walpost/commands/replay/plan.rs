@@ -17,11 +17,12 @@ use walpost_postgres::internal::{horizon, long_reads};
 use super::Request;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
+use crate::operations::polled::require_setup;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{changes, order};
 use crate::operations::schema_check::local_time;
-use crate::operations::setup::SetupError;
 use crate::operations::{backfill, history, orphaned_dlq, selection, slot_copy};
 use crate::output;
 use crate::wall_clock::wall_clock;
@@ -71,6 +72,7 @@ pub(super) async fn outboxes(
     for finding in local_time::of_outboxes(sql, settings).await? {
         complain!("warning: {}", finding.without_severity());
     }
+    require_setup(sql, settings).await?;
     let mut states = States::new(sql, settings, evidence).await?;
     states.read_dead_letters().await?;
     let planner = Planner { sql, settings, request, publications, states };

@@ -20,9 +20,9 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::{command, quoted};
 use crate::operations::added_outboxes::Skipped;
+use crate::operations::error::SetupError;
 use crate::operations::history::HIDDEN_KEY;
 use crate::operations::selection::Selection;
-use crate::operations::setup::SetupError;
 
 /// The options of `walpost replay`.
 #[derive(Debug)]

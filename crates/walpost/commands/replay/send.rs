@@ -13,10 +13,10 @@ use walpost_postgres::internal::{erased, history};
 
 use super::request::Progress;
 use crate::commands::resend::{Interruption, Position, Sender, Sorted};
+use crate::compare::REPLAY_HEADER;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::history::{Entry, connect};
-use crate::operations::preview::REPLAY_HEADER;
 use crate::{output, progress};
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);

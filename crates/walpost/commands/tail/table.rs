@@ -13,8 +13,8 @@ use walpost_postgres::internal::stored::{Order, RowQuery, RowReader, StoredRow};
 
 use super::Tail;
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 use crate::operations::rows::{discarded, order, tables};
-use crate::operations::setup::SetupError;
 use crate::operations::{preview, selection};
 use crate::output;
 

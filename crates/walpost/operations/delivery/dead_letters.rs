@@ -10,7 +10,7 @@ use walpost_postgres::poll::PolledTable;
 
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 
 /// The most dead letters that a message names.
 const NAMED: u16 = 5;

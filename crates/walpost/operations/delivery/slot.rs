@@ -26,9 +26,10 @@ use super::{Look, Unsettled};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::gap::unfinished;
-use crate::operations::setup::SetupError;
-use crate::operations::{backfill, coverage, observed, slot_copy, switch};
+use crate::operations::rows::coverage;
+use crate::operations::{backfill, observed, slot_copy, switch};
 
 /// A backlog of more WAL than this is decoded only after the slot has stood still for `STILL_TIME`.
 const LARGE_BACKLOG_BYTES: u64 = 8 << 20;

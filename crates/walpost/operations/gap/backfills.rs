@@ -8,11 +8,11 @@ use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 
-use super::analysis::{GapAnalysis, rows};
+use super::analysis::GapAnalysis;
 use crate::config::Settings;
 use crate::operations::backfill;
 
-/// Finds the tables whose backfill is unfinished, and checks that each backfill would publish the gap.
+/// Finds the tables whose backfill is unfinished, and lets the scan count the rows that it would not publish.
 pub(crate) async fn defer(
     analysis: &mut GapAnalysis,
     sql: &sql::Session,
@@ -27,16 +27,8 @@ pub(crate) async fn defer(
             }
         };
         let name = &pending.backfill.table;
-        let gap =
-            analysis.outboxes.iter().find(|outbox| outbox.table.name == *name).and_then(|outbox| outbox.gap.as_ref());
-        if let Some((gap, condition)) = gap.zip(pending.backfill.selection.condition.as_deref())
-            && let excluded @ 1.. = gap.unpublished_rows_without(sql, condition).await?
-        {
-            analysis.obstacles.push(format!(
-                "[fill_backfill_unfinished] the backfill of {name} has not finished, and its `where` excludes {} of \
-                 the gap, which a fill would publish ahead of older rows; widen `where` under [outbox.backfill]",
-                rows(excluded)
-            ));
+        if let Some(outbox) = analysis.outboxes.iter_mut().find(|outbox| outbox.gap.table.name == *name) {
+            outbox.gap.columns.is_backfilled.clone_from(&pending.backfill.selection.condition);
         }
         analysis.notes.push(format!(
             "[fill_backfill_unfinished] the backfill of {name} has not finished, so the fill leaves that table to it. \

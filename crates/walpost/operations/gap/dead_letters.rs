@@ -11,8 +11,8 @@ use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::rows::dead_letters::reason_of;
-use crate::operations::setup::SetupError;
 
 /// Returns the note about skipped dead letters.
 pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<String>, CommandError> {

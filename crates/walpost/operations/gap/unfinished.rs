@@ -3,6 +3,7 @@
 //! Before a fill creates its slot, it stores the checkpoint in its entry of `walpost.history`. A fill that finishes
 //! moves the checkpoint, and so does every other repair. An entry therefore counts only until the gap is closed.
 
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::recovery::{self, Evidence, Recovery};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -15,8 +16,9 @@ use walpost_postgres::internal::support::SupportTable;
 
 use crate::backends::factory;
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 use crate::operations::rows::origin;
-use crate::operations::setup::SetupError;
+use crate::operations::support;
 
 /// The operation's name in the audit trail.
 pub(crate) const OPERATION: &str = "fill";
@@ -39,12 +41,25 @@ pub(crate) fn progress(checkpoint: &Checkpoint) -> String {
     progress.to_string()
 }
 
-async fn count(sql: &sql::Session, settings: &Settings, checkpoint: &Checkpoint) -> Result<u32, PostgresError> {
+/// If fills have begun at this checkpoint, returns how many of them were not asked to stop.
+async fn failures(
+    sql: &sql::Session,
+    settings: &Settings,
+    checkpoint: &Checkpoint,
+) -> Result<Option<i64>, PostgresError> {
     if !SupportTable::History.is_usable(sql).await? {
-        return Ok(0);
+        return Ok(None);
     }
-    let count = history::count_unfinished(sql, settings.name(), OPERATION, &progress(checkpoint)).await?;
-    Ok(count.try_into().unwrap_or(u32::MAX))
+    history::failures(sql, settings.name(), OPERATION, &progress(checkpoint)).await
+}
+
+/// Returns an error if the relay cannot record a fill. It could then neither resume nor count the unfinished ones.
+pub(crate) async fn missing_history(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
+    if SupportTable::History.is_usable(sql).await? {
+        return Ok(None);
+    }
+    let message = "[support_table_missing] the automatic fill needs walpost.history, which is missing or not writable";
+    Ok(Some(Finding::error("source.on_slot_lost", message, support::remedy(sql).await?)))
 }
 
 /// Returns whether a fill is running or was interrupted. Its slot is then ahead of events that are not published.
@@ -56,7 +71,7 @@ pub(crate) async fn exists(sql: &sql::Session, settings: &Settings) -> Result<bo
         return Ok(false);
     }
     let (Some(checkpoint), _) = factory::store(settings).peek().await? else { return Ok(false) };
-    Ok(count(sql, settings, &checkpoint).await? > 0)
+    Ok(failures(sql, settings, &checkpoint).await?.is_some())
 }
 
 /// Compares the server, the slot and the checkpoint.
@@ -74,7 +89,7 @@ pub(crate) async fn start_state(
     let state = startup::compare(server, slot, checkpoint, &expected);
     if let (StartState::ResumePromoted { start, .. }, Some(checkpoint)) = (&state, checkpoint)
         && *start > checkpoint.position
-        && count(sql, settings, checkpoint).await? > 0
+        && failures(sql, settings, checkpoint).await?.is_some()
     {
         return Ok(StartState::SlotAhead { slot: expected.slot, confirmed: *start, position: checkpoint.position });
     }
@@ -91,6 +106,6 @@ pub(crate) async fn recovery(
 ) -> Result<Recovery, PostgresError> {
     let Some(stored) = checkpoint.filter(|_| settings.source().fills_lost_slot()) else { return Ok(Recovery::None) };
     let has_horizon = origin::horizon(sql, settings, server, checkpoint).await?.is_some();
-    let unfinished_fills = count(sql, settings, stored).await?;
-    Ok(recovery::decide(state, Evidence { has_horizon, unfinished_fills }))
+    let failed_fills = failures(sql, settings, stored).await?;
+    Ok(recovery::decide(state, Evidence { has_horizon, failed_fills }))
 }

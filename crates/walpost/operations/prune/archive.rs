@@ -27,7 +27,7 @@ use walpost_events::Key;
 use walpost_postgres::retention::Removed;
 
 use crate::exit::CommandError;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 
 const FORMAT_VERSION: u32 = 1;
 

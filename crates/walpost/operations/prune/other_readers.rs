@@ -10,9 +10,9 @@ use walpost_postgres::internal::retention::{self, OtherRelay};
 
 use crate::config::Settings;
 use crate::operations::backfill::is_configured;
+use crate::operations::error::SetupError;
+use crate::operations::publisher::polled_source;
 use crate::operations::rows::proof::unproven;
-use crate::operations::setup::SetupError;
-use crate::operations::switch::polled_source;
 
 /// Checks a prune in WAL mode. `other` is any other relay that streams the table.
 pub(super) async fn in_wal_mode(

@@ -13,10 +13,10 @@ use super::{Request, consume};
 use crate::config::Settings;
 use crate::config::settings::Retention;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::rows::tables;
-use crate::operations::setup::SetupError;
 
 /// A polled table that may be pruned.
 #[derive(Debug)]

@@ -15,8 +15,9 @@ use walpost_postgres::snapshot::Table;
 use super::archive::Archive;
 use super::{Pruned, cascade_error, consume};
 use crate::config::Settings;
+use crate::operations::error::SetupError;
 use crate::operations::rows::discarded::Expiring;
-use crate::operations::setup::{SetupError, writers};
+use crate::operations::setup::writers;
 
 /// How often to check whether another prune of the table has finished.
 const LOCK_INTERVAL: Duration = Duration::from_millis(200);

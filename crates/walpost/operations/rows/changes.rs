@@ -9,16 +9,19 @@ use std::time::Duration;
 use tokio::time::sleep;
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
+use walpost_core::internal::fill::Deleted;
 use walpost_core::internal::rows::Changed;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::history;
 use walpost_postgres::internal::statistics::{self, Statistics};
+use walpost_postgres::internal::support::SupportTable;
 
 use super::tables;
 use crate::config::Settings;
-use crate::operations::coverage;
+use crate::operations::rows::coverage;
 
 /// How often to check whether a transaction is still open.
 const OPEN_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,18 +40,18 @@ impl Changes {
         Ok(Self { table, statistics: Statistics::read(sql, settings.name()).await? })
     }
 
-    /// Returns the counts since the last reset.
-    pub(crate) fn counts(&self) -> repair::Changes {
-        self.table.changes
+    /// Returns the inserts since the last reset, including those that were rolled back.
+    pub(crate) fn inserts(&self) -> i64 {
+        self.table.changes.inserts
     }
 
     /// Answers for the rows that this transaction or a later one wrote.
     pub(crate) fn updated(&self, oldest_xid: i64) -> Changed {
         // An update that moves a row to another partition counts as a delete.
-        let may_have_moved = self.table.is_partitioned && self.counts().deletes > 0;
+        let may_have_moved = self.table.is_partitioned && self.table.changes.deletes > 0;
         match oldest_xid >= self.unchanged_since() {
             true if !may_have_moved => Changed::No,
-            false if self.counts().updates > 0 => Changed::Yes,
+            false if self.table.changes.updates > 0 => Changed::Yes,
             _ => Changed::Unknown,
         }
     }
@@ -59,12 +62,19 @@ impl Changes {
     }
 
     /// Answers for the time since this transaction. The counters miss a `TRUNCATE` and a dropped partition.
-    pub(crate) fn deleted(&self, since_xid: i64) -> Changed {
-        match self.counts().deletes {
-            0 if self.statistics.cover(since_xid) => Changed::No,
-            0 => Changed::Unknown,
-            _ => Changed::Yes,
+    pub(crate) async fn deleted(
+        &self,
+        sql: &sql::Session,
+        name: &TableName,
+        since_xid: i64,
+    ) -> Result<Deleted, PostgresError> {
+        let deletes = self.table.changes.deletes;
+        if deletes == 0 {
+            return Ok(if self.statistics.cover(since_xid) { Deleted::No } else { Deleted::Unknown });
         }
+        let is_pruned = SupportTable::History.is_usable(sql).await?
+            && history::explains_deletes(sql, &name.to_string(), deletes).await?;
+        Ok(if is_pruned { Deleted::Pruned } else { Deleted::Unexplained })
     }
 
     /// Returns the transaction since which no row was updated.

@@ -21,7 +21,7 @@ use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::telemetry::events;
 
 /// Returns the relay's records of drops in a table, if it has any.

@@ -1,6 +1,6 @@
 //! Answers whether the relay's stored progress came from this database, and stores new progress.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes;
@@ -12,12 +12,18 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{self, Horizon};
 use walpost_postgres::internal::retention::{Leaf, leaves, matching_files};
-use walpost_postgres::internal::{erased, origin, sequences};
+use walpost_postgres::internal::{erased, origin, publisher, sequences};
 
-use super::changes;
+use super::{changes, tables};
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::coverage;
+use crate::operations::rows::coverage;
+
+/// The observation with the [`Files`] of the horizon. The name is part of a stored format.
+const FILES: &str = "files_1";
+
+/// The table or partition of each file.
+type Files = BTreeMap<u32, String>;
 
 /// Returns whether the stored transaction IDs are this server's. An earlier release did not record their origin, but it
 /// stored none beyond its checkpoint.
@@ -66,7 +72,7 @@ pub(crate) async fn claim(
 pub(crate) struct Sample {
     pub(crate) point: horizon::Sample,
     /// The outbox files just before that point. A file that was gone by then has no later rows.
-    files: BTreeSet<u32>,
+    files: Files,
 }
 
 /// Takes a sample, which may be stored once the relay has settled all events before its position.
@@ -87,19 +93,42 @@ pub(crate) async fn store_horizon(
     let mut files = all_files(sql, settings).await?;
     // A file that has vanished since the sample may have held unsettled rows, so it stays in the horizon. A prune has
     // removed its files from the stored horizon, and they must not return.
-    if !sample.files.is_subset(&files)
+    if sample.files.keys().any(|file| !files.contains_key(file))
         && let Some(stored) = horizon::load(sql, settings.name(), server.system).await?
     {
-        files.extend(stored.files.iter().filter(|file| sample.files.contains(file)));
+        files.extend(sample.files.clone().into_iter().filter(|(file, _)| stored.files.contains(file)));
     }
-    let horizon = Horizon { xid: sample.point.xid, files: Vec::from_iter(files), is_released };
+    let horizon = Horizon { xid: sample.point.xid, files: files.keys().copied().collect(), is_released };
     horizon::store(sql, settings.name(), server, &horizon).await?;
+    publisher::observe(sql, &publisher::slot_source(settings.source().slot()), FILES, &files).await?;
     changes::observe(sql, settings).await
 }
 
+/// Names the tables and partitions that have lost their storage since the horizon, if any have.
+pub(crate) async fn removed_tables(
+    sql: &sql::Session,
+    configured: &Settings,
+    expanded: &Settings,
+    horizon: &Horizon,
+) -> Result<Option<String>, PostgresError> {
+    let source = publisher::slot_source(configured.source().slot());
+    let mut names: Files = publisher::observed(sql, &source, FILES).await?.unwrap_or_default();
+    let files = all_files(sql, configured).await?;
+    let mut removed = BTreeSet::new();
+    for file in horizon.files.iter().filter(|file| !files.contains_key(file)) {
+        removed.insert(names.remove(file).unwrap_or_else(|| format!("the table with relfilenode {file}")));
+    }
+    // The horizon has no files of later tenants and partitions.
+    for leaf in all_leaves(sql, expanded).await?.iter().filter(|leaf| leaf.refiled_xid >= Some(horizon.xid)) {
+        removed.insert(leaf.name.to_string());
+    }
+    Ok(tables::summary(&Vec::from_iter(removed)))
+}
+
 /// Returns the files that store outbox rows, including those of the tables that match a pattern now.
-pub(crate) async fn all_files(sql: &sql::Session, settings: &Settings) -> Result<BTreeSet<u32>, PostgresError> {
-    let mut files: BTreeSet<u32> = all_leaves(sql, settings).await?.iter().map(|leaf| leaf.file).collect();
+async fn all_files(sql: &sql::Session, settings: &Settings) -> Result<Files, PostgresError> {
+    let mut files: Files =
+        all_leaves(sql, settings).await?.iter().map(|leaf| (leaf.file, leaf.name.to_string())).collect();
     for pattern in settings.all_outboxes().iter().filter(|outbox| outbox.input() == Input::Pattern) {
         files.extend(matching_files(sql, &pattern.table).await?);
     }
@@ -107,7 +136,7 @@ pub(crate) async fn all_files(sql: &sql::Session, settings: &Settings) -> Result
 }
 
 /// Returns the tables and partitions of all outboxes.
-pub(crate) async fn all_leaves(sql: &sql::Session, settings: &Settings) -> Result<Vec<Leaf>, PostgresError> {
+async fn all_leaves(sql: &sql::Session, settings: &Settings) -> Result<Vec<Leaf>, PostgresError> {
     let mut all = Vec::new();
     for outbox in settings.outboxes().iter() {
         all.extend(leaves(sql, &outbox.table).await?);

@@ -17,8 +17,8 @@ use super::changes::Changes;
 use super::tables::{self, Readable};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::coverage;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
+use crate::operations::rows::coverage;
 
 pub(crate) const SET_UP: &str =
     "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";

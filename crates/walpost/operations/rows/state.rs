@@ -15,6 +15,7 @@ use walpost_postgres::internal::dropped::Recorded;
 use walpost_postgres::internal::erased::ErasedIds;
 use walpost_postgres::internal::retention::{Confirmed, Proof};
 use walpost_postgres::internal::stored::StateSql;
+use walpost_postgres::poll::PolledTable;
 use walpost_postgres::snapshot::Table;
 
 use super::dead_letters::{ById, DeadLetters, open_whole};
@@ -24,8 +25,7 @@ use super::tables::Readable;
 use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
-use crate::operations::polled::Polled;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::output;
 
 /// What shows whether the relay has settled a row.
@@ -66,14 +66,17 @@ impl<'a> States<'a> {
         Ok(Self { sql, settings, evidence, recorded, prover: OnceCell::new(), dead_letters: DeadLetters::default() })
     }
 
-    /// Returns the expression for what a table shows about each row, apart from its filters.
+    /// Returns the expression for what a table shows about each row, apart from its filters. A polled table must be set up.
     pub(crate) async fn in_table(&self, outbox: &Outbox, readable: &Readable) -> Result<StateSql, SetupError> {
         let Self { sql, settings, evidence, .. } = *self;
-        let state = match (evidence, Polled::of(settings)) {
-            (Evidence::Archive, _) | (Evidence::Topics, None) => StateSql::all(Reason::Settled),
-            (_, Some(polled)) => polled.open(sql, None).await?.state(),
-            (Evidence::Progress(None), None) => StateSql::all(Reason::NotFollowed),
-            (Evidence::Progress(Some(confirmed)), None) => self.proof(readable).await?.state(confirmed),
+        let state = match evidence {
+            Evidence::Archive => StateSql::all(Reason::Settled),
+            _ if settings.is_polling() => {
+                PolledTable::new(outbox.clone(), settings.poll().clone(), readable.shape.clone(), None).state()
+            }
+            Evidence::Topics => StateSql::all(Reason::Settled),
+            Evidence::Progress(None) => StateSql::all(Reason::NotFollowed),
+            Evidence::Progress(Some(confirmed)) => self.proof(readable).await?.state(confirmed),
         };
         Ok(match (discarded::drops(sql, settings, outbox, &readable.table, &readable.shape).await?, evidence) {
             (None, _) => state,

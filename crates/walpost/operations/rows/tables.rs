@@ -2,6 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes::{self, Code};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
@@ -16,8 +17,7 @@ use walpost_postgres::snapshot::{Table, TableColumn, Time};
 
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::schema_check;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 
 /// The usual names of a column that holds the insert time, in order of preference, as [`find_column`] compares them.
 /// Add names only at the end, so that a running relay keeps its time column.
@@ -65,21 +65,12 @@ impl Readable {
         publications: &[Publication],
     ) -> Result<Result<Self, Finding>, PostgresError> {
         let name = &outbox.table;
-        let error = |message: &str, remedy: String| Ok(Err(Finding::error(format!("outbox {name}"), message, remedy)));
         let shape = table_shape(sql, name).await?;
         let Some((access, shape)) = repair::outbox(sql, name).await?.zip(shape) else {
-            return error("[outbox_table_missing] the table does not exist", "correct outbox.table".to_owned());
+            return Ok(Err(missing(name)));
         };
-        if !access.may_be_read || !repair::may_use_schema(sql, &name.schema).await? {
-            let role = quote_identifier(&inspect::role(sql).await?.name);
-            let (schema, table) = (quote_identifier(&name.schema), quote_table(name));
-            let remedy = format!("run GRANT USAGE ON SCHEMA {schema} TO {role} and GRANT SELECT ON {table} TO {role}");
-            return error("[outbox_select_denied] the role cannot read the table", remedy);
-        }
-        if access.hides_rows {
-            let role = quote_identifier(&inspect::role(sql).await?.name);
-            let message = "[outbox_select_denied] row-level security may hide rows of the table from the role";
-            return error(message, format!("run ALTER ROLE {role} BYPASSRLS"));
+        if let Some(finding) = access_error(sql, name, &access, codes::OUTBOX_SELECT_DENIED).await? {
+            return Ok(Err(finding));
         }
         let table = describe(outbox, &access, &shape, publications, Time::Commit);
         let index = |name: &String| table.columns.iter().position(|column| column.name == *name);
@@ -109,6 +100,36 @@ impl Readable {
     }
 }
 
+/// Returns the error for an outbox whose table does not exist.
+pub(crate) fn missing(name: &TableName) -> Finding {
+    Finding::error(format!("outbox {name}"), "[outbox_table_missing] the table does not exist", "correct outbox.table")
+}
+
+/// Returns an error unless the role can read every row. `hidden` is the code for row-level security.
+pub(crate) async fn access_error(
+    sql: &sql::Session,
+    name: &TableName,
+    access: &repair::Outbox,
+    hidden: Code,
+) -> Result<Option<Finding>, PostgresError> {
+    let is_granted = access.may_be_read && repair::may_use_schema(sql, &name.schema).await?;
+    if is_granted && !access.hides_rows {
+        return Ok(None);
+    }
+    let subject = format!("outbox {name}");
+    let role = quote_identifier(&inspect::role(sql).await?.name);
+    if is_granted {
+        let message = format!("{hidden} row-level security may hide rows of the table from the role");
+        return Ok(Some(Finding::error(subject, message, format!("as a superuser, run: ALTER ROLE {role} BYPASSRLS"))));
+    }
+    let remedy = format!(
+        "as the owner, run: GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+        quote_identifier(&name.schema),
+        quote_table(name)
+    );
+    Ok(Some(Finding::error(subject, "[outbox_select_denied] the role cannot read the table", remedy)))
+}
+
 /// Returns the column `by`, or the configured or usual column for the insert time.
 pub(crate) fn time_column<'a>(
     settings: &'a Settings,
@@ -132,7 +153,7 @@ pub(crate) fn time_column<'a>(
 }
 
 /// Names the first of some tables and counts the others, so that a note is not repeated for each tenant.
-pub(crate) fn summary(tables: &[&TableName]) -> Option<String> {
+pub(crate) fn summary(tables: &[impl std::fmt::Display]) -> Option<String> {
     Some(match tables.split_first()? {
         (only, []) => only.to_string(),
         (first, others) => format!("{first} (and {} more)", others.len()),
@@ -192,7 +213,7 @@ pub(crate) fn describe(
     time: Time,
 ) -> Table {
     let columns = shape.description.columns.iter();
-    let published = columns.filter(|column| schema_check::is_published(&column.name, outbox, shape, publications));
+    let published = columns.filter(|column| is_published(&column.name, outbox, shape, publications));
     let column = |column: &ColumnDescription| TableColumn {
         name: column.name.clone(),
         type_id: column.type_id,
@@ -206,6 +227,22 @@ pub(crate) fn describe(
         filter: row_filter(outbox, publications),
         time,
     }
+}
+
+/// Returns whether the stream includes a column. It must not be generated, and it must be in a publication's column
+/// list if there is one. PostgreSQL 15 and later report a list for every table, and 15 includes generated columns in
+/// it.
+pub(crate) fn is_published(
+    column: &str,
+    outbox: &Outbox,
+    table: &inspect::Table,
+    publications: &[Publication],
+) -> bool {
+    let inserts = publications.iter().filter(|publication| publication.inserts);
+    let members = inserts.flat_map(|publication| &publication.tables).filter(|member| member.name == outbox.table);
+    let mut lists = members.filter_map(|member| member.columns.as_ref()).peekable();
+    let is_listed = lists.peek().is_none() || lists.any(|list| list.iter().any(|listed| listed == column));
+    is_listed && table.columns.iter().any(|found| found.name == column && !found.is_generated)
 }
 
 /// Returns the condition that the relay publishes a row, unless it publishes all.

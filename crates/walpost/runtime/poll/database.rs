@@ -19,8 +19,8 @@ use super::topics::Topics;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
-use crate::operations::setup::SetupError;
 use crate::telemetry::server::wall_clock;
 
 /// The result of a request. An error is its message.

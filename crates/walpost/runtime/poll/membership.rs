@@ -11,8 +11,8 @@ use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, record
 use walpost_postgres::poll::{Instance, PolledTable};
 
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::polled::{Polled, refuse_errors, refuse_to_join};
-use crate::operations::setup::SetupError;
 use crate::telemetry::{events, log};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -14,7 +14,7 @@ use walpost_postgres::internal::horizon::{self, Horizon};
 use walpost_postgres::internal::retention::{Attachment, Attachments};
 
 use crate::config::Settings;
-use crate::operations::coverage;
+use crate::operations::rows::coverage;
 use crate::telemetry::status::SharedStatus;
 
 /// How often to look for attached partitions, and then whether the relay has passed them.

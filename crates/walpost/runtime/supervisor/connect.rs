@@ -34,16 +34,16 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::{checkpoint, dlq, factory};
 use crate::operations::backfill::Pending;
-use crate::operations::coverage::Occasion;
+use crate::operations::error::SetupError;
 use crate::operations::gap::unfinished;
 use crate::operations::orphaned_dlq::LookupError;
+use crate::operations::reused_ids;
+use crate::operations::rows::coverage;
+use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::discarded;
 use crate::operations::rows::origin;
-use crate::operations::setup::SetupError;
 use crate::operations::switch;
-use crate::operations::{
-    added_outboxes, backfill, coverage, destination, observed, orphaned_dlq, patterns, schema_check,
-};
+use crate::operations::{added_outboxes, backfill, destination, observed, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
 
 /// A started stream and a claimed checkpoint.
@@ -199,6 +199,11 @@ impl Supervisor {
         recorded.await?;
         let claimed = origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref());
         claimed.await?;
+        for finding in
+            reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
+        {
+            self.recorder.status().report_event(finding);
+        }
         discarded::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
         let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };

@@ -16,7 +16,7 @@ use walpost_postgres::client::error::{Class, Error as PostgresError, Phase};
 use super::progress::Unfinished;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
 use crate::telemetry::events;
 
 const UNDEFINED_OBJECT: &str = "42704";

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes::{self, Code};
 use walpost_core::internal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
 use walpost_core::wal::startup::StartState;
 
@@ -18,7 +17,7 @@ use super::progress::Unfinished;
 use crate::config::Settings;
 
 use crate::operations::gap::analysis::GapAnalysis;
-use crate::operations::gap::{Diagnosis, Fill, outlook, unfinished};
+use crate::operations::gap::{Diagnosis, Fill, unfinished};
 use crate::operations::history::Audit;
 use crate::operations::patterns;
 use crate::output::counted;
@@ -30,9 +29,6 @@ use crate::telemetry::{events, health};
 use crate::wall_clock::wall_clock;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The notes that stay on the status page, because events may have been reordered.
-const ORDER_RISKS: [Code; 2] = [codes::FILL_ORDER_UNPROVEN, codes::FILL_ROWS_UPDATED];
 
 impl Supervisor {
     /// Fills the gap if the refused state allows it, and returns how the attempt has ended.
@@ -58,8 +54,8 @@ impl Supervisor {
         match filled {
             Ok(filled) => {
                 tracing::info!(code = "fill_finished", rows = filled.published, "the fill has finished");
-                for note in filled.notes.iter().filter(|note| ORDER_RISKS.iter().any(|code| code.is_code_of(note))) {
-                    self.recorder.status().show_event(Finding::warning("source.on_slot_lost", note, ""));
+                for warning in filled.warnings {
+                    self.recorder.status().show_event(Finding::warning("source.on_slot_lost", warning, ""));
                 }
                 self.backoff.reset();
                 AttemptEnd::Filled
@@ -103,10 +99,10 @@ impl Supervisor {
         self.renew_unused_sink();
         self.recorder.filling("reading the outbox tables");
         let request = Fill::default();
-        let analysis = GapAnalysis::run(&settings, &diagnosis, &request).await?;
+        let analysis = GapAnalysis::run(&settings, &diagnosis, &request, None).await?;
         let mut reasons = analysis.reasons(&request);
         reasons.extend(diagnosis.slot_blocker());
-        reasons.extend(outlook::missing_history(sql).await?.as_ref().map(Finding::without_severity));
+        reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::without_severity));
         if !reasons.is_empty() {
             return Err(AttemptEnd::Unfillable(state.clone(), reasons));
         }

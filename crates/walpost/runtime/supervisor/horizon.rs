@@ -17,7 +17,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention::{Attachments, Dormancy};
 
 use crate::config::Settings;
-use crate::operations::coverage::{self, Occasion};
+use crate::operations::rows::coverage::{self, Occasion};
 use crate::operations::rows::origin::{self, Sample};
 use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;

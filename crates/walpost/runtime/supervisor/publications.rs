@@ -26,8 +26,9 @@ use walpost_postgres::internal::retention::Attachments;
 use super::bypasses::BypassWatch;
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::coverage::Occasion;
-use crate::operations::{added_outboxes, coverage, observed, patterns};
+use crate::operations::rows::coverage;
+use crate::operations::rows::coverage::Occasion;
+use crate::operations::{added_outboxes, observed, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 

@@ -6,7 +6,7 @@ CREATE TABLE outbox (
     aggregateid text NOT NULL,
     type text NOT NULL,
     payload jsonb,
-    created_at timestamptz NOT NULL DEFAULT now()
+    created_at timestamptz NOT NULL DEFAULT clock_timestamp()
 );
 CREATE INDEX ON outbox (created_at);
 

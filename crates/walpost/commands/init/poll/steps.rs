@@ -13,8 +13,8 @@ use walpost_postgres::poll::setup::{Step, Target};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::exit::{CommandError, Exit};
+use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
-use crate::operations::setup::SetupError;
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);

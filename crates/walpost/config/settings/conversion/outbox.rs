@@ -46,7 +46,7 @@ impl Conversion<'_> {
                 self.error(&section.message_prefix, reason);
             }
             let requires_reference = self.requires_reference(file, steps, input);
-            let mut router = self.router(file, section, (input, layout), requires_reference);
+            let mut router = self.router(file, section, source.as_ref(), layout, requires_reference);
             let selection = self.backfill(&section.backfill, input);
             let context = router.as_ref().map(|router| Context { file, keys, router });
             let pipeline = context.map(|context| Arc::new(self.pipeline(steps, context)));
@@ -92,7 +92,8 @@ impl Conversion<'_> {
         &mut self,
         file: &raw::File,
         section: &raw::Outbox,
-        (input, layout): (Input, Layout),
+        source: Option<&(TableName, Input)>,
+        layout: Layout,
         requires_reference: bool,
     ) -> Option<Router> {
         let properties = &section.connect.value.0;
@@ -105,7 +106,13 @@ impl Conversion<'_> {
         let validation = adapters::router(pairs(properties), connector.clone().unwrap_or_default());
         let router = self.record(validation, &section.router, properties).filter(|_| connector.is_some());
         let mut extensions = Extensions::default();
-        (extensions.input, extensions.requires_reference) = (input, requires_reference);
+        if let Some((table, input)) = source {
+            extensions.input = *input;
+            extensions.table = (*input != Input::Pattern).then(|| table.clone());
+        }
+        extensions.requires_reference = requires_reference;
+        let has_ids = file.sink.r#type.value.is_some_and(|sink| !["kafka", "stdout", "null"].contains(&sink.word()));
+        extensions.id_is_unique = section.id_is_unique.value && has_ids;
         let default_headers = (layout == Layout::Walpost).then(|| "headers".to_owned());
         extensions.headers_column = self.column(&section.headers_column).or(default_headers);
         extensions.trace_column = self.column(&section.trace_column);

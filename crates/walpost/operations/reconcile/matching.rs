@@ -40,10 +40,10 @@ pub(super) struct Matcher<'a> {
     pub(super) options: &'a Reconcile,
 }
 
-pub(super) struct Matched {
-    pub(super) report: Report,
+pub(crate) struct Matched {
+    pub(crate) report: Report,
     /// With `--publish-missing`, the missing rows by the index of their table.
-    pub(super) missing: BTreeMap<u32, Vec<RowKey>>,
+    pub(crate) missing: BTreeMap<u32, Vec<RowKey>>,
 }
 
 impl Matcher<'_> {

@@ -21,17 +21,17 @@ use super::topics::{self, Found, Topics};
 use crate::compare::{self, Fingerprint};
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::error::SetupError;
 use crate::operations::rows::order;
 use crate::operations::rows::state::States;
 use crate::operations::rows::tables::Readable;
-use crate::operations::setup::SetupError;
 use crate::operations::{preview, selection};
 use crate::progress;
 
 /// An outbox, and the query for all rows that the relay publishes.
-pub(super) struct Table {
-    pub(super) outbox: Outbox,
-    pub(super) query: RowQuery,
+pub(crate) struct Table {
+    pub(crate) outbox: Outbox,
+    pub(crate) query: RowQuery,
 }
 
 impl Table {
@@ -50,7 +50,7 @@ impl Table {
 }
 
 /// Returns what finds a row again: its ID in poll mode, and otherwise a hash of its values.
-pub(super) fn key_of(settings: &Settings, row: &StoredRow) -> RowKey {
+pub(crate) fn key_of(settings: &Settings, row: &StoredRow) -> RowKey {
     match (row.sort_key, Message::parse(&row.insert)) {
         (Some([id, ..]), _) if settings.is_polling() => RowKey::from_bytes(i128::from(id).to_be_bytes()),
         (_, Ok(Message::Insert(insert))) => RowKey::of(insert.new.cells.iter().copied()),

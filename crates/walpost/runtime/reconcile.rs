@@ -1,17 +1,19 @@
 //! Reconciles inside the running relay, as `[reconcile]` says.
 
+mod unrepaired;
+
 use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::time::Timestamp;
 
-use super::unrepaired::Unrepaired;
-use super::{Comparison, Reconcile, compare};
+use self::unrepaired::Unrepaired;
 use crate::compare::{Difference, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::setup::SetupError;
+use crate::operations::error::SetupError;
+use crate::operations::reconcile::{Comparison, Reconcile, compare};
 use crate::operations::{history, long_reads};
 use crate::runtime::background;
 use crate::telemetry::events;
@@ -23,7 +25,7 @@ use crate::wall_clock::wall_clock;
 const SHORT_WAIT: Duration = Duration::from_mins(1);
 
 /// Starts the thread, if `reconcile.interval_ms` is set.
-pub(in crate::commands) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
+pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
     let Some(interval) = settings.reconcile().interval else { return Ok(()) };
     background::start("reconcile", settings, status, async move |settings, status| {
         let mut wait = SHORT_WAIT;

@@ -1,0 +1,213 @@
+//! What an operator must know about a fill.
+
+use super::TableFacts;
+use crate::codes::{self, Code};
+use crate::diagnostic::Diagnostic;
+use crate::util::counted::counted;
+
+const NAME_A_COLUMN: &str = "name the column that holds the insert time with outbox.time_column or --by COLUMN";
+
+/// What a concern means for the events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// Events may be missing.
+    Loss,
+    /// The events of a key may be out of order.
+    Reordering,
+    /// The fill needs something from an operator.
+    Refusal,
+    /// It is only information.
+    Note,
+}
+
+/// A result of the plan. The numbers count rows or keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the diagnostics describe them")]
+pub enum Concern {
+    NoCheckpointStore,
+    TimeColumnNeeded,
+    CommitTimesNeeded,
+    OrderUndecided,
+    TimeIsNull(i64),
+    OlderRowsUnproven(i64),
+    OutsideBackfill(i64),
+    Pruned,
+    MessagesLost,
+    TablesRemoved(String),
+    Deleted,
+    DeletedDespiteSetting,
+    Emptied,
+    UpdatesUnknown,
+    OrderOfUpdates,
+    TransactionsUnordered(i64),
+    StatementUnordered(i64),
+    CommitTimesReplaced,
+    UntimedRowsExcluded(i64),
+    OrderedByColumn,
+    CurrentValues,
+    OrderDiffers(i64),
+    EarlierRows(i64),
+    DeletesUnknown,
+    DroppedRows(i64),
+}
+
+impl Concern {
+    /// Returns what it means for the events.
+    #[must_use]
+    pub fn effect(&self) -> Effect {
+        match self {
+            Self::NoCheckpointStore
+            | Self::TimeColumnNeeded
+            | Self::CommitTimesNeeded
+            | Self::OrderUndecided
+            | Self::TimeIsNull(_)
+            | Self::OlderRowsUnproven(_)
+            | Self::OutsideBackfill(_)
+            | Self::Pruned => Effect::Refusal,
+            Self::MessagesLost
+            | Self::TablesRemoved(_)
+            | Self::Deleted
+            | Self::DeletedDespiteSetting
+            | Self::Emptied => Effect::Loss,
+            Self::UpdatesUnknown
+            | Self::OrderOfUpdates
+            | Self::TransactionsUnordered(_)
+            | Self::StatementUnordered(_) => Effect::Reordering,
+            _ => Effect::Note,
+        }
+    }
+
+    /// Returns whether the fill must not run. A table cannot show which rows it has lost, so the operator can overrule
+    /// every sign of a loss with `--rows-are-kept`.
+    #[must_use]
+    pub fn prevents_fill(&self, accepts_loss: bool) -> bool {
+        if self.needs_consent() { !accepts_loss } else { self.effect() == Effect::Refusal }
+    }
+
+    /// Returns whether `--rows-are-kept` overrules it.
+    #[must_use]
+    pub fn needs_consent(&self) -> bool {
+        // Those deletes may be older than the gap, and a relay that stopped could not recover their rows either.
+        *self == Self::Pruned || (self.effect() == Effect::Loss && *self != Self::DeletedDespiteSetting)
+    }
+
+    /// Describes it. The cause has no counts, so that a forecast can quote it.
+    #[expect(clippy::too_many_lines, reason = "it has one message for each variant")]
+    pub(super) fn diagnostic(&self, table: &TableFacts) -> Diagnostic {
+        let name = &table.name;
+        let column = table.time_column.as_ref().map_or("", |column| &column.name);
+        match *self {
+            Self::NoCheckpointStore => Diagnostic::new(codes::CHECKPOINT_STORE_IS_SLOT, "cannot fill the gap")
+                .cause("checkpoint.store = \"slot\" cannot distinguish an interrupted fill from a completed one")
+                .hint("set checkpoint.store to postgres or file, then run walpost repair --fill with --since TIME"),
+            Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED)
+                .cause(format!("track_commit_timestamp is off, and {name} has no known time column")),
+            Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN)
+                .cause(format!("track_commit_timestamp was off when some rows of {name} were committed")),
+            Self::OrderUndecided => cannot_order(codes::FILL_ROWS_UPDATED)
+                .cause(format!("rows of {name} may have been updated, which changes their commit times"))
+                .hint(order_options(table)),
+            Self::TimeIsNull(count) => Diagnostic::new(codes::FILL_TIME_NULL, format!("cannot order {}", rows(count)))
+                .cause(format!("\"{column}\" of {name} can be NULL or infinite"))
+                .hint("choose another column with --by COLUMN"),
+            Self::OlderRowsUnproven(count) => {
+                let what = format!("cannot prove that {} of {name} with an earlier time were published", rows(count));
+                Diagnostic::new(codes::FILL_ROWS_LEFT_OUT, what)
+                    .cause("walpost.horizon has no record of this relay, and a row can commit long after its time")
+                    .hint("add --since TIME, with a time before the start of every transaction of the gap")
+            }
+            Self::OutsideBackfill(count) => {
+                Diagnostic::new(codes::FILL_BACKFILL_UNFINISHED, format!("the backfill of {name} has not finished"))
+                    .cause(format!("its `where` excludes {} of the gap, which would overtake older rows", rows(count)))
+                    .hint("widen `where` under [outbox.backfill]")
+            }
+            Self::Pruned => Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows")
+                .cause(format!("walpost has pruned {name}, and guard.rows_are_kept does not rule out other deletes")),
+            Self::MessagesLost => may_lose(codes::FILL_MESSAGES_LOST).cause("logical messages exist only in the WAL"),
+            Self::TablesRemoved(ref tables) => may_lose(codes::FILL_ROWS_MAYBE_DELETED).cause(format!(
+                "{tables} was truncated, dropped, detached, rewritten or removed from the configuration in the gap or \
+                 shortly before it"
+            )),
+            Self::Deleted | Self::DeletedDespiteSetting => may_lose(codes::FILL_ROWS_DELETED)
+                .cause(format!("rows are deleted from {name}, and no recorded prune accounts for them")),
+            Self::Emptied => may_lose(codes::FILL_ROWS_MAYBE_DELETED)
+                .cause(format!("without a horizon, nothing shows that {name} still has all inserted rows")),
+            Self::UpdatesUnknown => may_reorder(codes::FILL_ORDER_UNPROVEN, "a key")
+                .cause(format!("neither the statistics nor a column can show whether rows of {name} were updated")),
+            Self::OrderOfUpdates => may_reorder(codes::FILL_ROWS_UPDATED, "a key")
+                .cause(format!("the updated rows of {name} are ordered by the time of their update")),
+            Self::TransactionsUnordered(keys) => {
+                may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
+                    .cause(format!("\"{column}\" of {name} does not show which transaction wrote first"))
+                    .hint("for later fills, let the column get its values from the default clock_timestamp()")
+            }
+            Self::StatementUnordered(keys) => {
+                may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
+                    .cause(format!("no column of {name} orders the rows that one statement inserts"))
+            }
+            Self::CommitTimesReplaced => Diagnostic::new(
+                codes::FILL_COMMIT_TIMES_UNKNOWN,
+                format!("track_commit_timestamp was off when some rows of {name} were committed"),
+            ),
+            Self::UntimedRowsExcluded(count) => Diagnostic::new(
+                codes::FILL_COMMIT_TIMES_UNKNOWN,
+                format!("the fill excludes {} of {name} from before the server tracked commit times", rows(count)),
+            ),
+            Self::OrderedByColumn => Diagnostic::new(
+                codes::FILL_ORDERED_BY_COLUMN,
+                format!("the fill orders the rows of {name} by \"{column}\", which also becomes the record timestamp"),
+            ),
+            Self::CurrentValues => Diagnostic::new(
+                codes::FILL_ROWS_UPDATED,
+                format!("rows of {name} may have been updated, and are published with their current values"),
+            ),
+            Self::OrderDiffers(count) => {
+                let what = format!("the commit order of {} of {name} contradicts their timestamp or ID", rows(count));
+                Diagnostic::new(codes::FILL_ORDER_DIFFERS, what)
+                    .cause("the fill keeps commit order, which is correct for concurrent writers")
+                    .hint("if the rows were just updated or rewritten, wait a minute, and fill with --by COLUMN")
+            }
+            Self::EarlierRows(count) => {
+                let what = format!("the fill also publishes {} of {name} with an earlier time", rows(count));
+                Diagnostic::new(codes::FILL_OLDER_ROWS, what)
+                    .cause("an unsettled transaction wrote them, or an earlier row of their key")
+                    .hint("first delete any published rows that you have since blanked or changed")
+            }
+            Self::DeletesUnknown => Diagnostic::new(
+                codes::FILL_DELETIONS_UNKNOWN,
+                format!("the statistics do not cover the gap, so they cannot show deletes from {name}"),
+            ),
+            Self::DroppedRows(count) => {
+                let what = format!("the fill skips {} of {name} that were dropped", rows(count));
+                Diagnostic::new(codes::FILL_SKIPS_DEAD_LETTERS, what)
+                    .hint("if a new row has the ID and time of a dropped one, delete its record from walpost.dropped")
+            }
+        }
+    }
+}
+
+fn cannot_order(code: Code) -> Diagnostic {
+    Diagnostic::new(code, "cannot order the rows of the gap").hint(NAME_A_COLUMN)
+}
+
+fn may_lose(code: Code) -> Diagnostic {
+    Diagnostic::new(code, "the fill may miss events")
+}
+
+fn may_reorder(code: Code, keys: &str) -> Diagnostic {
+    Diagnostic::new(code, format!("the events of {keys} may arrive out of order"))
+}
+
+fn order_options(table: &TableFacts) -> String {
+    let accept = "to accept the order of the last updates, add --by xmin";
+    if table.timestamp_columns.is_empty() {
+        return accept.to_owned();
+    }
+    format!("{NAME_A_COLUMN} (candidates: {}); {accept}", table.timestamp_columns.join(", "))
+}
+
+/// Formats a row count, such as "1 row" or "2 rows".
+#[must_use]
+pub fn rows(count: i64) -> String {
+    counted(count.unsigned_abs(), "row")
+}

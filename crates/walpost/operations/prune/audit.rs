@@ -1,0 +1,35 @@
+//! Records prunes in the audit trail.
+
+use walpost_core::table::TableName;
+use walpost_postgres::internal::history::Start;
+
+use super::Request;
+use crate::operations::history::{Audit, Entry};
+use crate::wall_clock::wall_clock;
+
+impl Audit<'_> {
+    pub(crate) async fn begin_prune(&self, table: &TableName, request: Request<'_>) -> Entry {
+        self.write(self.prune_start("prune", &prune_subject(table, request), request)).await
+    }
+
+    /// Adds a round of `[retention]` to the entry of this day.
+    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, rows: u64) {
+        if rows > 0 {
+            self.add_to_today(self.prune_start("retention", &prune_subject(table, request), request), rows).await;
+        }
+    }
+
+    fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
+        Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
+    }
+}
+
+fn prune_subject(table: &TableName, request: Request<'_>) -> String {
+    let age = match request.older_than.as_secs() {
+        0 => "of any age".to_owned(),
+        seconds if seconds.is_multiple_of(86_400) => format!("older than {}d", seconds / 86_400),
+        seconds => format!("older than {seconds}s"),
+    };
+    let archived = request.archive.map(|directory| format!(", archived in {}", directory.display()));
+    format!("{table}, published rows {age}{}", archived.unwrap_or_default())
+}
