@@ -67,7 +67,7 @@ fn init_prints_summary_and_is_idempotent() {
     let statements = [&publication, "publish = 'insert'", "pg_create_logical_replication_slot"];
     rig.call(&["init", "--dry-run"]).assert_said(0, &statements);
     let first = rig.call(&["init"]);
-    first.assert_said(0, &[wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
+    first.assert_said(0, &["Creating the slot", "walpost run"]);
     assert!(!first.output.says(wording::INIT_NOTHING_TO_DO), "{}", first.output);
     for sql in ["CREATE", "pg_create_logical_replication_slot"] {
         assert!(!first.output.contains(sql), "only a dry run should print SQL:\n{}", first.output);
@@ -124,7 +124,7 @@ fn init_creates_and_publishes_outbox_with_quoted_name() {
         let has_layout = has_line("error: ", "[outbox_table_missing]") && has_line("hint: ", "--with-outbox");
         assert!(has_layout, "expected the error and the hint on separate lines:\n{}", refused.log);
     }
-    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, wording::INIT_FIRST_CHECKPOINT]);
+    rig.call(&["init", "--with-outbox"]).assert_said(0, &[table, "Creating the slot"]);
     let relay = rig.start_streaming();
     rig.sql(&format!(
         "INSERT INTO {table} (aggregatetype, aggregateid, type, payload) VALUES ('order', '7', 'Placed', '{{\"a\": 1}}')"
@@ -150,7 +150,7 @@ fn works_for_role_with_read_only_default() {
         config.set("source", "url", &toml_string(&url)).set("sink.kafka", "compression.type", r#""none""#)
     });
     rig.limit_records(5_000);
-    rig.call(&["init"]).assert_said(0, &[wording::INIT_FIRST_CHECKPOINT, "walpost run"]);
+    rig.call(&["init"]).assert_said(0, &["Creating the slot", "walpost run"]);
     let relay = rig.start_streaming();
     insert_large(&rig, "large", 0, 9_000);
     rig.insert("key", 0, 10);

@@ -27,6 +27,7 @@ mod destinations;
 mod diagnosis;
 mod documentation;
 mod engine;
+mod everyday;
 mod exactly_once;
 mod faults;
 mod first_event;

@@ -25,9 +25,8 @@ fn assert_publishes_through_a_rolling_update(mode: Mode) {
     assert_eq!(payloads, ["1", "2"]);
     shop.call(&["check"]).unwrap().assert_success();
     assert_eq!(shop.instances.len(), 2);
-    // A standby is never healthy.
-    eventually("a healthy instance", || {
-        shop.instances.iter().any(|instance| shop.call_beside(instance, &["status"]).unwrap().status.success())
+    eventually("both instances to be healthy", || {
+        shop.instances.iter().all(|instance| shop.call_beside(instance, &["status"]).unwrap().status.success())
     });
 }
 

@@ -30,9 +30,11 @@ fn insert_fits_the_reference_table() {
 
 #[test]
 fn enqueue_returns_the_message_id() {
-    let rig = order_service("poll");
-    let id = rig.value(sql_with("SELECT walpost.enqueue"));
-    assert_eq!(rig.value("SELECT message_id FROM outbox"), id);
+    for (mode, column) in [("wal", "id"), ("poll", "message_id")] {
+        let rig = order_service(mode);
+        let id = rig.value(sql_with("SELECT walpost.enqueue"));
+        assert_eq!(rig.value(&format!("SELECT {column} FROM outbox")), id);
+    }
 }
 
 #[test]

@@ -89,12 +89,12 @@ enum Command {
     /// `walpost run`.
     ///
     /// Choose a recovery option with its flag. Without --yes, the command only shows a preview.
-    #[command(after_long_help = repair::EXAMPLES, mut_arg("note", |note| note.conflicts_with_all(["adopt_slot", "recreate"])))]
+    #[command(after_long_help = repair::EXAMPLES)]
     Repair(repair::Repair),
     /// Show relay, slot and checkpoint status; exits with 10 if unhealthy
     ///
     /// Queries the database for the slot, checkpoint and publication, and queries the running relay at http.listen.
-    /// Prints a short table, followed by one line for each problem. Works while the relay is stopped, and changes
+    /// Prints its verdict, each problem, and then a short table. Works while the relay is stopped, and changes
     /// nothing.
     Status(Status),
     /// Wait until all earlier events are out; exits with 9 on a timeout
@@ -119,7 +119,7 @@ enum Command {
     Replay(events::Replay),
     /// Show what became of an event, or of the events of a key
     ///
-    /// Prints each row's state, the reason, its topic and the next command, oldest first. Prints no payload, changes
+    /// Prints each row's state, the reason, its type, its topic and the next command, oldest first. Prints no payload, changes
     /// nothing, and works without a running relay. See docs/explain.md.
     #[command(after_long_help = events::EXPLAIN_EXAMPLES)]
     Explain(events::Explain),
@@ -138,6 +138,16 @@ enum Command {
     /// Removed rows are unavailable to `repair --fill` and `reconcile`. See docs/retention.md.
     #[command(after_long_help = "Example:\n  walpost prune --older-than 7d --archive /srv/archive --yes")]
     Prune(tables::Prune),
+    /// Retire this relay from its database: drop its slot and its progress
+    ///
+    /// Without --yes, only shows a preview. Refuses while an instance runs. Changes nothing outside this database, and
+    /// keeps the outbox's rows. Prints the SQL for what remains. See docs/removal.md.
+    Remove {
+        #[command(flatten)]
+        config: ConfigFile,
+        #[command(flatten)]
+        options: commands::Remove,
+    },
     /// Read archives of pruned rows
     #[command(subcommand)]
     Archive(archive::Archive),
@@ -236,9 +246,6 @@ struct Status {
 struct Init {
     #[command(flatten)]
     setup: Setup,
-    /// Partition the new outbox tables by day; the relay maintains the partitions
-    #[arg(long, requires = "with_outbox")]
-    partitioned: bool,
     /// Print the SQL that is still needed, without running it
     ///
     /// For a migration, use `walpost config sql`.
@@ -261,24 +268,28 @@ impl Init {
             return commands::accept_gap(settings, table.0.clone()).await;
         }
         let options = commands::Init { with_outbox: self.setup.with_outbox, is_dry_run: self.dry_run };
-        commands::init_with(settings, options, self.setup.extras(self.partitioned)).await
+        commands::init_with(settings, options, self.setup.extras()).await
     }
 }
 
 const SETUP_OPTIONS: [&str; 6] = ["dry_run", "partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
 
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Setup {
     #[command(flatten)]
     config: ConfigFile,
     /// Also create the outbox tables, with the default columns
     #[arg(long)]
     with_outbox: bool,
-    /// Prepare for `walpost prune`, even without [retention]
+    /// Partition the new outbox tables by day; the relay maintains the partitions
+    #[arg(long, requires = "with_outbox")]
+    partitioned: bool,
+    /// Allow `walpost prune`, even without [retention]
     ///
     /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
     /// also delete outbox rows.
-    #[arg(long)]
+    #[arg(long, visible_alias = "with-prune")]
     with_coverage: bool,
     /// Create or replace the SQL function walpost.enqueue for the first outbox
     ///
@@ -291,8 +302,8 @@ struct Setup {
 }
 
 impl Setup {
-    fn extras(&self, is_partitioned: bool) -> Extras {
-        let Self { with_coverage, with_enqueue, .. } = *self;
+    fn extras(&self) -> Extras {
+        let Self { partitioned: is_partitioned, with_coverage, with_enqueue, .. } = *self;
         Extras { is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
     }
 }
@@ -374,7 +385,13 @@ enum Config {
     #[command(after_long_help = CONFIG_NEW_EXAMPLES)]
     New(tables::NewConfig),
     /// Print every error in the configuration; connects to nothing
-    Check(ConfigFile),
+    Check {
+        #[command(flatten)]
+        config: ConfigFile,
+        /// Only list the variables and files that this machine lacks, as in CI
+        #[arg(long)]
+        without_secrets: bool,
+    },
     /// Print the SQL of `walpost init` as one migration; connects to nothing
     ///
     /// The SQL runs in one transaction, and can run twice. It leaves the slot, and the columns and indexes of an
@@ -465,6 +482,7 @@ fn perform(command: Command) -> Exit {
             let (config, options) = history.into_options();
             inspecting(&config, |settings| commands::history(settings, options))
         }
+        Command::Remove { config, options } => inspecting(&config, |settings| commands::remove(settings, options)),
         Command::Archive(archive) => finish(async move { archive.run() }),
         Command::Reconcile(reconcile) => with_options(reconcile.into_options(), commands::reconcile),
         #[cfg(feature = "kafka")]
@@ -486,10 +504,12 @@ fn perform(command: Command) -> Exit {
             inspecting(&config, |settings| commands::erase(settings, options))
         }
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
-        Command::Config(Config::Sql(setup)) => without_database(&setup.config, async |settings| {
-            commands::config_sql(&settings, setup.with_outbox, setup.extras(false))
-        }),
-        Command::Config(Config::Check(config)) => check_config(&config.path),
+        Command::Config(Config::Sql(setup)) => {
+            execute::with_settings_for(config::Purpose::Migration, &setup.config, async |settings| {
+                commands::config_sql(&settings, setup.with_outbox, setup.extras())
+            })
+        }
+        Command::Config(Config::Check { config, without_secrets }) => check_config(&config.path, without_secrets),
         Command::Config(Config::Reference) => print(&config::reference::render()),
         Command::Config(Config::Schema) => print(&config::schema::render()),
         Command::Completions { shell } => write_out(&commands::completions(Cli::command(), shell)),

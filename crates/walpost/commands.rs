@@ -7,6 +7,13 @@ macro_rules! say {
     };
 }
 
+/// Like `say!`, for a line that a terminal shows coloured and wrapped.
+macro_rules! report {
+    ($($arguments:tt)*) => {
+        $crate::output::report(&format!($($arguments)*))
+    };
+}
+
 /// Prints a line to standard error.
 macro_rules! complain {
     ($($arguments:tt)*) => {
@@ -28,6 +35,7 @@ mod init;
 mod man_pages;
 mod prune;
 mod reconcile;
+mod remove;
 mod repair;
 mod replay;
 mod resend;
@@ -56,6 +64,7 @@ pub use init::{Init, init};
 pub use man_pages::{completions, man};
 pub(crate) use prune::{Prune, prune};
 pub(crate) use reconcile::{Reconcile, reconcile};
+pub(crate) use remove::{Remove, remove};
 pub(crate) use repair::repair_with;
 pub use repair::{RecoveryOption, Repair, repair};
 pub(crate) use replay::{Replay, Request as ReplayRequest, replay};

@@ -108,6 +108,8 @@ pub(crate) enum Purpose {
     Routing,
     /// It does neither, so it works without the key files and contracts, which its user may be unable to read.
     Inspection,
+    /// It only prints SQL, so it also works without the addresses and secrets of the servers.
+    Migration,
 }
 
 pub(crate) fn load_for(purpose: Purpose, path: &Path, env: &dyn Environment) -> Result<Loaded, Error> {
@@ -146,6 +148,9 @@ fn parse_for(purpose: Purpose, text: &str, is_public: bool, env: &dyn Environmen
         );
     }
     let overrides = Overrides::apply(root.get_mut(), text, env);
+    if purpose == Purpose::Migration {
+        overrides::remove_servers(root.get_mut());
+    }
     let sections = raw::manual();
     let known = sections.iter().flat_map(|section| section.keys.iter().map(|key| (section.header, key.name)));
     let mut reader = TomlReader::new(text, env, known.collect());

@@ -3,11 +3,16 @@
 //! A write error does not interrupt a command, which may be halfway through its work. The first one is saved, and
 //! [`settled`] reports it at the end. A closed pipe, as with `| head`, is not an error.
 
+mod terminal;
+
 use std::fmt::Arguments;
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, PoisonError};
 
+use console::Term;
+pub(crate) use terminal::has_colours;
 use walpost_core::diagnostics::code;
+use walpost_core::diagnostics::finding::Finding;
 pub(crate) use walpost_core::internal::counted;
 use walpost_core::internal::{Diagnostic, codes};
 
@@ -27,9 +32,14 @@ pub fn line(line: Arguments<'_>) {
     });
 }
 
+/// Prints a line of a report for people, which a terminal shows coloured and wrapped.
+pub(crate) fn report(line: &str) {
+    keep(writeln!(io::stdout().lock(), "{}", terminal::laid_out(&escaped(line), &Term::stdout())));
+}
+
 /// Prints a line to standard error. A failure to write it cannot be reported anywhere.
 pub(crate) fn error_line(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", escaped(line));
+    let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(&escaped(line), &Term::stderr()));
 }
 
 /// Prints a warning to standard error, on one line.
@@ -61,6 +71,16 @@ pub(crate) fn escaped(text: &str) -> String {
 pub(crate) fn diagnostic(label: &str, diagnostic: &Diagnostic) -> String {
     let Diagnostic { code, what, cause, hint } = diagnostic;
     lines(label, &format!("{code} {what}"), cause.as_deref(), hint.as_deref())
+}
+
+/// Like [`diagnostic`], for a finding.
+pub(crate) fn finding(label: &str, finding: &Finding) -> String {
+    let message = code::in_context(&finding.subject, &finding.sentence);
+    if finding.remedy.is_empty() {
+        labelled(label, &message)
+    } else {
+        lines(label, &message, None, Some(&finding.remedy))
+    }
 }
 
 /// Like [`diagnostic`], for a message that exists only as text of the form `what failed: cause; next step`.

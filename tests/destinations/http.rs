@@ -128,11 +128,11 @@ fn token_comes_from_an_endpoint_or_a_command_and_is_renewed() {
         shop.rig.configure(|config| config.unset(SECTION, key));
     }
     let file = shop.rig.walpost.folder().join("token");
-    fs::write(&file, "first\n").unwrap();
+    fs::write(&file, "org!first\n").unwrap();
     shop.set(SECTION, "token_command", &format!("'cat {}'", file.display()));
     let _relay = shop.rig.start();
     shop.write(1, "1");
-    assert_eq!(shop.expect(&receiver, 21)[0].header("authorization"), Some("Bearer first"));
+    assert_eq!(shop.expect(&receiver, 21)[0].header("authorization"), Some("Bearer org!first"));
     fs::write(&file, "second\n").unwrap();
     receiver.fail_keys(&[("1", Reply::Status(401))]);
     shop.write(1, "1");

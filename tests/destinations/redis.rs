@@ -199,4 +199,8 @@ fn waits_for_the_replica_before_its_fsync_and_check_examines_each_replica() {
     let second = Redis::start(Nodes::One, &format!("replicaof 127.0.0.1 {}", server.port())).unwrap();
     eventually("the second replica", || shows(&second, "INFO replication", "master_link_status:up"));
     shop.call("check").assert_said(0, &["evicts whole streams", "set sink.redis.replicas to 2"]);
+
+    drop(second);
+    server.query::<()>(1, "CONFIG SET appendonly no").unwrap();
+    shop.call("check").assert_said(5, &["0 replicas"]);
 }

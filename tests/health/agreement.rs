@@ -141,7 +141,7 @@ fn a_missing_function_of_a_command_and_an_index_for_other_settings_are_warnings(
 #[test]
 fn the_check_of_functions_knows_each_one_that_walpost_calls() {
     /// walpost only prints these for an operator, or does without them.
-    const OPTIONAL: &str = "pg_control_system pg_current_wal_lsn pg_logical_slot_peek_changes pg_reload_conf \
+    const OPTIONAL: &str = "pg_current_wal_lsn pg_logical_slot_peek_changes pg_reload_conf \
                             pg_replication_slot_advance pg_walfile_name";
     let listed = include_str!("../../crates/postgres/src/admin/functions.rs");
     let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';

@@ -21,7 +21,7 @@ pub(super) fn assert_shown(rig: &Rig, relay: &Relay, code: &str) {
     assert_eq!(value(relay, "walpost_findings", &[("code", code), ("severity", "warning")]), 1.0);
     let page: Value = serde_json::from_str(&relay.get("/status.json", LIMIT).unwrap().body).unwrap();
     assert_eq!((&page["level"], &page["problems"][0]["codes"][0]), (&"warning".into(), &code.into()));
-    rig.status_of(relay, &[]).assert_said(0, &[&format!("warning: … [{code}]"), "healthy, but has 1 warning"]);
+    rig.status_of(relay, &[]).assert_said(0, &[&format!("warning: … [{code}]"), "healthy, but it has 1 warning"]);
 }
 
 #[test]

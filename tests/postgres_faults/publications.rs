@@ -226,7 +226,11 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
         watched.wait_until_healthy();
         rig.call(&["status"]).assert_said(
             0,
-            &["note: … [publication_row_filter] … (seq >= 0)", "[publication_altered]", "healthy, but has 1 warning"],
+            &[
+                "note: … [publication_row_filter] … (seq >= 0)",
+                "[publication_altered]",
+                "healthy, but it has 1 warning",
+            ],
         );
         rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
         assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());

@@ -59,12 +59,12 @@ impl Prepared {
             let config = config.set("source", "on_slot_lost", "'fill'").unset("dead_letter", "on_closed_route");
             config.outbox_key("time_column", "'created_at'")
         })?;
-        drop_slot(&shop)?;
+        call(&shop, &["remove", "--yes"])?;
         for _ in 0..LOADS {
             shop.sql(Role::Application, &insert(case.rows / LOADS))?;
         }
         shop.sql(Role::Administrator, "VACUUM ANALYZE outbox")?;
-        call(&shop, &["repair", "--recreate", "--accept-gap", "--yes"])?;
+        call(&shop, &["init"])?;
         Ok(Self(RefCell::new(shop)))
     }
 

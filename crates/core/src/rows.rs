@@ -26,6 +26,8 @@ pub enum State {
 pub enum Reason {
     /// Its transaction, or an older one, is waiting in the slot.
     Unconfirmed,
+    /// Like `Unconfirmed`, for a transaction after the oldest such one.
+    BehindUnconfirmed,
     /// The slot has passed it, but an older transaction is still open.
     OlderTransactionOpen,
     /// A polled row that the next read takes.
@@ -84,8 +86,9 @@ impl Facts {
 }
 
 impl Reason {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Unconfirmed,
+        Self::BehindUnconfirmed,
         Self::OlderTransactionOpen,
         Self::Ready,
         Self::Scheduled,
@@ -119,6 +122,7 @@ impl Reason {
     pub fn state(self) -> State {
         match self {
             Self::Unconfirmed
+            | Self::BehindUnconfirmed
             | Self::OlderTransactionOpen
             | Self::Ready
             | Self::Scheduled
@@ -138,7 +142,10 @@ impl Reason {
     #[must_use]
     pub fn phrase(self) -> &'static str {
         match self {
-            Self::Unconfirmed => "not confirmed by the relay yet",
+            Self::Unconfirmed => "not confirmed by the relay yet, and next in line",
+            Self::BehindUnconfirmed => {
+                "not confirmed by the relay yet, which confirms in order, so it may have arrived"
+            }
             Self::OlderTransactionOpen => "delivered, but an older open transaction delays the proof",
             Self::Ready => "not published yet",
             Self::Scheduled => "scheduled for a later time",

@@ -82,10 +82,8 @@ impl Token {
         if value.is_empty() {
             return Err("nothing");
         }
-        // The characters of RFC 6750's b64token. Others could break the SASL message.
-        if value.len() > MAX_BYTES
-            || !value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
-        {
+        // RFC 6749 allows any visible character. Others could break the SASL message, and `<` starts an error page.
+        if value.len() > MAX_BYTES || value.starts_with('<') || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("text other than one token, without \"Bearer\"");
         }
         match seconds(&response["expires_in"]).or_else(|| jwt_lifetime(value)).unwrap_or(DEFAULT_LIFETIME) {
@@ -150,6 +148,7 @@ mod tests {
 
     #[test]
     fn rejects_text_that_is_not_a_valid_token() {
+        assert_eq!(Token::parse("org!session|1").unwrap().value, "org!session|1");
         for text in ["", "Bearer abc", "a\nb", "a\u{1}b", "<html>", "{", "{}", r#"{"access_token": ""}"#, &jwt(-5)] {
             assert!(Token::parse(text).is_err(), "{text}");
         }

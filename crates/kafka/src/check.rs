@@ -7,6 +7,7 @@ mod idempotence;
 mod lookup;
 
 use std::collections::BTreeMap;
+use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::{Duration, Instant};
 
 pub use lookup::TopicLookup;
@@ -54,12 +55,7 @@ pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
     let names = topics.to_vec();
     let checked = tokio::task::spawn_blocking(move || check_brokers(&requested, &names, deadline)).await;
     let Ok((more, existing)) = checked else {
-        findings.push(Finding::new(
-            Severity::Error,
-            "brokers",
-            "[unexpected] the check failed unexpectedly",
-            "try again",
-        ));
+        findings.push(Finding::error("brokers", "[unexpected] the check failed unexpectedly", "try again"));
         return findings;
     };
     findings.extend(more);
@@ -122,18 +118,22 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the [sink.kafka] settings";
-            let finding = Finding::new(Severity::Error, "sink settings", creation_error_message(&error), remedy);
+            let finding = Finding::error("sink settings", creation_error_message(&error), remedy);
             return (vec![finding], Vec::new());
         }
     };
     let Some(cluster) = cluster_id(&client, deadline) else {
         return (vec![unreachable(settings, client.context())], Vec::new());
     };
-    let mut findings = vec![Finding::new(
-        Severity::Note,
+    if let Some(cause) = unreachable_broker(&client, settings) {
+        let message = format!("[kafka_unreachable] cannot connect to an address that the cluster advertises: {cause}");
+        let remedy = "correct the broker's advertised.listeners, or use a listener that this host can reach";
+        return (vec![Finding::error("brokers", message, remedy)], Vec::new());
+    }
+    let mut findings = vec![Finding::note(
         "brokers",
         format!("[kafka_reachable] connected to {} (cluster id {cluster})", settings.servers()),
-        "no action is needed",
+        "",
     )];
     let mut existing = Vec::new();
     for topic in topics {
@@ -147,6 +147,20 @@ fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (
     }
     findings.extend(idempotence::finding(&client));
     (findings, existing)
+}
+
+/// Tries the brokers' own addresses. A client uses the bootstrap address only to learn those.
+fn unreachable_broker(client: &Client, settings: &Settings) -> Option<String> {
+    // The response lists the brokers whether or not this topic exists.
+    let Ok(metadata) = client.client().fetch_metadata(Some("walpost-check"), LIMIT_WHEN_DOWN) else {
+        return client.context().last_error();
+    };
+    let mut brokers = metadata.brokers().iter().map(|broker| format!("{}:{}", broker.host(), broker.port()));
+    brokers.find(|broker| {
+        let mut addresses = broker.to_socket_addrs().into_iter().flatten();
+        settings.servers() != broker
+            && !addresses.any(|address| TcpStream::connect_timeout(&address, LIMIT_WHEN_DOWN).is_ok())
+    })
 }
 
 /// Returns the cluster id, or `None` as soon as it is clear that no broker will answer.
@@ -168,18 +182,17 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
     if let Some(message) = context.token_failure() {
         let (cause, remedy) = message.rsplit_once("; ").unwrap_or((&message, "check the token source"));
-        return Finding::new(Severity::Error, "brokers", format!("[kafka_login_failed] {cause}"), remedy);
+        return Finding::error("brokers", format!("[kafka_login_failed] {cause}"), remedy);
     }
     if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
-        return Finding::new(Severity::Error, "brokers", failure.reason, remedy);
+        return Finding::error("brokers", failure.reason, remedy);
     }
     if let Some(message) = context.login_failure() {
-        return Finding::new(Severity::Error, "brokers", message, "correct sasl.* or ssl.* under [sink.kafka]");
+        return Finding::error("brokers", message, "correct sasl.* or ssl.* under [sink.kafka]");
     }
     let why = context.last_error().map_or_else(String::new, |error| format!(": {error}"));
-    Finding::new(
-        Severity::Error,
+    Finding::error(
         "brokers",
         format!("[kafka_unreachable] cannot connect to Kafka at {servers}{why}"),
         "start Kafka, or correct bootstrap.servers and security.protocol",
@@ -190,8 +203,7 @@ fn unreachable(settings: &Settings, context: &Context) -> Finding {
 fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<Vec<Finding>, Finding> {
     let subject = subject_of(topic);
     if !is_legal_topic(topic) {
-        return Err(Finding::new(
-            Severity::Error,
+        return Err(Finding::error(
             &subject,
             "[topic_name_invalid] the name is not a valid Kafka topic name",
             topic_name::REMEDY,
@@ -199,12 +211,7 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
     }
     let metadata = client.client().fetch_metadata(Some(topic), remaining(deadline)).map_err(|error| {
         let remedy = "check the brokers' health and try again";
-        Finding::new(
-            Severity::Error,
-            &subject,
-            format!("[topic_unreadable] cannot fetch the topic's metadata: {error}"),
-            remedy,
-        )
+        Finding::error(&subject, format!("[topic_unreadable] cannot fetch the topic's metadata: {error}"), remedy)
     })?;
     let brokers = metadata.brokers().len();
     match metadata.topics().iter().find(|found| found.name() == topic) {
@@ -219,8 +226,7 @@ fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Inst
 fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, error: RDKafkaRespErr) -> Finding {
     match Code::from(error) {
         Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic, brokers),
-        Code::TopicAuthorizationFailed => Finding::new(
-            Severity::Error,
+        Code::TopicAuthorizationFailed => Finding::error(
             subject,
             "[topic_not_authorized] the principal is not authorized to describe the topic",
             format!(
@@ -230,12 +236,7 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, 
         ),
         code => {
             let remedy = "check the brokers' health and try again";
-            Finding::new(
-                Severity::Error,
-                subject,
-                format!("[topic_unwritable] the topic is not writable: {code}"),
-                remedy,
-            )
+            Finding::error(subject, format!("[topic_unwritable] the topic is not writable: {code}"), remedy)
         }
     }
 }
@@ -267,8 +268,7 @@ fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> F
 fn check_replication(subject: &str, topic: &MetadataTopic) -> Option<Finding> {
     let fewest = topic.partitions().iter().map(|partition| partition.replicas().len()).min()?;
     (fewest < 2).then(|| {
-        Finding::new(
-            Severity::Warning,
+        Finding::warning(
             subject,
             "[topic_single_replica] the topic has a single replica: one disk failure loses its records",
             "raise its replication factor with kafka-reassign-partitions.sh",
@@ -299,8 +299,7 @@ fn check_resource(settings: &Settings, config: &ConfigResource) -> Vec<Finding> 
 
 fn config_unreadable(subject: &str) -> Finding {
     let remedy = "to enable this check, grant the principal DescribeConfigs on the topic with kafka-acls.sh";
-    Finding::new(
-        Severity::Note,
+    Finding::note(
         subject,
         "[topic_settings_unreadable] cannot read the topic configuration, so it was not checked",
         remedy,
@@ -316,17 +315,12 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
     if value("min.insync.replicas").as_deref() == Some("1") {
         let message = "[topic_min_insync_one] min.insync.replicas is 1: a record can be acknowledged while only one \
                        broker has it, and is lost if that broker fails";
-        findings.push(Finding::new(Severity::Warning, &subject, message, alter("min.insync.replicas=2")));
+        findings.push(Finding::warning(&subject, message, alter("min.insync.replicas=2")));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
         let message = "[topic_unclean_election] unclean leader election is on: an out-of-sync replica may become the \
                        leader and lose records";
-        findings.push(Finding::new(
-            Severity::Warning,
-            &subject,
-            message,
-            alter("unclean.leader.election.enable=false"),
-        ));
+        findings.push(Finding::warning(&subject, message, alter("unclean.leader.election.enable=false")));
     }
     let largest = value("max.message.bytes").as_deref().and_then(number);
     let accepted = number(settings.message_max_bytes());
@@ -337,12 +331,7 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
             "[topic_size_limit] max.message.bytes is {largest}: the topic rejects larger records, but the producer \
              accepts up to {accepted} bytes"
         );
-        findings.push(Finding::new(
-            Severity::Warning,
-            &subject,
-            message,
-            alter(&format!("max.message.bytes={accepted}")),
-        ));
+        findings.push(Finding::warning(&subject, message, alter(&format!("max.message.bytes={accepted}"))));
     }
     // Both batch.size and message.max.bytes limit the size of a batch.
     let batch = number(settings.batch_size()).zip(accepted).map(|(batch, accepted)| batch.min(accepted));
@@ -357,16 +346,16 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
             "{}, or set \"batch.size\" under [sink.kafka] to {largest} or less",
             alter(&format!("max.message.bytes={batch}"))
         );
-        findings.push(Finding::new(Severity::Warning, &subject, message, remedy));
+        findings.push(Finding::warning(&subject, message, remedy));
     }
     if value("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         let message = "[topic_compacted] the topic is compacted: it rejects records without a key, and removes older \
                        records with the same key";
-        findings.push(Finding::new(Severity::Note, &subject, message, "give every event a key"));
+        findings.push(Finding::note(&subject, message, "give every event a key"));
     }
     if value("message.timestamp.type").as_deref() == Some("LogAppendTime") {
         let message = "[topic_log_append_time] the broker replaces every record's timestamp with its own time";
-        findings.push(Finding::new(Severity::Note, &subject, message, alter("message.timestamp.type=CreateTime")));
+        findings.push(Finding::note(&subject, message, alter("message.timestamp.type=CreateTime")));
     } else {
         findings.extend(check_timestamp_limits(&subject, value, &alter));
     }
@@ -377,7 +366,7 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
             "[topic_short_retention] retention.ms is {retention} and counts from the record's timestamp: events that \
              arrive late, such as after an outage, may be deleted before consumers read them"
         );
-        findings.push(Finding::new(Severity::Note, &subject, message, alter("retention.ms=604800000")));
+        findings.push(Finding::note(&subject, message, alter("retention.ms=604800000")));
     }
     findings
 }
@@ -407,12 +396,7 @@ fn check_timestamp_limits(
         .filter_map(|(name, minimum, usual, effect)| {
             let limit = value(name)?.parse::<u64>().ok().filter(|limit| *limit < minimum)?;
             let remedy = alter(&format!("{name}={usual}"));
-            Some(Finding::new(
-                Severity::Warning,
-                subject,
-                format!("[topic_timestamp_limit] {name} is {limit}: {effect}"),
-                remedy,
-            ))
+            Some(Finding::warning(subject, format!("[topic_timestamp_limit] {name} is {limit}: {effect}"), remedy))
         })
         .collect()
 }

@@ -1,6 +1,8 @@
 //! Unstable: only the walpost binary may use this module, and any release can change it.
 
+pub use crate::admin::handover::Handover;
 pub use crate::admin::inspect::table::table_shape;
+pub use crate::admin::removal::Removal;
 pub use crate::client::connection::url_reload::with_url_reload;
 
 /// Where the events of a slot or a polled table go.

@@ -11,7 +11,7 @@ use crate::admin::grants::{Grants, hide_from_web_roles};
 use crate::admin::publication_sql;
 use crate::admin::setup::{
     Additions, BACKFILL_TABLE, CHECKPOINT_TABLE, COVERAGE_TABLE, DEAD_LETTER_TABLE, LIMIT_LOCK_WAIT, Need,
-    SetupSettings, commented,
+    PARTITION_FUNCTIONS, SetupSettings, commented,
 };
 use crate::admin::support::{self, CREATE_SCHEMA, Wanted};
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
@@ -41,6 +41,10 @@ impl Migration {
     #[must_use]
     pub fn for_wal_mode(settings: &SetupSettings, additions: &Additions, wanted: &Wanted) -> Self {
         let mut migration = Self::new(AFTER_WAL_MODE);
+        if additions.is_partitioned {
+            migration.add(PARTITION_FUNCTIONS);
+            migration.add(support::PARTITION_DROP);
+        }
         for table in settings.outboxes.iter().filter(|_| settings.with_outbox) {
             migration.outbox(table, &additions.outbox_sql(table));
         }
@@ -58,6 +62,12 @@ impl Migration {
         }
         migration.support(wanted, |role| {
             let mut grants = additions.grants(role, settings, &tables);
+            if additions.is_partitioned {
+                grants.untested(
+                    "EXECUTE ON FUNCTION walpost.add_partitions, walpost.drop_partition, walpost.watch_partition, \
+                     walpost.drop_watched_partition",
+                );
+            }
             if tables.is_empty() {
                 grants.schema("walpost");
             }

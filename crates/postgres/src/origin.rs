@@ -50,7 +50,7 @@ pub async fn is_in_history(session: &Session, relay: &str, server: &ServerState)
     Ok(Some(is_same_cluster && server.has_in_history(timeline, position) && field(row, "is_original")?))
 }
 
-/// Returns the time of the relay's first record.
+/// Returns the time since which drops and erasures are recorded: always, or since the relay's first record.
 ///
 /// # Errors
 /// The session has ended.
@@ -58,7 +58,14 @@ pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Tim
     if !is_usable(session).await? {
         return Ok(None);
     }
-    let row = session.query_one("SELECT min(created_at) FROM walpost.origin WHERE relay = $1", &[&relay]).await?;
+    // A new setup creates these tables in one transaction. So can a restore, but in the order of their names.
+    let query = "
+        SELECT CASE WHEN to_regclass('walpost.origin') < to_regclass('walpost.dropped') AND (
+                        SELECT count(*) = 2 AND count(DISTINCT xmin::text) = 1 FROM pg_attribute
+                        WHERE attnum = -1 AND attrelid IN (to_regclass('walpost.origin'), to_regclass('walpost.dead_letter')))
+                    THEN '2000-01-01Z' ELSE min(created_at) END
+        FROM walpost.origin WHERE relay = $1";
+    let row = session.query_one(query, &[&relay]).await?;
     Ok(field::<Option<ServerTime>>(&row, 0)?.map(|time| time.0))
 }
 

@@ -181,6 +181,7 @@ pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
     added jsonb := '{{}}';
     outbox record;
     membership oid;
+    privilege record;
     has_rows boolean;",
         quote_literal(&format!("slot {slot}"))
     );
@@ -192,6 +193,16 @@ FOR outbox IN SELECT * FROM (VALUES
     membership := (SELECT max(oid) FROM pg_publication_rel WHERE has_slot AND prrelid = outbox.relation AND age(xmin) <= 0);
     IF membership IS NOT NULL THEN
         EXECUTE format('SELECT EXISTS (TABLE %s)', outbox.relation) INTO has_rows;
+        -- A relay's role gets what it has on the publication's other outboxes.
+        FOR privilege IN
+            SELECT DISTINCT privilege_type, grantee::regrole
+            FROM pg_publication_rel JOIN pg_class ON pg_class.oid = prrelid, aclexplode(relacl)
+            WHERE prpubid = (SELECT prpubid FROM pg_publication_rel WHERE oid = membership)
+              AND privilege_type IN ('SELECT', 'DELETE') AND grantee NOT IN (0, relowner)
+              AND has_table_privilege(grantee, 'walpost.publisher', 'INSERT')
+        LOOP
+            EXECUTE format('GRANT %s ON %s TO %s', privilege.privilege_type, outbox.relation, privilege.grantee);
+        END LOOP;
     ELSE
         -- The relay knows a renamed table by its OID.
         SELECT has_slot AND {PROFILE_LACKS_TABLE} AND {WAS_WRITTEN} INTO has_rows

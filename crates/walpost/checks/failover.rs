@@ -114,9 +114,9 @@ async fn try_forecast(context: &Context) -> Checked {
     if outcomes.is_empty() {
         let outcome = match source.is_for_standbys() {
             true => unknown("source.url lists no standby; list them all, so that walpost can look for the slot there"),
-            false => format!("{}; {SEE_MANUAL}", without_slot(context, primary.tracks_commits).await?),
+            false => without_slot(context, primary.tracks_commits).await?,
         };
-        return Ok(vec![Finding::note("source.url", outcome, "")]);
+        return Ok(vec![Finding::note("failover", outcome, "")]);
     }
     let note = |(outcome, hosts): (String, Vec<String>)| Finding::note(hosts.join(","), outcome, "");
     Ok(outcomes.into_iter().map(note).collect())
@@ -190,14 +190,14 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String,
         });
         causes.extend(found.into_iter().take(MAX_CAUSES));
     }
-    let (code, outcome) = if !risks.is_empty() {
-        (codes::FAILOVER_UNSAFE, format!("the fill could {}: {}", risks.join(" and "), causes.join(". Also, ")))
-    } else if context.configured.source().fills_lost_slot() {
-        (codes::FAILOVER_NEEDS_FILL, "the relay would recover the events with a fill".to_owned())
+    Ok(if !risks.is_empty() {
+        let risks = risks.join(" and ");
+        format!("[failover_unsafe] the slot would be lost, and the fill could {risks}: {}", causes.join(". Also, "))
+    } else if facts.is_automatic {
+        "[failover_needs_fill] the relay would recover the events with a fill".to_owned()
     } else {
-        (codes::FAILOVER_NEEDS_FILL, "the relay would stop until walpost repair --fill recovers the events".to_owned())
-    };
-    Ok(format!("{code} a failover would lose the slot, and {outcome}"))
+        "[failover_needs_fill] you would recover the events with walpost repair --fill".to_owned()
+    })
 }
 
 fn without_code_and_hint(message: &str) -> String {

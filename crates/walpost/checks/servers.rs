@@ -26,7 +26,8 @@ pub(super) async fn replication_login(context: &Context) -> Checked {
 }
 
 pub(super) async fn functions(context: &Context) -> Checked {
-    Ok(Vec::from_iter(denied_functions(context.sql().await?, context.configured.is_polling()).await?))
+    let has_dlq_table = context.configured.dead_letter().is_used_table();
+    Ok(Vec::from_iter(denied_functions(context.sql().await?, context.configured.is_polling(), has_dlq_table).await?))
 }
 
 pub(super) async fn http_address(context: &Context) -> Checked {

@@ -21,6 +21,7 @@ Examples:
 pub(super) const REPLAY_EXAMPLES: &str = "\
 Examples:
   walpost replay --since 1d                                         preview the replay
+  walpost replay --key order-1017 --yes                             resend the events of one key
   walpost replay --since 1d --type OrderPlaced --yes                resend one type of event
   walpost replay --since 90d --archive /srv/archive --to rebuild    preview a replay into another topic
   walpost replay --resume 12 --yes                                  continue after an interruption";
@@ -53,7 +54,7 @@ struct Filters {
 
 impl From<Filters> for Selection {
     fn from(filters: Filters) -> Self {
-        Self { topics: filters.topic, keys: filters.key, types: filters.event_type }
+        Self { topics: filters.topic, keys: filters.key, ids: Vec::new(), types: filters.event_type }
     }
 }
 
@@ -87,13 +88,16 @@ pub(super) struct Replay {
     #[command(flatten)]
     config: ConfigFile,
     /// Select the rows written from this time on: an age such as 1d, or an RFC 3339 time
-    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "resume")]
+    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present_any = ["resume", "id", "key"])]
     since: Option<Timestamp>,
     /// Select the rows written before this time
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<Timestamp>,
     #[command(flatten)]
     filters: Filters,
+    /// Select the event with this ID; repeat it for several
+    #[arg(long, allow_hyphen_values = true, value_parser = not_empty)]
+    id: Vec<String>,
     /// Select only the rows of this table, quoted as in SQL
     #[arg(long, value_name = "TABLE", conflicts_with = "resume")]
     outbox: Option<super::dlq::Outbox>,
@@ -104,7 +108,7 @@ pub(super) struct Replay {
     #[arg(long, value_name = "DIR", value_parser = absolute)]
     archive: Option<String>,
     /// A key for encrypted archives, besides retention.archive_key_file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     key_file: Vec<PathBuf>,
     /// The timestamp column that gives a row's age [default: outbox.time_column]
     #[arg(long, value_name = "COLUMN")]
@@ -135,7 +139,7 @@ impl Replay {
         let request = commands::ReplayRequest {
             since: self.since.unwrap_or_default().postgres_micros(),
             until: self.until.map(Timestamp::postgres_micros),
-            selection: self.filters.into(),
+            selection: Selection { ids: self.id, ..self.filters.into() },
             outbox: self.outbox.map(|outbox| (outbox.0.schema, outbox.0.table)),
             to: self.to,
             archive: self.archive,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_core::diagnostics::code;
+use walpost_core::internal::codes;
 
 use super::ConfigFile;
 use crate::commands::Outcome;
@@ -61,7 +62,7 @@ async fn reporting_waits<F: Future<Output = Outcome>>(
     lock_wait::reporting(&connection, |wait| output::error_line(&wait.to_string()), Box::pin(command(settings))).await
 }
 
-fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
+pub(super) fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
 where
     F: Future<Output = Outcome>,
 {
@@ -150,7 +151,23 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
     }
 }
 
-pub(super) fn check_config(path: &Path) -> Exit {
+pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
+    if without_secrets
+        && let Err(Error::Faulty { path, mut faults }) = config::load_for(Purpose::Routing, path, &Process)
+    {
+        let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
+        for secret in faults.extract_if(.., |error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+            output::error_line(&format!(
+                "note: {} was not checked, because its variable or file is missing",
+                secret.key
+            ));
+        }
+        if faults.is_empty() {
+            return print(&format!("{}: valid apart from those keys\n", path.display()));
+        }
+        output::error_line(&Error::Faulty { path, faults }.to_string());
+        return Exit::Configuration;
+    }
     let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(path)));

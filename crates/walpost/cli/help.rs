@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Publish", &["run", "wait"]),
     ("Inspect", &["status", "tail", "explain", "history", "reconcile", "shadow"]),
     ("Recover", &["dlq", "replay", "repair", "checkpoint"]),
-    ("Clean up", &["prune", "archive"]),
+    ("Clean up", &["prune", "archive", "remove"]),
 ];
 
 /// Returns the template of the main help, whose short form fits on one screen.

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::codes::{self, Code};
 
 use super::{Outcome, counted};
 use crate::checks::{self, Context, Server, User};
@@ -10,6 +11,10 @@ use crate::config::Settings;
 use crate::exit::Exit;
 use crate::output;
 use crate::telemetry::findings::severity_name;
+
+/// The notes that only confirm a part.
+const CONFIRMATIONS: [Code; 4] =
+    [codes::ROWS_TRIED, codes::KAFKA_REACHABLE, codes::FAILOVER_KEEPS_SLOT, codes::FAILOVER_NEEDS_FILL];
 
 /// Runs all checks and prints the findings. An unreachable database is one finding, and the other checks still run.
 ///
@@ -19,11 +24,25 @@ pub async fn check(settings: Settings) -> Outcome {
     let context = Context::new(&settings, User::Check);
     let mut findings = Vec::new();
     for server in Server::ALL {
-        findings.extend(checks::run(&context, server).await.into_findings());
+        let found = checks::run(&context, server).await.into_findings();
+        let is_fine = !found.iter().any(checks::is_error);
+        match (server, context.connected()) {
+            (Server::Postgres, Some(sql)) if is_fine => {
+                report!("ok: PostgreSQL at {}, as {}", sql.endpoint(), settings.source().connection().user());
+            }
+            (Server::Broker, _) if found.is_empty() => report!("ok: {}", settings.sink_place()),
+            _ => {}
+        }
+        for finding in found {
+            match CONFIRMATIONS.iter().any(|code| code.is_code_of(&finding.sentence)) {
+                true => report!("ok: {}", finding.without_severity()),
+                false => findings.push(finding),
+            }
+        }
     }
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
-        say!("{}", output::labelled(severity_name(finding.severity), &finding.without_severity()));
+        output::report(&output::finding(severity_name(finding.severity), finding));
     }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
     let name = settings.name();

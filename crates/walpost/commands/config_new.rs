@@ -23,6 +23,7 @@ mod url;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_postgres::ConnectionSettings;
+use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::discovery;
 
@@ -34,6 +35,7 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
+use crate::operations::support;
 use crate::operations::trial;
 use crate::output;
 
@@ -64,10 +66,9 @@ pub(crate) async fn config_new(options: NewConfig) -> Outcome {
 
 async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let connection = ConnectionSettings::from_url(&options.url, |name| std::env::var(name).ok());
-    let mut connection = connection.map_err(|error| usage(format!("--url is invalid: {error}")))?;
-    if options.is_polling {
-        connection = connection.stateless();
-    }
+    let connection = connection.map_err(|error| usage(format!("--url is invalid: {error}")))?;
+    // The URL may lead to a pooler.
+    let connection = connection.stateless();
     let url = url::without_passwords(&options.url);
     let url = url.ok_or_else(|| usage("cannot remove the password from --url; pass it in PGPASSWORD".to_owned()))?;
     let name = options.table.as_deref().map(choice::parse).transpose()?;
@@ -75,17 +76,19 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     let found = choice::find(&sql, name).await?;
     let request = Request {
         deduplicates: matches!(options.sink, NewSink::Other(_)),
+        slot: discovery::other_slot_name(&sql).await?,
         has_password: url != options.url,
         url: &url,
         with_backfill: options.with_backfill,
         is_polling: options.is_polling || needs_polling(&sql).await?,
     };
+    let init = init_step(&sql, &request).await?;
     let Some((name, table)) = found else {
         let mut draft = file::starter(&request);
         file::sink(&mut draft, &options.sink, true);
         output::bytes(draft.text().as_bytes());
         complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
-        complain!("save the output as walpost.toml, and run: walpost init --with-outbox");
+        complain!("save the output as walpost.toml, {init} --with-outbox");
         return Ok(());
     };
     let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
@@ -115,7 +118,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     if !draft.is_incomplete {
         try_rows(&sql, &tried).await;
     }
-    print_next_step(&draft);
+    print_next_step(&draft, &init);
     Ok(())
 }
 
@@ -171,7 +174,18 @@ async fn try_rows(sql: &sql::Session, text: &str) {
     }
 }
 
-fn print_next_step(draft: &Draft) {
+/// Returns the end of the next step: the `init` that works with this role.
+async fn init_step(sql: &sql::Session, request: &Request<'_>) -> Result<String, SetupError> {
+    let role = inspect::role(sql).await?;
+    let password = if request.has_password { "put the password into the variable PGPASSWORD, " } else { "" };
+    if role.may_create && (role.may_replicate || request.is_polling) {
+        return Ok(format!("{password}and run: walpost init"));
+    }
+    let role = support::role_argument(&role.name);
+    Ok(format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: walpost init --grant-to {role}"))
+}
+
+fn print_next_step(draft: &Draft, init: &str) {
     for decision in &draft.decisions {
         complain!("warning: [column_not_guessed] DECIDE {decision}");
     }
@@ -180,7 +194,7 @@ fn print_next_step(draft: &Draft) {
         (true, true) => "review each CHECK comment",
         (true, false) => "review the columns",
     };
-    complain!("save the output as walpost.toml, {task}, and run: walpost init");
+    complain!("save the output as walpost.toml, {task}, {init}");
 }
 
 fn usage(message: String) -> CommandError {

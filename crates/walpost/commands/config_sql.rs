@@ -16,6 +16,10 @@ use crate::output;
 
 pub(crate) fn config_sql(settings: &Settings, with_outbox: bool, extras: Extras) -> Outcome {
     let refusal = |finding| CommandError::refusal(&finding);
+    let is_walpost_table = |outbox: &Outbox| settings.is_polling() || settings.has_walpost_layout(&outbox.table);
+    if extras.is_partitioned && settings.outboxes().iter().any(is_walpost_table) {
+        return Err(CommandError::usage("only WAL mode's default table can be partitioned; omit --partitioned"));
+    }
     let with_enqueue = extras.with_enqueue;
     let mut wanted =
         Wanted { reads_json: support::reads_json(settings), grant_to: extras.grant_to.clone(), ..Wanted::default() };

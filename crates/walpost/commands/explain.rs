@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use answer::Answer;
 use queue::{Entry, Queue};
-use tokio::task::LocalSet;
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::internal::rows::{Reason, State};
 use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::long_reads::mark;
-use walpost_postgres::internal::stored::{RowQuery, RowReader};
+use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 
 use crate::compare::label;
 use crate::config::Settings;
@@ -58,6 +58,7 @@ struct Row<'a> {
     in_table: Reason,
     time: Option<Timestamp>,
     topic: Option<String>,
+    event_type: Option<String>,
 }
 
 struct Explainer<'a> {
@@ -69,10 +70,10 @@ struct Explainer<'a> {
 /// Prints a line for each row, oldest first.
 pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
     let work = async {
-        run(&patterns::expand(settings.clone()).await.map_err(SetupError::from)?, &options).await?;
+        run(&patterns::expand(settings.clone()).await?, &options).await?;
         Ok(Exit::Success)
     };
-    LocalSet::new().run_until(long_reads::command(&settings, work)).await
+    long_reads::command(&settings, work).await
 }
 
 async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
@@ -80,8 +81,19 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let publications = selection::prepare(sql, settings).await?;
     mark(sql).await?;
     let mut tables = Vec::new();
+    let mut refusals = Vec::new();
     for outbox in settings.outboxes().iter() {
-        tables.push(Table { outbox, readable: tables::open(sql, settings, outbox, &publications, None).await? });
+        match tables::open(sql, settings, outbox, &publications, None).await {
+            Ok(readable) => tables.push(Table { outbox, readable }),
+            Err(SetupError::Refused(error)) => refusals.push(error),
+            Err(error) => return Err(error),
+        }
+    }
+    for error in refusals {
+        if tables.is_empty() {
+            return Err(error.into());
+        }
+        complain!("warning: {error}");
     }
     if settings.reads(Input::Messages) {
         complain!("note: logical messages leave no rows, so only their dead letters are found");
@@ -112,6 +124,13 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
         }
     }
     Ok(())
+}
+
+fn event_type(outbox: &Outbox, query: &RowQuery, row: &StoredRow) -> Option<String> {
+    let source = outbox.router.source(&outbox.router.extensions().type_column);
+    let index = query.table.columns.iter().position(|column| source.column() == Some(&column.name))?;
+    let Ok(Message::Insert(insert)) = Message::parse(&row.insert) else { return None };
+    Some(label(&source.value(insert.new.cells.get(index)?.bytes()?)?))
 }
 
 impl<'a> Explainer<'a> {
@@ -195,7 +214,14 @@ impl<'a> Explainer<'a> {
         while let Some(row) = stored.next().await? {
             let record = preview::route_stored(&mut preview, sql, &row).await?.and_then(Result::ok);
             let topic = record.map(|record| record.topic.to_string());
-            rows.push(Row { table, event_id: row.event_id, in_table: row.in_table, time: row.time, topic });
+            rows.push(Row {
+                table,
+                event_type: event_type(table.outbox, &query, &row),
+                event_id: row.event_id,
+                in_table: row.in_table,
+                time: row.time,
+                topic,
+            });
         }
         Ok(rows)
     }
@@ -259,9 +285,10 @@ impl<'a> Explainer<'a> {
     ) -> Result<Answer, SetupError> {
         let mut answer = Answer::new(&row.event_id, reason).of(&row.table.outbox.table);
         answer.topic.clone_from(&row.topic);
+        answer.r#type.clone_from(&row.event_type);
         answer.time = row.time.map(Timestamp::to_rfc3339);
         match reason {
-            Reason::Unconfirmed | Reason::Ready => answer.next = Some(command("status")),
+            Reason::Unconfirmed | Reason::BehindUnconfirmed | Reason::Ready => answer.next = Some(command("status")),
             _ if reason.state() == State::Unproven => {
                 answer.next = row.time.map(|time| self.verification(time));
             }

@@ -3,10 +3,15 @@
 mod poll;
 pub(super) mod records;
 
+use std::sync::Once;
+
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::codes;
-use walpost_postgres::admin::setup::Plan;
+use walpost_postgres::admin::setup::{Plan, StepKind};
+use walpost_postgres::internal::Handover;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::backends::factory;
 use crate::checks::{Context, User};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
@@ -34,10 +39,24 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 
 /// Like [`init`], with the options that the public struct lacks.
 pub(crate) async fn init_with(settings: Settings, options: Init, extras: Extras) -> Outcome {
-    long_reads::command(&settings, prepare(&settings, options, extras)).await
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    let handover = Handover::begin(sql, &factory::setup(&settings, false)).await?;
+    let grantee = extras.grant_to.clone();
+    let outcome = long_reads::command(&settings, prepare(&settings, options, extras, &handover)).await;
+    // A later run would not know which objects a failed one has created.
+    if let Ok(Some(note)) = handover.finish().await {
+        report!("note: {note}");
+    }
+    if outcome.is_ok() && !options.is_dry_run {
+        if let Some(role) = grantee {
+            report!("The role {role:?} has the relay's privileges");
+        }
+        finish(&settings).await;
+    }
+    outcome
 }
 
-async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome {
+async fn prepare(settings: &Settings, options: Init, extras: Extras, handover: &Handover) -> Outcome {
     if let Some(polled) = Polled::of(settings) {
         poll::prepare(polled, options, extras).await?;
         return Ok(Exit::Success);
@@ -66,25 +85,25 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras) -> Outcome 
     if let Some(created) = create_dlq_topic(settings).await? {
         say!("{created}");
     }
-    let (applied, position) = preparation.apply(settings).await?;
+    let (applied, position) = preparation.apply(settings, Some(handover)).await?;
     if with_enqueue {
         poll::add_enqueue(settings, false).await?;
     }
     for unpublished in older_rows(settings, &applied) {
-        say!("note: {unpublished}");
+        report!("note: {unpublished}");
     }
     for warning in preparation.warnings(settings).await {
-        say!("note: {warning}");
+        report!("note: {warning}");
     }
     for finding in preparation.missing_support(settings).await? {
-        say!("warning: {}", finding.without_severity());
+        report!("warning: {}", finding.without_severity());
     }
     match position {
+        _ if preparation.plan.steps.iter().any(|step| step.kind == StepKind::Slot) => {}
         Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),
         None => say!("the checkpoint is unchanged"),
     }
     preparation.ensure_no_abandoned_dead_letters(settings).await?;
-    finish(settings).await;
     Ok(Exit::Success)
 }
 
@@ -93,27 +112,37 @@ async fn finish(settings: &Settings) {
     for finding in &Context::new(settings, User::Init).trial().await.findings {
         match finding.severity {
             Severity::Note if codes::ROWS_NOT_TRIED.is_code_of(&finding.sentence) => {}
-            Severity::Note => say!("note: {}", finding.without_severity()),
-            Severity::Warning | Severity::Error => say!("warning: {}", finding.without_severity()),
+            Severity::Note => report!("note: {}", finding.without_severity()),
+            Severity::Warning | Severity::Error => report!("warning: {}", finding.without_severity()),
         }
     }
-    say!("done; to start publishing, run: {}", hint::command("run"));
+    report!("Next: {}", hint::command("run"));
 }
 
 /// Prints one line for each step before it runs, because creating the slot can wait for a long time.
 fn print_summary(plan: &Plan) {
     if plan.is_empty() {
         say!("the database is already set up");
-    } else {
-        say!("setting up the database; this command:");
     }
     for step in &plan.steps {
-        say!("  - {}", step.reason);
+        print_step(&step.sql, &step.reason);
     }
     for difference in &plan.differences {
-        say!("note: {}", difference.sentence);
+        report!("note: {}", difference.sentence);
         if let Some(sql) = &difference.sql {
-            say!("  left unchanged; to change it, run: {sql};");
+            report!("hint: to change that, unless another client relies on it, run: {sql};");
         }
+    }
+}
+
+/// Gives all of walpost's own tables one line, and the procedural steps, such as grants, none. A dry run lists them all.
+fn print_step(sql: &str, reason: &str) {
+    static OWN_TABLES: Once = Once::new();
+    if sql.contains("TABLE IF NOT EXISTS walpost.") || reason.starts_with("creates the functions") {
+        OWN_TABLES.call_once(|| report!("Creating the relay's own tables in the schema walpost"));
+    } else if let Some(object) = reason.strip_prefix("creates ") {
+        report!("Creating {object}");
+    } else if !sql.starts_with("DO ") {
+        report!("This command {reason}");
     }
 }

@@ -164,7 +164,7 @@ fn print_tally(target: &Target, tally: &Tally) {
 
     let other_relay = target.other_relays.first().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
-        (tally.unconfirmed, Reason::Unconfirmed.phrase()),
+        (tally.unconfirmed, "not confirmed by the relay yet"),
         (tally.dead_letters, Reason::Failed.phrase()),
         (tally.filtered, Reason::Excluded.phrase()),
         (tally.for_other_relays, other_relay.as_str()),

@@ -4,8 +4,6 @@ mod publish;
 
 use std::collections::BTreeSet;
 
-use tokio::task::LocalSet;
-
 use super::counted;
 use crate::compare::Report;
 use crate::config::Settings;
@@ -18,7 +16,7 @@ use crate::operations::reconcile::{Comparison, compare, matching};
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
     let work = async { Ok(run(&settings, &options).await?) };
-    LocalSet::new().run_until(long_reads::command(&settings, work)).await
+    long_reads::command(&settings, work).await
 }
 
 async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {

@@ -12,7 +12,6 @@ mod recreate;
 mod show;
 
 pub(super) use recreate::adopt_slot;
-use tokio::task::LocalSet;
 
 use super::Outcome;
 use crate::config::Settings;
@@ -58,7 +57,7 @@ pub async fn repair(settings: Settings, request: Repair) -> Outcome {
 pub(crate) async fn repair_with(settings: Settings, request: Repair, note: Option<String>) -> Outcome {
     let audit = Audit::new(&settings, note.as_deref(), &[]);
     crate::operations::polled::require_wal(&settings, "walpost repair")?;
-    LocalSet::new().run_until(long_reads::command(&settings, run(&settings, request, &audit))).await
+    long_reads::command(&settings, run(&settings, request, &audit)).await
 }
 
 async fn run(configured: &Settings, request: Repair, audit: &Audit<'_>) -> Outcome {

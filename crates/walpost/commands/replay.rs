@@ -17,7 +17,6 @@ use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
 
-use tokio::task::LocalSet;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::{erased, origin};
@@ -35,10 +34,10 @@ use crate::output;
 /// Previews the replay, or runs it if `--yes` was given.
 pub(crate) async fn replay(settings: Settings, options: Replay) -> Outcome {
     let work = async {
-        run(&patterns::expand(settings.clone()).await.map_err(SetupError::from)?, &options).await?;
+        run(&patterns::expand(settings.clone()).await?, &options).await?;
         Ok(Exit::Success)
     };
-    LocalSet::new().run_until(long_reads::command(&settings, work)).await
+    long_reads::command(&settings, work).await
 }
 
 async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
@@ -59,12 +58,19 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     for line in plans.iter().map(plan::Plan::describe).chain(tally.lines(request)) {
         print(&line);
     }
-    plan::warn_about_missing_rows(settings, request, &plans);
+    let ids = request.selection.ids.len() as u64;
+    if ids == 0 {
+        plan::warn_about_missing_rows(settings, request, &plans);
+    } else if tally.events() < ids {
+        complain!("warning: [replay_incomplete] some IDs have no row that can be resent; `walpost explain` says why");
+    }
     reject_bad_rows(&tally, request)?;
     if tally.events() > 0 {
         #[cfg(feature = "kafka")]
         topics::check(settings, request, &tally).await?;
-        plan::warn_about_order(settings, request, &plans, tally.may_have_ties);
+        if tally.has_shared_keys {
+            plan::warn_about_order(settings, request, &plans, tally.may_have_ties);
+        }
         tally.warn_about_unknown_discards(settings, drops_recorded_since);
         tally.warn_about_null_payloads();
     }

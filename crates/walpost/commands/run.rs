@@ -220,8 +220,8 @@ fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
         std::io::ErrorKind::AddrInUse => {
             let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
             format!(
-                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use, perhaps by \
-                 another relay; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
+                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use \
+                 by another process; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
                 listen.port()
             )
         }

@@ -76,7 +76,7 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
         }
     }
     status.add_relay();
-    status.add_delivery(&settings).await;
+    status.add_delivery(&context).await;
     match format {
         StatusFormat::Table => report::table(&settings, &status),
         StatusFormat::Json => json::print(&settings, &status),
@@ -103,7 +103,9 @@ impl Status<'_> {
 
     /// Adds what the relay reports. Its findings can be a minute old, so they are at most warnings.
     fn add_relay(&mut self) {
-        self.findings.extend(self.relay.reasons());
+        if !self.relay.is_standby() {
+            self.findings.extend(self.relay.reasons());
+        }
         // The relay's warning of the guard also has an estimate of the time left.
         for problem in self.relay.problems() {
             self.findings.retain(|finding| !has_same_code(finding, &problem));
@@ -125,16 +127,20 @@ impl Status<'_> {
         }
     }
 
-    async fn add_delivery(&mut self, settings: &Settings) {
-        // A relay that responds but is not ready reports its own reason.
-        let Some(source) = self.source.filter(|_| self.relay.reasons().is_empty()) else { return };
-        let has_answered = matches!(self.relay, Readiness::Responded { .. });
-        let delivery = match delivery::without_relay(settings, source) {
+    async fn add_delivery(&mut self, context: &Context) {
+        // A relay that responds but is not ready reports its own reason. A standby knows nothing about the delivery.
+        let is_standby = self.relay.is_standby();
+        let Some(source) = self.source.filter(|_| is_standby || self.relay.reasons().is_empty()) else { return };
+        let has_answered = matches!(self.relay, Readiness::Responded { .. }) && !is_standby;
+        let delivery = match delivery::without_relay(context, source).await {
             Some(delivery) => delivery,
             None if has_answered => return,
-            None => delivery::judge(settings, source, &self.findings).await,
+            None => delivery::judge(&context.configured, source, &self.findings).await,
         };
         self.findings.extend(delivery.problem.clone());
+        if is_standby && delivery.state == delivery::State::Unknown {
+            self.findings.extend(self.relay.reasons());
+        }
         self.delivery = Some(delivery);
     }
 

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 use walpost_core::util::text_file::without_final_newline;
+use walpost_postgres::ConnectionSettings;
 
 use super::environment::Environment;
 use super::finding::{Finding, Place};
@@ -63,6 +64,10 @@ impl Overrides {
         for name in names {
             let Some(value) = env.variable(&name).filter(|value| !value.is_empty()) else { continue };
             let value = without_stray_line_break(&name, &value).to_owned();
+            // That is how an operator runs one command as another role.
+            if name == "WALPOST_SOURCE__URL" && ConnectionSettings::parameter_in(&value, "password").is_some() {
+                remove(root.get_mut("source"), &["password_file", "password_command"]);
+            }
             if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
                 overrides.names.push(name);
             } else {
@@ -82,6 +87,36 @@ impl Overrides {
             }
         }
         findings
+    }
+}
+
+/// Replaces everything that only says how to reach a server. Some settings depend on whether the sink is Kafka.
+pub(super) fn remove_servers(root: &mut DeTable<'_>) {
+    remove(
+        root.get_mut("source"),
+        &["password_file", "password_command", "sslmode", "sslrootcert", "sslcert", "sslkey"],
+    );
+    if let Some(DeValue::Array(outboxes)) = root.get_mut("outbox").map(Spanned::get_mut) {
+        for outbox in outboxes.iter_mut() {
+            remove(Some(outbox), &["registry"]);
+        }
+    }
+    root.remove("http");
+    root.remove("reconcile");
+    let mut values = vec![("WALPOST_SOURCE__URL", "postgres://none@localhost/none"), ("WALPOST_SINK__TYPE", "null")];
+    if root.remove("sink").is_some_and(|sink| sink.get_ref().get("kafka").is_some()) {
+        values.extend([("WALPOST_SINK__TYPE", "kafka"), ("WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS", "localhost:1")]);
+    }
+    for (name, value) in values {
+        set(root, &path_of(name), value.to_owned(), 0);
+    }
+}
+
+fn remove(section: Option<&mut Spanned<DeValue<'_>>>, keys: &[&str]) {
+    if let Some(DeValue::Table(table)) = section.map(Spanned::get_mut) {
+        for key in keys {
+            table.remove(*key);
+        }
     }
 }
 

@@ -15,7 +15,8 @@ const INTRODUCTION: &str = "\
 
 walpost reads one TOML file: the one given by `-c FILE`, otherwise the one named by `WALPOST_CONFIG`, otherwise
 `walpost.toml` in the working directory, otherwise `/etc/walpost/walpost.toml`. `walpost config check` validates the
-file without connecting to anything. It prints one line per error, up to 100. An unknown key is an error.
+file without connecting to anything. It prints one line per error, up to 100. An unknown key is an error. In CI,
+add `--without-secrets`, which skips the keys whose variable or file is missing.
 
 `-c` may come before or after the subcommand, and `-c -` reads standard input. The file must be smaller than 1 MiB, and
 may be UTF-8 or UTF-16, with or without a byte order mark. The same applies to each `${file:…}`.
@@ -79,6 +80,9 @@ the key. walpost reads only names that contain `__`, and ignores empty values. V
 | `WALPOST_OUTBOX__ROUTER__ROUTE_BY_FIELD` | `route.by.field` under the first `[outbox.router]` |
 | `WALPOST_SINK__TYPE` | `type` under `[sink]`, which is required |
 | `WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS` | `bootstrap.servers`; in the names of Kafka's and Debezium's options, `_` stands for a dot |
+
+A password in `WALPOST_SOURCE__URL` replaces the file's `password_file` or `password_command`, so one command can run as
+another role.
 
 If a variable defines an outbox, then `walpost.toml` and `/etc/walpost/walpost.toml` need not exist. A variable that the
 file refers to with `${…}` sets no key.

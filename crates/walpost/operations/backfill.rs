@@ -12,7 +12,7 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::backfill::{FORMAT_VERSION, Stored};
 use walpost_postgres::client::error::Class;
-use walpost_postgres::client::identifier::{quote_identifier, quote_literal};
+use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::long_reads::{mark, unmark};
 use walpost_postgres::snapshot::Cursor;
@@ -68,9 +68,8 @@ pub(crate) async fn pending(
     }
     let may_write = inspect::may_write(sql, "backfill").await?;
     if may_write != Some(true) && !will_create {
-        let role = quote_identifier(&inspect::role(sql).await?.name);
         let message = "[backfill_table_missing] the table does not exist, or the role cannot read and write it";
-        let remedy = format!("run: walpost init, and as the owner: GRANT ALL ON walpost.backfill TO {role}");
+        let remedy = super::support::remedy(sql).await?;
         return Ok(vec![Err(Finding::error("walpost.backfill", message, remedy))]);
     }
     let mut found = Vec::new();

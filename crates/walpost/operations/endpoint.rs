@@ -8,6 +8,7 @@ use hyper::header::AUTHORIZATION;
 use serde_json::Value;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::codes;
 use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
@@ -48,6 +49,23 @@ impl Readiness {
             Self::Unauthorized { address } => vec![token_rejected(*address)],
             Self::NotQueried | Self::Unreachable { .. } | Self::Other { .. } => Vec::new(),
         }
+    }
+
+    /// Returns whether the instance's only reason not to be ready is that another one has the slot.
+    pub(crate) fn is_standby(&self) -> bool {
+        let reasons: Vec<&str> = self.list("reasons").filter_map(Value::as_str).collect();
+        matches!(reasons[..], [only] if codes::STANDING_BY.is_code_of(only))
+    }
+
+    /// Says how many events wait, and for how long.
+    pub(crate) fn backlog(&self) -> Option<String> {
+        let Self::Responded { response, .. } = self else { return None };
+        let count = response["pending_events"].as_f64()?;
+        let seconds = response["oldest_pending_seconds"].as_f64()?;
+        Some(match count < 1.0 {
+            true => "no event is waiting in the stream".to_owned(),
+            false => format!("about {count:.0} pending, the oldest for {seconds:.0} s"),
+        })
     }
 
     /// Returns the problems that leave the relay ready: those of the guard and of `[reconcile]`.

@@ -45,7 +45,7 @@ pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outc
     let print_warning = |message: &str| output::error_line(&format!("warning: {message}"));
     let watch = start_watcher(connection, drop, print_warning);
 
-    let outcome = Box::pin(work).await;
+    let outcome = tokio::task::LocalSet::new().run_until(Box::pin(work)).await;
     if outcome.is_err()
         && let Some(pid) = finish_check(watch).await.blocked
     {

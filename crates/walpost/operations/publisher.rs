@@ -12,7 +12,7 @@ use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 
 /// Names what holds the position. The relay's name does not, because a renamed relay continues from its slot.
-pub(super) fn source(settings: &Settings) -> String {
+pub(crate) fn source(settings: &Settings) -> String {
     match Polled::of(settings) {
         Some(polled) => polled_source(&polled.outbox.table),
         None => slot_source(settings.source().slot()),

@@ -24,6 +24,8 @@ pub(crate) struct Selection {
     /// They are never stored, because a key may be erased later.
     #[serde(skip)]
     pub(crate) keys: Vec<String>,
+    #[serde(skip)]
+    pub(crate) ids: Vec<String>,
     pub(crate) types: Vec<String>,
 }
 
@@ -55,7 +57,9 @@ impl Selection {
         let key = &outbox.router.options().table_field_event_key;
         let event_type = &outbox.router.extensions().type_column;
         let mut narrowed = outbox.clone();
-        for (name, values) in [(key, &self.keys), (event_type, &self.types)] {
+        for (name, values) in
+            [(&outbox.router.options().table_field_event_id, &self.ids), (key, &self.keys), (event_type, &self.types)]
+        {
             if !values.is_empty() {
                 narrowed.router.add_filter(Filter { name: name.clone(), values: values.clone(), includes: true });
             }
@@ -92,6 +96,7 @@ pub(crate) async fn prepare(sql: &sql::Session, settings: &Settings) -> Result<V
 pub(crate) fn query(outbox: &Outbox, readable: &Readable) -> RowQuery {
     let mut used = outbox.router.required_columns();
     used.extend(outbox.router.optional_columns());
+    used.push(&outbox.router.extensions().type_column);
     let mut table = readable.table.clone();
     table.columns.retain(|column| used.contains(&column.name.as_str()));
     RowQuery::new(table, tables::id_path(outbox), readable.zone.clone())

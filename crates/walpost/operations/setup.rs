@@ -22,6 +22,7 @@ use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need
 use walpost_postgres::admin::{failover, inspect, patroni, setup};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::Handover;
 use walpost_postgres::internal::support::Wanted;
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
@@ -76,7 +77,7 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     for step in &preparation.plan.steps {
         tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
     }
-    let (applied, _) = preparation.apply(settings).await?;
+    let (applied, _) = preparation.apply(settings, None).await?;
     for warning in older_rows(settings, &applied) {
         events::warning(&warning);
     }
@@ -338,10 +339,18 @@ impl Preparation {
     }
 
     /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
-    pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
+    pub(crate) async fn apply(
+        &mut self,
+        settings: &Settings,
+        handover: Option<&Handover>,
+    ) -> Result<(Applied, Option<Lsn>), SetupError> {
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
         let applied = self.apply_statements(settings).await?;
+        // A later change of the publication's owner would end the periods that begin here.
+        if let Some(handover) = handover {
+            handover.finish().await?;
+        }
         let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {

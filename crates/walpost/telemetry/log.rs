@@ -31,8 +31,7 @@ static HAS_EVENT_KEYS: AtomicBool = AtomicBool::new(false);
 
 /// Installs the global log subscriber. Only the first call has an effect.
 pub fn start(log: &Log) {
-    let has_colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty());
-    if let Some((subscriber, toggle)) = subscriber(log, journal::Stderr::detect(), has_colours)
+    if let Some((subscriber, toggle)) = subscriber(log, journal::Stderr::detect(), std::io::stderr().is_terminal())
         && subscriber.try_init().is_ok()
     {
         TOGGLE.get_or_init(|| toggle);
@@ -62,7 +61,7 @@ pub(crate) fn instance() -> &'static str {
 }
 
 /// Builds the subscriber. Returns `None` if the filter is invalid, which [`check`] has ruled out.
-fn subscriber<W>(log: &Log, writer: W, has_colours: bool) -> Option<(impl Subscriber + Send + Sync + use<W>, Toggle)>
+fn subscriber<W>(log: &Log, writer: W, is_terminal: bool) -> Option<(impl Subscriber + Send + Sync + use<W>, Toggle)>
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
@@ -74,20 +73,20 @@ where
         let filter = &filters[usize::from(!is_toggled.fetch_not(Ordering::Relaxed))];
         handle.reload(env_filter(filter).ok()?).ok().map(|()| filter.clone())
     };
-    let layer = layer::<Registry, W>(log.format(), writer, has_colours);
+    let layer = layer::<Registry, W>(log.format(), writer, is_terminal);
     // Use global filters. A per-layer filter remembers that it rejected a library's `enabled` check, and then drops our
     // next event.
     Some((tracing_subscriber::registry().with(layer).with(filter).with(filter_fn(is_safe_to_log)), Box::new(toggle)))
 }
 
-fn layer<S, W>(format: LogFormat, writer: W, has_colours: bool) -> Box<dyn Layer<S> + Send + Sync>
+fn layer<S, W>(format: LogFormat, writer: W, is_terminal: bool) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'s> LookupSpan<'s>,
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let layer = fmt::layer().with_writer(writer).with_ansi(has_colours);
+    let layer = fmt::layer().with_writer(writer).with_ansi(is_terminal && crate::output::has_colours());
     match format {
-        LogFormat::Text => layer.boxed(),
+        LogFormat::Text => layer.with_target(!is_terminal).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     }
 }

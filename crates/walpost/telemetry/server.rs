@@ -224,6 +224,8 @@ impl Handler {
             body["relay"] = json!(&*self.about.relay);
             body["slot"] = json!(&*self.about.slot);
             body["behind_seconds"] = json!(facts.behind_seconds());
+            body["pending_events"] = json!(facts.pending_events());
+            body["oldest_pending_seconds"] = json!(facts.oldest_pending_seconds());
         }
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(code, "application/json", format!("{body}\n"))

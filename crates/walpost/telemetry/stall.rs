@@ -20,10 +20,12 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
     let mut logged = LoggedCodes::default();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let reason = health::stalls(&status.read(), status.clock().now(), limits).join("; ");
+        let snapshot = status.read();
+        let is_streaming = snapshot.link.as_ref().is_some_and(|stream| !stream.view.is_stopping);
+        let reason = health::stalls(&snapshot, status.clock().now(), limits).join("; ");
         if logged.add(&reason) {
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
-        } else if reason.is_empty() && !logged.0.is_empty() {
+        } else if is_streaming && reason.is_empty() && !logged.0.is_empty() {
             logged.0.clear();
             tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }

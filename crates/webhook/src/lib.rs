@@ -95,6 +95,13 @@ const KEYS: &[Key] = &[
         doc: &["The scope to request from `token_url`."],
     },
     Key {
+        name: "audience",
+        value: ValueType::Text,
+        is_required: false,
+        samples: [r#""https://api.example.com""#, r#""other""#],
+        doc: &["The audience to request from `token_url`, which Auth0 and some other providers need."],
+    },
+    Key {
         name: "headers",
         value: ValueType::Section,
         is_required: false,

@@ -64,9 +64,16 @@ impl Drop for Capture {
     }
 }
 
+/// Shortens a line of the `stdout` sink to its topic, key and value.
+fn readable(line: &str) -> Option<String> {
+    let record: serde_json::Value = serde_json::from_str(line).ok()?;
+    let [topic, key, value] = ["topic", "key", "value"].map(|name| record[name].as_str());
+    Some(format!("{}  {}  {}", topic?, key?, value?))
+}
+
 fn read_lines(output: ChildStdout, lines: &Mutex<Vec<String>>) {
     for line in BufReader::new(output).lines().map_while(Result::ok) {
-        say!("    arrived      {line}");
+        say!("    arrived      {}", readable(&line).as_ref().unwrap_or(&line));
         lines.lock().unwrap_or_else(PoisonError::into_inner).push(line);
     }
 }

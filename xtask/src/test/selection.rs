@@ -40,7 +40,17 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Records, &["adoption::generated::real_libraries::"]),
     (
         Suite::Commands,
-        &["adoption::", "cli::", "compat::", "cost::", "health::", "polling::", "protection::", "repair::"],
+        &[
+            "adoption::",
+            "cli::",
+            "compat::",
+            "cost::",
+            "everyday::",
+            "health::",
+            "polling::",
+            "protection::",
+            "repair::",
+        ],
     ),
     (
         Suite::Records,

@@ -44,6 +44,8 @@ section! {
         "A sequence can give two events the same ID or number. See [After a restore](repair.md#after-a-restore).";
     ADOPTION_SKIPS_EVENTS = "adoption_skips_events":
         "The checkpoint has moved past events that may be unpublished. Send them with `repair --fill --since TIME`.";
+    REMOVE_REFUSED = "remove_refused": "`remove` has changed nothing. See [removal.md](removal.md).";
+    REMOVE_LOSES_EVENTS = "remove_loses_events": "The relay has unpublished events, which `--accept-loss` gives up.";
     FAILOVER_KEEPS_SLOT = "failover_keeps_slot": "The standby has the slot, so the relay would resume there.";
     FAILOVER_NEEDS_FILL = "failover_needs_fill": "A failover would lose the slot, and a fill would recover the events.";
     FAILOVER_UNSAFE = "failover_unsafe": "A failover would lose the slot, and could lose or reorder events.";

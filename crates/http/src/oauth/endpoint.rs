@@ -30,6 +30,8 @@ pub struct Endpoint {
     pub encodes_credentials: bool,
     /// Empty for no scope.
     pub scope: String,
+    /// Empty for no audience.
+    pub audience: String,
     /// How to reach it.
     pub network: Network,
     /// The keys that a remedy names.
@@ -105,10 +107,12 @@ impl Endpoint {
     fn request(&self) -> http::Result<Request<Bytes>> {
         let login = format!("{}:{}", self.credential(&self.client_id), self.credential(&self.client_secret));
         let credentials = BASE64_STANDARD.encode(login);
-        let body = match self.scope.as_str() {
-            "" => "grant_type=client_credentials".to_owned(),
-            scope => format!("grant_type=client_credentials&scope={}", utf8_percent_encode(scope, NON_ALPHANUMERIC)),
-        };
+        let mut body = "grant_type=client_credentials".to_owned();
+        for (name, value) in [("scope", &self.scope), ("audience", &self.audience)] {
+            if !value.is_empty() {
+                body += &format!("&{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
+            }
+        }
         Request::post(self.url.path_and_query().map_or("/", |path| path.as_str()))
             .header(header::ACCEPT, "application/json")
             .header(header::AUTHORIZATION, format!("Basic {credentials}"))
@@ -172,10 +176,12 @@ mod tests {
                 client_secret: "a+b/c%41=".to_owned(),
                 encodes_credentials,
                 scope: String::new(),
+                audience: "a/b".to_owned(),
                 network: Network::default(),
                 keys: KeyNames::default(),
             };
             let request = endpoint.request().unwrap();
+            assert!(format!("{:?}", request.body()).contains("client_credentials&audience=a%2Fb"));
             assert_eq!(request.headers()[header::AUTHORIZATION], format!("Basic {}", BASE64_STANDARD.encode(expected)));
         }
     }

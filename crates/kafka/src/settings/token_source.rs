@@ -117,6 +117,7 @@ fn endpoint(settings: &Settings) -> Result<Endpoint, SettingError> {
         client_id: required(CLIENT_ID)?,
         client_secret: required(CLIENT_SECRET)?,
         scope: settings.get(SCOPE).to_owned(),
+        audience: String::new(),
         network: Network { tls: TlsFiles { roots, ..TlsFiles::default() }, ..Network::default() },
         keys: KeyNames {
             url: URL,

@@ -197,6 +197,11 @@ fn classify_error(
             Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
         }
         Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
+        None if matches!(call, Call::Open) => {
+            let needs = "transactions need as many running brokers as transaction.state.log.replication.factor and \
+                         transaction.state.log.min.isr say. On a single broker, set both to 1";
+            Failure::new(Class::Sink, format!("{what}: {error}; {needs}"))
+        }
         None => Failure::new(Class::Sink, format!("{what}: {error}; retrying")),
     }
 }

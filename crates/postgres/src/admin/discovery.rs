@@ -149,6 +149,21 @@ pub async fn serial_column(session: &Session, table: &TableName) -> Result<Optio
     rows.first().map(|row| field(row, "name")).transpose()
 }
 
+/// Returns a name for this database's slot, if another database has the default one.
+///
+/// # Errors
+/// The session has ended.
+pub async fn other_slot_name(session: &Session) -> Result<Option<String>, Error> {
+    const NAME: &str = "
+WITH taken AS (SELECT slot_name::text FROM pg_replication_slots WHERE database IS DISTINCT FROM current_database())
+SELECT min(name COLLATE \"C\") FROM (
+    SELECT concat_ws('_', 'walpost', left(regexp_replace(lower(current_database()), '[^a-z0-9]', '_', 'g'), 50),
+                     nullif(number, 1)) AS name
+    FROM generate_series(1, 99) AS number
+) AS names WHERE name NOT IN (TABLE taken) AND 'walpost' IN (TABLE taken)";
+    session.query_value(NAME, &[]).await
+}
+
 /// Returns the UUID columns that are unique. A partitioned table's index must also have the partition key.
 ///
 /// # Errors

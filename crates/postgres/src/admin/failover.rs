@@ -114,7 +114,7 @@ pub fn findings(found: &Failover, is_enabled: bool) -> Vec<Finding> {
     if *standbys > 0 && waits_for.trim().is_empty() {
         let message = "[standbys_not_synchronized] logical replication does not wait for the standbys, so a \
                        failover can lose rows that were already published and reuse their LSNs for other rows";
-        let remedy = "run ALTER SYSTEM SET synchronized_standby_slots = 'SLOT_NAMES' with the physical slots of \
+        let remedy = "run: ALTER SYSTEM SET synchronized_standby_slots = 'SLOT_NAMES' with the physical slots of \
                       the standbys that can be promoted, then SELECT pg_reload_conf()";
         findings.push(Finding::warning("synchronized_standby_slots", message, remedy));
     }

@@ -38,9 +38,14 @@ ORDER BY 2";
 ///
 /// # Errors
 /// The session has ended.
-pub async fn denied_functions(session: &Session, is_polling: bool) -> Result<Option<Finding>, Error> {
+pub async fn denied_functions(
+    session: &Session,
+    is_polling: bool,
+    has_dlq_table: bool,
+) -> Result<Option<Finding>, Error> {
     let (of_mode, other_of_mode) = if is_polling { (POLL_RELAY, "") } else { (WAL_RELAY, WAL_OTHER) };
-    let needed = format!("{RELAY} {of_mode}");
+    let of_dlq = if has_dlq_table && !is_polling { "pg_control_system" } else { "" };
+    let needed = format!("{RELAY} {of_mode} {of_dlq}");
     let rows = session.query(DENIED, &[&format!("{needed} {OTHER} {other_of_mode}")]).await?;
     let Some(first) = rows.first() else { return Ok(None) };
     let mut signatures: Vec<&str> = Vec::new();
@@ -51,7 +56,7 @@ pub async fn denied_functions(session: &Session, is_polling: bool) -> Result<Opt
         signatures.push(field(row, "signature")?);
     }
     let (severity, effect) = match stops_relay {
-        true => (Severity::Error, "the relay cannot publish"),
+        true => (Severity::Error, "the relay cannot publish, or stops at its first dead letter"),
         false => (Severity::Warning, "some commands and background tasks fail"),
     };
     let signatures = signatures.join(", ");

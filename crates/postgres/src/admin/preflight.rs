@@ -53,13 +53,13 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
     if server.max_slot_wal_keep_mb < 0 {
         let message =
             "[wal_retention_unlimited] WAL retention is unlimited, so the disk fills up if walpost stays down";
-        let remedy = "set a limit that covers your longest outage, and alert on the WAL that the slot retains, \
-                      because PostgreSQL invalidates a slot that exceeds the limit";
+        let remedy = "a slot that exceeds a limit is lost, so choose a size that covers your longest outage, and run: \
+                      ALTER SYSTEM SET max_slot_wal_keep_size = '20GB'; SELECT pg_reload_conf()";
         found.push(Finding::warning("max_slot_wal_keep_size", message, remedy));
     }
     if !server.fsync {
         let message = "[fsync_off] fsync is off, so an operating system crash can lose committed rows";
-        found.push(Finding::warning("fsync", message, "run ALTER SYSTEM SET fsync = on"));
+        found.push(Finding::warning("fsync", message, "run: ALTER SYSTEM SET fsync = on; SELECT pg_reload_conf()"));
     }
     if server.synchronous_commit == "off" {
         let message = "[synchronous_commit_off] synchronous_commit is off by default, so a crash can lose the \
@@ -72,13 +72,8 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
     }
     found.extend(crate::admin::synchronous::wildcard_finding(&server.synchronous_standbys));
     if server.wal_sender_timeout_ms == 0 {
-        let message = "[wal_sender_timeout_off] wal_sender_timeout is 0, so a dead relay would keep its slot \
-                        active until TCP times out";
-        found.push(Finding::note(
-            "wal_sender_timeout",
-            message,
-            "no action is needed, because walpost sets a timeout for its own session",
-        ));
+        let message = "[wal_sender_timeout_off] wal_sender_timeout is 0, so walpost sets a timeout for its own session";
+        found.push(Finding::note("wal_sender_timeout", message, ""));
     }
 }
 
@@ -102,7 +97,7 @@ pub fn encoding(name: &str) -> Option<Finding> {
                 "[encoding_converted] the database encoding is {name}, so text is converted to UTF8, and a row \
                  with bytes that have no UTF8 equivalent stops the stream permanently"
             ),
-            "no action is needed unless applications write such bytes, which a UTF8 database would prevent",
+            "",
         )),
     }
 }
@@ -111,7 +106,7 @@ pub fn encoding(name: &str) -> Option<Finding> {
 pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
     let message =
         format!("[wal_level_not_logical] wal_level is {}, which does not allow logical decoding", server.wal_level);
-    let remedy = "run ALTER SYSTEM SET wal_level = logical and restart PostgreSQL, or use poll mode, which needs \
+    let remedy = "run: ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL, or use poll mode, which needs \
                   neither: walpost config new --poll --url URL";
     (server.wal_level != "logical").then(|| Finding::error("wal_level", message, remedy))
 }
@@ -119,7 +114,7 @@ pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
 /// Reports a server that allows no replication connection.
 pub(crate) fn no_walsenders(server: &Server) -> Option<Finding> {
     let message = "[walsenders_disabled] max_wal_senders is 0, so the server accepts no replication connections";
-    let remedy = "run ALTER SYSTEM SET max_wal_senders = 10 and restart PostgreSQL";
+    let remedy = "run: ALTER SYSTEM SET max_wal_senders = 10, and restart PostgreSQL";
     (server.max_senders == 0).then(|| Finding::error("max_wal_senders", message, remedy))
 }
 
@@ -143,7 +138,7 @@ fn capacity(inspection: &Inspection, found: &mut Vec<Finding>) {
 pub fn no_replication(role: &Role) -> Option<Finding> {
     let remedy = || {
         format!(
-            "run ALTER ROLE {} REPLICATION, or grant the provider's replication role on a managed service",
+            "run: ALTER ROLE {} REPLICATION, or grant the provider's replication role on a managed service",
             quote_identifier(&role.name)
         )
     };
@@ -175,7 +170,7 @@ fn checkpoint_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<
             format!("[checkpoint_table_denied] the role \"{role}\" cannot read and write the checkpoint table");
         let role = quote_identifier(role);
         let remedy = format!(
-            "run GRANT USAGE ON SCHEMA walpost TO {role} and GRANT SELECT, INSERT, UPDATE, DELETE ON \
+            "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON \
              walpost.checkpoint TO {role}"
         );
         found.push(Finding::error("walpost.checkpoint", message, remedy));
@@ -198,7 +193,7 @@ fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec
         let message = format!("[dlq_table_denied] the role \"{role}\" cannot read and write the DLQ table");
         let role = quote_identifier(role);
         let remedy = format!(
-            "run GRANT USAGE ON SCHEMA walpost TO {role} and GRANT SELECT, INSERT, UPDATE, DELETE ON {NAME} TO {role}"
+            "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON {NAME} TO {role}"
         );
         found.push(Finding::error(NAME, message, remedy));
     }
@@ -274,10 +269,10 @@ fn first_unpublished<'a>(publications: &[Publication], subject: &'a Subject) -> 
 /// Returns the hint for an outbox that none of these publications covers.
 fn publish_hint(outbox: &TableName, publications: &[Publication]) -> String {
     if let Some(publication) = publications.iter().find(|publication| !publication.inserts && publication.has(outbox)) {
-        return format!("run {}", publication.publish_inserts_sql());
+        return format!("run: {}", publication.publish_inserts_sql());
     }
     match publications.iter().find(|publication| !publication.via_root && publication.members.contains(outbox)) {
-        Some(by_leaf) => format!("run {}", by_leaf.publish_via_root_sql()),
+        Some(by_leaf) => format!("run: {}", by_leaf.publish_via_root_sql()),
         None => "run: walpost init, which adds it; for a partitioned table, configure the root table and set \
                  publish_via_partition_root = true"
             .to_owned(),
@@ -328,7 +323,7 @@ fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<
         found.push(Finding::warning(&subject, publication_sql::ALL_TABLES_COST, remedy));
     }
     if !publication.inserts {
-        let remedy = format!("run {}", publication.publish_inserts_sql());
+        let remedy = format!("run: {}", publication.publish_inserts_sql());
         found.push(Finding::error(
             &subject,
             "[publication_without_inserts] the publication does not publish inserts, so walpost would receive no rows",
@@ -346,7 +341,7 @@ fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<
              walpost uses only inserts",
             extra.join(", ")
         );
-        let remedy = format!("if no other subscriber uses it, run ALTER PUBLICATION {name} SET (publish = 'insert')");
+        let remedy = format!("if no other subscriber uses it, run: ALTER PUBLICATION {name} SET (publish = 'insert')");
         found.push(Finding::warning(&subject, message, remedy));
     }
 }

@@ -83,6 +83,9 @@ SELECT min((extract(epoch FROM pg_xact_commit_timestamp(id::text::xid)) * 100000
 FROM pg_control_checkpoint(), generate_series(oldest_commit_ts_xid::text::int8, oldest_commit_ts_xid::text::int8 + 10000) AS id
 WHERE oldest_commit_ts_xid::text::int8 > 2 AND id < 4294967296";
 
+/// The key of the advisory lock for a slot's repairs.
+const KEY: &str = "hashtextextended('walpost repair of ' || $1::text, 0)";
+
 /// Reads the privileges and statistics of an outbox. Returns `None` if the table does not exist.
 ///
 /// # Errors
@@ -185,18 +188,22 @@ pub async fn may_use_schema(session: &Session, schema: &str) -> Result<bool, Err
 /// # Errors
 /// The session has ended.
 pub async fn lock(session: &Session, slot: &SlotName) -> Result<Result<(), Option<i32>>, Error> {
-    const KEY: &str = "hashtextextended('walpost repair of ' || $1::text, 0)";
     let name = slot.as_str();
     let row = session.query_one(&format!("SELECT pg_try_advisory_lock({KEY})"), &[&name]).await?;
     if field(&row, 0)? {
         return Ok(Ok(()));
     }
+    lock_holder(session, slot).await.map(Err)
+}
+
+/// Unstable. Returns the process that is repairing the slot.
+#[doc(hidden)]
+pub async fn lock_holder(session: &Session, slot: &SlotName) -> Result<Option<i32>, Error> {
     let holder = format!(
-        "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 \
+        "SELECT max(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 \
          AND (classid::int8 << 32) | objid::int8 = {KEY} AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
     );
-    let rows = session.query(&holder, &[&name]).await?;
-    Ok(Err(rows.first().map(|row| field(row, 0)).transpose()?))
+    session.query_value(&holder, &[&slot.as_str()]).await
 }
 
 /// Drops the slot, if it belongs to this database.

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use additions::{Additions, Need};
-pub(crate) use additions::{BACKFILL_TABLE, COVERAGE_TABLE, add_step};
+pub(crate) use additions::{BACKFILL_TABLE, COVERAGE_TABLE, PARTITION_FUNCTIONS, add_step};
 pub(crate) use plan::{CHECKPOINT_TABLE, DEAD_LETTER_TABLE, LIMIT_LOCK_WAIT, slot_sql};
 pub use plan::{added_tables, plan, plan_for_database};
 pub use review::{reference_table, review};

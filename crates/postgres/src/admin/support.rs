@@ -11,7 +11,7 @@ use crate::{json_fields, sequences};
 /// This statement needs the CREATE privilege on the database even if the schema exists.
 pub(crate) const CREATE_SCHEMA: &str = "CREATE SCHEMA IF NOT EXISTS walpost;\n";
 
-const PARTITION_DROP: &str = include_str!("../../../../migrations/0016_partition_drop.sql");
+pub(crate) const PARTITION_DROP: &str = include_str!("../../../../migrations/0016_partition_drop.sql");
 
 /// Lets a relay advance a [sequence](crate::sequences) that a move has left behind.
 const SEQUENCES: &str = "SELECT, UPDATE ON ALL SEQUENCES IN SCHEMA walpost";

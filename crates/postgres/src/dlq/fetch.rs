@@ -87,7 +87,7 @@ impl RowReader {
             }),
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => {
                 let role = quote_identifier(self.connection.with_current_login().user());
-                Ok(Some(Err(format!("{error}; run: GRANT SELECT ON {table} TO {role}"))))
+                Ok(Some(Err(format!("{error}; run: GRANT SELECT ON {} TO {role}", quote_table(table)))))
             }
             Err(error) if is_refusal(&error) => Ok(Some(Err(error.to_string()))),
             Err(source) => Err(Error::Rows { source }),

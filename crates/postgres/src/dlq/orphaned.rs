@@ -22,6 +22,10 @@ SELECT count(*) AS entries FROM walpost.dead_letter WHERE relay = $1 AND state I
 /// # Errors
 /// The table cannot be read.
 pub async fn names(session: &Session, relay: &str, slot: &SlotName) -> Result<Vec<String>, Error> {
+    // A failed query would be in the server's log.
+    if crate::admin::inspect::may_write(session, "checkpoint").await?.is_none() {
+        return Ok(Vec::new());
+    }
     let rows = or_empty(session.query(NAMES, &[&relay, &slot.as_str()]).await)?;
     rows.iter().map(|row| field(row, "relay")).collect()
 }

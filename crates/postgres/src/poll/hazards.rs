@@ -23,7 +23,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
     let unlogged = format!("SELECT oid::regclass FROM pg_class WHERE oid IN ({tables}) AND relpersistence = 'u'");
     if let Some(name) = first_text(session, &unlogged).await? {
         let message = format!("[poll_table_unlogged] {name} is unlogged, so a crash or failover loses its unsent rows");
-        findings.push(Finding::warning(&subject, message, format!("run ALTER TABLE {name} SET LOGGED")));
+        findings.push(Finding::warning(&subject, message, format!("run: ALTER TABLE {name} SET LOGGED")));
     }
 
     let cascade = format!(

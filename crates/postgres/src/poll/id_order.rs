@@ -45,7 +45,7 @@ async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(Strin
     };
     let sequence: String = field(row, "name")?;
     let increment: i64 = field(row, "increment")?;
-    let alter = |change: &str| format!("run ALTER SEQUENCE {sequence} {change}");
+    let alter = |change: &str| format!("run: ALTER SEQUENCE {sequence} {change}");
     if increment != 1 {
         // Hibernate and EF Core take a block of IDs with each value of such a sequence.
         let problem =

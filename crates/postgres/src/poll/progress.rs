@@ -78,7 +78,7 @@ impl Committed {
 }
 
 /// Watches the first ready and the first due row of each bucket. Returns the ID of one that is still there, unchanged,
-/// after `patience`.
+/// after `patience`. That is normal while the relay is still working through the other rows that were waiting.
 ///
 /// # Errors
 /// A statement failed.
@@ -96,11 +96,16 @@ pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duratio
         session.text_rows(&query).await?.iter().map(|row| Ok((row.number(0)?, row.number(1)?))).collect()
     };
     let deadline = Instant::now() + patience;
-    let mut watched = first_rows().await?;
+    let committed = Committed::now(session, table).await?;
+    let first = first_rows().await?;
+    let mut watched = first.clone();
+    let mut is_backlog_moving = false;
     while !watched.is_empty() && Instant::now() < deadline {
         sleep(INTERVAL).await;
         let current = first_rows().await?;
         watched.retain(|row| current.contains(row));
+        is_backlog_moving =
+            current.iter().any(|(id, _)| *id <= committed.last_id && first.iter().all(|row| row.0 != *id));
     }
-    Ok(watched.into_iter().map(|(id, _)| id).min())
+    Ok(watched.into_iter().map(|(id, _)| id).min().filter(|_| !is_backlog_moving))
 }

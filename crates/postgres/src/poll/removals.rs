@@ -93,7 +93,10 @@ pub async fn recorded_removals(session: &Session, table: &PolledTable) -> Result
     let name = &table.outbox.table;
     let subject = quote_literal(&format!("table {name}"));
     let is_open = format!("operation = 'unsent rows removed' AND subject = {subject} AND finished_at IS NULL");
-    let query = format!("SELECT sum(events)::int8 FROM walpost.history WHERE {is_open}");
+    let query = format!(
+        "SELECT sum(events)::int8 FROM walpost.history WHERE {is_open} AND id > ALL (
+             SELECT id FROM walpost.history WHERE (operation, subject, note) = ('remove', {subject}, '--accept-loss'))"
+    );
     let Some(rows): Option<i64> = session.query_value(&query, &[]).await? else { return Ok(None) };
     let message = format!(
         "{} a DELETE or TRUNCATE removed rows that were not marked as sent ({rows}), so their events may be lost",

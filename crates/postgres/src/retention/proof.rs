@@ -92,7 +92,8 @@ impl Proof {
         state = state.except(format!("{transaction} >= {}", confirmed.horizon), Reason::OlderTransactionOpen);
         let is_covered = self.is_covered.as_deref().unwrap_or("false");
         state = state.except(format!("({is_covered}) IS NOT TRUE"), Reason::NotFollowed);
-        state.except(format!("{transaction} >= {}", confirmed.oldest_waiting), Reason::Unconfirmed)
+        state = state.except(format!("{transaction} = {}", confirmed.oldest_waiting), Reason::Unconfirmed);
+        state.except(format!("{transaction} > {}", confirmed.oldest_waiting), Reason::BehindUnconfirmed)
     }
 }
 

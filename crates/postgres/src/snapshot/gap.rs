@@ -182,7 +182,7 @@ impl GapTable {
     /// The session has ended, or the table cannot be read.
     pub async fn scan(&self, session: &Session) -> Result<GapScan, Error> {
         let source = if self.start.selects_by_time { self.counting_source() } else { self.source("") };
-        GapScan::read(session, &format!("SET LOCAL jit = off; {}", self.summary(&source))).await
+        GapScan::read(session, &self.summary(&source)).await
     }
 
     /// Returns the query for the summary, followed by the rows in order. Each starts with its time and its statement

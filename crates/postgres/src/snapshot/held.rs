@@ -70,8 +70,7 @@ impl HeldRows {
         let session = Session::connect_to(connection, endpoint, BULK_TIMEOUT).await?;
         let shares = gaps.len().div_ceil(TABLES_WITH_FULL_WORK_MEM).max(1);
         let share_work_mem = format!(
-            "SET jit = off;
-             SELECT set_config('work_mem', greatest(setting::int / {shares}, 64)::text, false)
+            "SELECT set_config('work_mem', greatest(setting::int / {shares}, 64)::text, false)
              FROM pg_settings WHERE name = 'work_mem'"
         );
         session.execute_batch(&share_work_mem).await?;

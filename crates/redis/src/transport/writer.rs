@@ -5,7 +5,7 @@ use std::sync::Arc;
 use redis::{Cmd, Value};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinSet;
-use walpost_sink::{ErrorKind, Message, SendError};
+use walpost_sink::{ErrorKind, Message, Node, SendError};
 
 use super::classify::{Failure, lost, reply};
 use super::entry;
@@ -47,7 +47,12 @@ impl Writer {
     /// Fails if no write could become durable, so that retries do not fill the streams with duplicates.
     pub(super) async fn start(link: Link) -> Result<Self, SendError> {
         if let Some(wait) = wait_command(&link.options, 1).filter(|_| link.is_primary) {
-            require_replicas(&link, copies(&link, link.query(&wait).await?)?)?;
+            let mut copies = copies(&link, link.query(&wait).await?)?;
+            if link.options.needs_fsync && link.options.replicas > 0 {
+                let unfit = tokio::time::timeout(link.options.timeout / 4, replicas_without_aof(&link)).await;
+                copies.replicas = copies.replicas.saturating_sub(unfit.unwrap_or_default());
+            }
+            require_replicas(&link, copies)?;
         }
         let link = Arc::new(link);
         let (queue, jobs) = mpsc::unbounded_channel();
@@ -211,6 +216,21 @@ fn copies(link: &Link, waited: Value) -> Result<Copies, SendError> {
     }
     let (is_on_primary, replicas) = reply(&link.node, waited)?;
     Ok(Copies { is_on_primary, replicas })
+}
+
+/// Until a connection has written, `WAITAOF` also counts these. A replica that cannot be asked counts as fit.
+async fn replicas_without_aof(link: &Link) -> u64 {
+    let mut count = 0;
+    for line in link.query::<String>(&redis::cmd("INFO")).await.unwrap_or_default().lines() {
+        // Such a line starts with `slave0:ip=HOST,port=PORT,`.
+        if let [_, host, "port", port, ..] = Vec::from_iter(line.split(['=', ',']))[..]
+            && let Ok(port) = port.parse()
+            && let Ok(replica) = Link::open(&link.options, &Node { host: host.to_owned(), port }).await
+        {
+            count += u64::from(replica.setting("appendonly").await.as_deref() == Some("no"));
+        }
+    }
+    count
 }
 
 fn require_durable(link: &Link, waited: Value) -> Result<(), SendError> {

@@ -19,6 +19,8 @@ use crate::operations::rows::tables::usual_time_column;
 pub(super) struct Request<'a> {
     /// The URL without its passwords.
     pub(super) url: &'a str,
+    /// Is set if another database has the default slot.
+    pub(super) slot: Option<String>,
     pub(super) has_password: bool,
     pub(super) with_backfill: bool,
     pub(super) is_polling: bool,
@@ -180,6 +182,10 @@ fn source(request: &Request<'_>) -> Draft {
         draft.comment("Passwords are left out; set PGPASSWORD, or password_file here.");
     }
     draft.key("url", request.url);
+    if let Some(slot) = request.slot.as_ref().filter(|_| !request.is_polling) {
+        draft.comment("Another database has the default slot. Two relays on one host also need their own http.listen.");
+        draft.key("slot", slot);
+    }
     draft
 }
 

@@ -171,7 +171,7 @@ impl Admin<'_> {
             warn_about_retrying(self.table.count_retrying(&self.sql, filter).await?);
         }
         let count = if drops { failed + parked } else { failed };
-        if !drops && count > 0 && keeps_order(self.settings.poll()) {
+        if *mark == Mark::ReplayChanged && count > 0 && keeps_order(self.settings.poll()) {
             say!("{}", super::CHANGED_ORDER);
         }
         if count == 0 {

@@ -12,6 +12,7 @@ pub(super) struct Answer {
     state: &'static str,
     pub(super) reason: String,
     outbox: Option<String>,
+    pub(super) r#type: Option<String>,
     pub(super) topic: Option<String>,
     pub(super) time: Option<String>,
     has_row: bool,
@@ -49,7 +50,10 @@ impl Answer {
         if is_json {
             return say!("{}", crate::commands::dlq::json_line(self));
         }
-        say!("{}  {}: {}", printable(&self.id), self.state, printable(&self.reason));
+        report!("{}  {}: {}", printable(&self.id), self.state, printable(&self.reason));
+        // Nothing records where an event went.
+        let basis = if self.dead_letter.is_none() { " (by the current configuration)" } else { "" };
+        let topic = self.topic.as_ref().map(|topic| format!("{topic}{basis}"));
         let row = match (&self.outbox, &self.time) {
             (Some(outbox), _) if !self.has_row && self.state != State::Pending.word() => {
                 Some(format!("no longer in {outbox}"))
@@ -57,9 +61,9 @@ impl Answer {
             (Some(outbox), Some(time)) => Some(format!("{outbox}, {time}")),
             (outbox, _) => outbox.clone(),
         };
-        for (label, value) in [("row:  ", &row), ("topic:", &self.topic), ("next: ", &self.next)] {
+        for (label, value) in [("type: ", &self.r#type), ("row:  ", &row), ("topic:", &topic), ("next: ", &self.next)] {
             if let Some(value) = value {
-                say!("  {label} {}", printable(value));
+                report!("  {label} {}", printable(value));
             }
         }
     }

@@ -66,8 +66,6 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
     }
     if plan.steps.is_empty() && support_steps.is_empty() {
         say!("the database is already set up");
-    } else {
-        say!("setting up the database; this command:");
     }
     let requested = plan.steps.split_off(planned);
     steps::apply_plan(polled, &sql, plan.steps, options.with_outbox).await?;
@@ -75,7 +73,7 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         steps::apply(step, &sql).await?;
     }
     for step in &support_steps {
-        say!("  - {}", step.reason);
+        super::print_step(&step.sql, &step.reason);
         support::apply(&sql, step).await?;
     }
     origin::advance_sequences(&sql).await?;
@@ -85,7 +83,6 @@ pub(super) async fn prepare(polled: Polled<'_>, options: Init, extras: Extras) -
         switch::inherit_drops(&sql, polled.settings, &table).await?;
     }
     report_remaining(polled, &sql, plan.findings).await?;
-    super::finish(polled.settings).await;
     Ok(())
 }
 
@@ -104,7 +101,7 @@ async fn report_remaining(polled: Polled<'_>, sql: &sql::Session, planned: Vec<F
         finding.severity = Severity::Warning;
     }
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
-        say!("note: {}", finding.without_severity());
+        report!("note: {}", finding.without_severity());
     }
     Ok(refuse_errors(&remaining)?)
 }

@@ -51,6 +51,9 @@ pub(super) struct Tally {
     /// Whether only their physical place may order two events of a key, and the hashes that show it.
     pub(super) may_have_ties: bool,
     places: HashSet<u64>,
+    /// Whether a key may have several events, and the hashes that show it.
+    pub(super) has_shared_keys: bool,
+    keys: HashSet<u64>,
 }
 
 pub(super) struct Collector<'a> {
@@ -105,7 +108,7 @@ impl Collector<'_> {
         if routed.as_ref().is_ok_and(|record| !self.request.selection.has_topic_of(record)) {
             return Ok(());
         }
-        let mut sort_key = row.time.and(row.sort_key);
+        let mut sort_key = row.sort_key.filter(|_| row.time.is_some() || !self.request.has_period());
         if let (Some(Order::Header(name)), Ok(record)) = (plan.query.order.first(), &routed) {
             sort_key = sort_key.and_then(|key| ordered_by_header(key, record, name));
         }
@@ -150,6 +153,10 @@ fn ordered_by_header(mut key: SortKey, record: &Record, name: &str) -> Option<So
 
 impl Tally {
     fn look_for_tie(&mut self, record: &Record, [first, second, statement, ..]: SortKey) {
+        if !self.has_shared_keys {
+            let key = self.keys.hasher().hash_one(&record.key);
+            self.has_shared_keys = !self.keys.insert(key) || self.keys.len() > MAX_COMPARED;
+        }
         if !self.may_have_ties {
             let place = self.places.hasher().hash_one((&record.topic, &record.key, first, second, statement));
             self.may_have_ties = !self.places.insert(place) || self.places.len() > MAX_COMPARED;
@@ -164,7 +171,8 @@ impl Tally {
         let events = counted(self.events(), "event");
         let until = request.until().map(|until| format!(" and before {}", until.to_rfc3339())).unwrap_or_default();
         let to = request.to.as_ref().map(|topic| format!(" to {topic}")).unwrap_or_default();
-        let mut lines = vec![format!("{events} to resend{to}, written since {}{until}", request.since().to_rfc3339())];
+        let period = request.has_period().then(|| format!(", written since {}{until}", request.since().to_rfc3339()));
+        let mut lines = vec![format!("{events} to resend{to}{}", period.unwrap_or_default())];
         lines.extend(self.topics.iter().take(MAX_LISTED).map(|(topic, count)| format!("  {topic}: {count}")));
         if self.topics.len() > MAX_LISTED {
             lines.push(format!("  and {}", counted((self.topics.len() - MAX_LISTED) as u64, "more topic")));

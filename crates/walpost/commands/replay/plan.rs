@@ -38,6 +38,7 @@ pub(super) struct Plan {
     pub(super) query: RowQuery,
     pub(super) states: TableStates,
     pruned_before: Option<Timestamp>,
+    is_by_insert_time: bool,
 }
 
 struct Planner<'a> {
@@ -100,16 +101,23 @@ impl Planner<'_> {
     async fn plan(&self, outbox: &Outbox) -> Result<Plan, SetupError> {
         let Self { sql, settings, request, .. } = *self;
         let readable = tables::open(sql, settings, outbox, &self.publications, request.by.as_deref()).await?;
-        let time = readable.require_time()?;
         let mut query = selection::query(outbox, &readable);
-        query.restrict_to(sql, request.since(), request.until()).await?;
+        if request.has_period() {
+            self.warn_about_repeated_hour(&readable, readable.require_time()?).await?;
+            query.restrict_to(sql, request.since(), request.until()).await?;
+        }
+        // Unlike the router's filter, this can use an index.
+        if let [id] = &request.selection.ids[..] {
+            query.restrict_to_value(sql, &tables::id_path(outbox), id).await?;
+        }
         query.order = self.order(&readable, &query).await?;
-        self.warn_about_repeated_hour(&readable, time).await?;
+        let is_by_insert_time =
+            matches!(query.order.first(), Some(Order::Time(name)) if tables::is_insert_time(&readable.shape, name));
         query.state = self.states.in_table(outbox, &readable).await?;
         let states = self.states.of_table(&readable.table).await?;
         let retained = settings.retention().older_than.map(|age| wall_clock().before(age));
         let pruned_before = history::pruned_before(sql, &outbox.table).await?.max(retained);
-        Ok(Plan { outbox: outbox.clone(), query, states, pruned_before })
+        Ok(Plan { outbox: outbox.clone(), query, states, pruned_before, is_by_insert_time })
     }
 
     async fn warn_about_repeated_hour(&self, readable: &Readable, time: &str) -> Result<(), SetupError> {
@@ -191,7 +199,12 @@ pub(super) fn warn_about_order(settings: &Settings, request: &Request, plans: &[
     if settings.is_polling() {
         return;
     }
-    if let Some(column) = plans.iter().find_map(Plan::order_column).filter(|_| request.order_by.is_none()) {
+    if let Some(column) = plans
+        .iter()
+        .filter(|plan| !plan.is_by_insert_time)
+        .find_map(Plan::order_column)
+        .filter(|_| request.order_by.is_none())
+    {
         let what =
             format!("the commit order is unknown, and \"{column}\" can differ from it where transactions overlapped");
         output::warning(&Diagnostic::new(codes::REPLAY_ORDER_UNPROVEN, what).hint(ORDER_HINT));

@@ -71,6 +71,10 @@ impl Request {
         self.until.map(Timestamp::from_postgres_micros)
     }
 
+    pub(super) fn has_period(&self) -> bool {
+        self.since > 0 || self.until.is_some()
+    }
+
     pub(super) fn selects(&self, table: &TableName) -> bool {
         self.outbox().is_none_or(|outbox| covers(&outbox, table))
     }
@@ -81,8 +85,8 @@ impl Request {
 
     /// Returns whether it sends all of these rows to their own topics.
     pub(super) fn covers(&self, rows: &Skipped) -> bool {
-        let Selection { topics, keys, types } = &self.selection;
-        let is_whole = topics.is_empty() && keys.is_empty() && types.is_empty() && self.until.is_none();
+        let Selection { topics, keys, ids, types } = &self.selection;
+        let is_whole = [topics, keys, ids, types].into_iter().all(Vec::is_empty) && self.until.is_none();
         let is_plain = self.to.is_none() && self.archive.is_none();
         is_whole
             && is_plain
@@ -114,6 +118,7 @@ impl Request {
         let mut options = vec![format!("--since {}", self.since().to_rfc3339())];
         options.extend(self.until().map(|until| format!("--until {}", until.to_rfc3339())));
         options.extend(self.selection.keys.first().map(|_| format!("--key {HIDDEN_KEY}")));
+        options.extend(self.selection.ids.first().map(|_| "--id [id]".to_owned()));
         options.extend(self.outbox().map(|outbox| format!("--outbox {}", quoted(&outbox.to_string()))));
         let lists = [
             ("topic", self.selection.topics.as_slice()),
@@ -135,11 +140,12 @@ impl Request {
 impl Progress {
     /// Returns the stored progress for `--resume`, and otherwise the start of a new replay.
     pub(super) async fn load(sql: &sql::Session, settings: &Settings, options: &Replay) -> Result<Self, SetupError> {
-        let keys = &options.request.selection.keys;
+        let Selection { keys, ids, .. } = &options.request.selection;
+        let count = keys.len() + ids.len();
         let Some(id) = options.resume else {
             let started_at = repair::now(sql).await?.to_rfc3339();
             let request = options.request.clone();
-            return Ok(Self { request, key_count: keys.len(), started_at, position: Position::default() });
+            return Ok(Self { request, key_count: count, started_at, position: Position::default() });
         };
         let stored = match SupportTable::History.is_usable(sql).await? {
             true => history::progress(sql, settings.name(), id).await?,
@@ -147,12 +153,13 @@ impl Progress {
         };
         let failure = Diagnostic::new(codes::REPLAY_NOT_RESUMABLE, format!("cannot resume replay {id}"));
         let failure = match stored.and_then(|json| serde_json::from_str::<Self>(&json).ok()) {
-            Some(mut progress) if progress.key_count == keys.len() => {
+            Some(mut progress) if progress.key_count == count => {
                 progress.request.selection.keys.clone_from(keys);
+                progress.request.selection.ids.clone_from(ids);
                 return Ok(progress);
             }
             Some(Self { key_count, .. }) => failure
-                .cause(format!("it had {key_count} --key options, and this command has {}", keys.len()))
+                .cause(format!("it had {key_count} --key options or IDs, and this command has {count}"))
                 .hint("pass the same keys again, because they are never stored"),
             None => failure
                 .cause(format!("the relay {:?} has no unfinished replay that began with that ID", settings.name()))
@@ -168,8 +175,9 @@ impl Progress {
     /// Returns the next step after an interruption.
     pub(super) fn resume_hint(&self, id: Option<i64>) -> String {
         let Some(id) = id else { return "without walpost.history, the replay can only start over".to_owned() };
-        let keys: Vec<String> =
+        let mut keys: Vec<String> =
             self.request.selection.keys.iter().map(|key| format!(" --key {}", quoted(key))).collect();
+        keys.extend(self.request.selection.ids.iter().map(|id| format!(" --id {}", quoted(id))));
         format!(
             "to resume after an interruption, run: {}",
             command(&format!("replay --resume {id}{} --yes", keys.concat()))

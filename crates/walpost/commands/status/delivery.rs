@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use serde::Serialize;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use walpost_core::internal::codes;
+use walpost_postgres::admin::repair::lock_holder;
 
 use super::Source;
+use crate::checks::Context;
 use crate::checks::dlq::DlqStatus;
 use crate::config::Settings;
 use crate::exit::CommandError;
@@ -44,11 +46,21 @@ impl Delivery {
 }
 
 /// Returns the state of a slot or a table that no relay reads.
-pub(super) fn without_relay(settings: &Settings, source: Source<'_>) -> Option<Delivery> {
+pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Option<Delivery> {
+    let settings = &context.configured;
+    let mut reason = no_relay(settings).to_owned();
     let run = command("run");
     let problem = match source {
         Source::Slot(position, _) if position.usage.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none()) => {
             let can_start = position.start.as_ref().is_none_or(|state| state.start().is_some());
+            if let Ok(Some(_)) = lock_holder(context.connected()?, settings.source().slot()).await {
+                "the stream is waiting for a running fill".clone_into(&mut reason);
+            } else if can_start
+                && let Ok(Ok(Look { oldest: Some(oldest), .. })) =
+                    timeout(WATCH_TIME, Watch::new(settings).look(None)).await
+            {
+                reason = format!("{reason}, and {oldest}");
+            }
             can_start.then(|| {
                 format!("[slot_inactive] no relay is reading the slot {}; run: {run}", settings.source().slot())
             })
@@ -59,7 +71,7 @@ pub(super) fn without_relay(settings: &Settings, source: Source<'_>) -> Option<D
         )),
         _ => return None,
     };
-    Some(Delivery { problem, ..Delivery::new(State::Stopped, no_relay(settings)) })
+    Some(Delivery { problem, ..Delivery::new(State::Stopped, reason) })
 }
 
 /// Returns the state of a slot or a table that a relay reads. The checks have already watched a polled table.

@@ -38,12 +38,12 @@ impl<'a> Table<'a> {
 pub(super) fn print(settings: &Settings, summary: &Summary) {
     let Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. } = summary;
     let oldest = oldest_ready.map(|oldest| format!(" (the oldest for {})", age(oldest))).unwrap_or_default();
-    say!(
+    report!(
         "rows:       {pending} pending{oldest}, {scheduled} scheduled, {retrying} retrying, {dead} dead, {parked} parked"
     );
     for (name, leases) in instances {
         let is_ordered = settings.poll().settings.is_ordered;
         let share = if is_ordered { format!(", holds {leases} of 16 buckets") } else { String::new() };
-        say!("instance:   {}{share}", printable(name));
+        report!("instance:   {}{share}", printable(name));
     }
 }

@@ -11,7 +11,6 @@ use crate::operations::endpoint::Readiness;
 use super::{Source, Status, dlq, poll};
 use crate::backends::factory;
 use crate::checks::Position;
-use crate::checks::dlq::DlqStatus;
 use crate::commands::counted;
 use crate::commands::dlq::printable;
 use crate::config::Settings;
@@ -19,32 +18,40 @@ use crate::hint::command;
 use crate::telemetry::server::wall_clock;
 
 pub(super) fn table(settings: &Settings, status: &Status<'_>) {
-    match settings.is_polling() {
-        true => say!("relay:      {}, polling {}", settings.name(), printable(&settings.outbox_names())),
-        false => say!("relay:      {}", settings.name()),
+    report!("status:     {}", conclusion(status));
+    print_all("problem:", &status.findings);
+    if let Some(delivery) = &status.delivery {
+        report!("delivery:   {} ({})", format!("{:?}", delivery.state).to_lowercase(), printable(&delivery.reason));
+    } else if let Some(backlog) = status.relay.backlog().filter(|_| !settings.is_polling()) {
+        report!("delivery:   {backlog}");
     }
-    say!("endpoint:   {}", endpoint(&status.relay));
     match status.source {
-        Some(Source::Slot(position, dlq)) => print_slot(settings, position, dlq),
+        Some(Source::Slot(_, dlq)) => report!("dlq:        {}", dlq::text(dlq)),
         Some(Source::Table(summary)) => poll::print(settings, summary),
         None => {}
     }
-    if let Some(delivery) = &status.delivery {
-        say!("delivery:   {} ({})", format!("{:?}", delivery.state).to_lowercase(), printable(&delivery.reason));
+    print_all("warning:", &status.warnings);
+    print_all("note:", &status.notes);
+    match settings.is_polling() {
+        true => report!("relay:      {}, polling {}", settings.name(), printable(&settings.outbox_names())),
+        false => report!("relay:      {}", settings.name()),
     }
-    for (label, messages) in [("note:", &status.notes), ("warning:", &status.warnings), ("problem:", &status.findings)]
-    {
-        for message in messages {
-            say!("{label:<12}{}", printable(message));
-        }
+    report!("endpoint:   {}", endpoint(&status.relay));
+    if let Some(Source::Slot(position, _)) = status.source {
+        print_slot(settings, position);
     }
-    say!("status:     {}", conclusion(status));
+}
+
+fn print_all(label: &str, messages: &[String]) {
+    for message in messages {
+        report!("{label:<12}{}", printable(message));
+    }
 }
 
 fn conclusion(status: &Status<'_>) -> String {
     let mut remarks = Vec::new();
     if !status.warnings.is_empty() && status.findings.is_empty() {
-        remarks.push(format!("has {}", counted(status.warnings.len() as u64, "warning")));
+        remarks.push(format!("it has {}", counted(status.warnings.len() as u64, "warning")));
     }
     let list = command("dlq list");
     match status.source {
@@ -88,39 +95,42 @@ fn endpoint(relay: &Readiness) -> String {
     }
 }
 
-fn print_slot(settings: &Settings, position: &Position, dlq: &DlqStatus) {
+fn print_slot(settings: &Settings, position: &Position) {
     let name = settings.source().slot();
     let usage = &position.usage;
     match &usage.slot {
-        None => say!("slot:       {name} does not exist"),
+        None => report!("slot:       {name} does not exist"),
         Some(slot) => {
-            let activity =
-                slot.active_pid.map_or_else(|| "inactive".to_owned(), |pid| format!("active (process {pid})"));
-            let status = slot.wal_status.as_deref().unwrap_or("unknown");
-            say!("slot:       {name}, {activity}, wal_status {status}");
-            say!(
-                "            confirmed_flush_lsn {}, restart_lsn {}",
-                lsn_or_none(slot.confirmed),
-                lsn_or_none(slot.restart)
-            );
             let limit = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
             let limit = limit
                 .map_or_else(|| "no limit".to_owned(), |safe| format!("{} left before the limit", HumanBytes(safe)));
             let size =
                 |size: Option<u64>| size.map_or_else(|| "unknown".to_owned(), |size| HumanBytes(size).to_string());
-            say!("WAL:        {} retained, {} unconfirmed, {limit}", size(usage.retained()), size(usage.unconfirmed()));
+            report!(
+                "WAL:        {} retained, {} unconfirmed, {limit}",
+                size(usage.retained()),
+                size(usage.unconfirmed())
+            );
+            let activity =
+                slot.active_pid.map_or_else(|| "inactive".to_owned(), |pid| format!("active (process {pid})"));
+            let status = slot.wal_status.as_deref().unwrap_or("unknown");
+            report!("slot:       {name}, {activity}, wal_status {status}");
+            report!(
+                "            confirmed_flush_lsn {}, restart_lsn {}",
+                lsn_or_none(slot.confirmed),
+                lsn_or_none(slot.restart)
+            );
         }
     }
-    say!("store:      {}", factory::store(settings).place());
+    report!("store:      {}", factory::store(settings).place());
     if let Ok(stored) = &position.stored {
         match stored {
-            None => say!("checkpoint: none"),
-            Some(stored) => say!("checkpoint: {}{}", stored.position, age(stored)),
+            None => report!("checkpoint: none"),
+            Some(stored) => report!("checkpoint: {}{}", stored.position, age(stored)),
         }
     }
-    say!("dlq:        {}", dlq::text(dlq));
     let server = &position.server;
-    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, usage.flushed);
+    report!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, usage.flushed);
 }
 
 fn age(stored: &Checkpoint) -> String {

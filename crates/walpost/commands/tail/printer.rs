@@ -57,6 +57,7 @@ fn readable(record: &Record) -> String {
     let mut lines = vec![format!("{time}  {}{partition}", record.topic), format!("  key     {}", show(&record.key))];
     lines.extend(record.headers.iter().map(|header| format!("  header  {}={}", header.name, show(&header.value))));
     lines.push(format!("  value   {}", show(&record.value)));
+    lines.push(String::new());
     lines.iter().map(|line| printable(line) + "\n").collect()
 }
 

@@ -44,7 +44,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
 const PAIRED_KEYS: &[&[&str]] = &[
     &["certificate_file", "key_file"],
     &["username", "password"],
-    &["token_url", "client_id", "client_secret", "scope"],
+    &["token_url", "client_id", "client_secret", "scope", "audience"],
     &["access_key_id", "secret_access_key", "session_token"],
 ];
 

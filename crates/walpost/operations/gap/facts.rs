@@ -82,7 +82,7 @@ impl OutboxAnalysis {
             time_column: time.and_then(|name| time_column(&shape, name, is_guessed)),
             timestamp_columns: timestamps.into_iter().map(quote_identifier).collect(),
             has_reference: gap.columns.reference.is_some(),
-            has_clock: clock.and_then(|name| time_column(&shape, name, true)).is_some_and(|clock| clock.is_insert_time),
+            has_clock: clock.is_some_and(|name| tables::is_insert_time(&shape, name)),
             serial: gap.find_serial(sql).await?,
             ..TableFacts::default()
         };
@@ -122,12 +122,10 @@ impl OutboxAnalysis {
 
 fn time_column(shape: &inspect::Table, name: &str, is_guessed: bool) -> Option<TimeColumn> {
     let column = shape.description.column(name)?;
-    // A lower precision gives rows the same time, and a local time depends on the writer's zone.
-    let is_exact = shape.kind_of(name) == Some(Kind::Timestamptz) && matches!(column.type_modifier, -1 | 6);
     Some(TimeColumn {
         name: name.to_owned(),
         is_guessed,
-        is_insert_time: is_exact && column.default.as_deref() == Some("clock_timestamp()"),
+        is_insert_time: tables::is_insert_time(shape, name),
         is_optional: !column.not_null && column.default.is_none(),
     })
 }

@@ -68,11 +68,16 @@ pub(crate) async fn exclude(
 
 /// Records the drops that an earlier release has left only in the DLQ.
 pub(crate) async fn record_earlier_drops(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    record_drops(sql, settings, &[State::Dropped]).await
+}
+
+/// Records the rows of the dead letters in these states as dropped.
+pub(crate) async fn record_drops(sql: &sql::Session, settings: &Settings, states: &[State]) -> Result<(), SetupError> {
     let owner = drop_owner(settings);
     let recorded = owner.recorded(sql).await?;
     let mut admin = AnyDlqAdmin::open(settings).await?;
     let mut rows = Vec::new();
-    for entry in admin.all(&Filter { states: vec![State::Dropped], ..Filter::default() }).await? {
+    for entry in admin.all(&Filter { states: states.to_vec(), ..Filter::default() }).await? {
         // A damaged entry can be dropped too, and has no row to describe.
         if !recorded.contains(&entry.event_id.unwrap_or_default())
             && let Ok(Some((_, dead_letter))) = admin.show(entry.id).await

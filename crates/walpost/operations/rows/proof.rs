@@ -21,7 +21,7 @@ use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
 pub(crate) const SET_UP: &str =
-    "run: walpost init --with-coverage (add --grant-to ROLE for another role), and restart the relay";
+    "run: walpost init --with-prune (add --grant-to ROLE for another role), and restart the relay";
 
 /// The relay's periods, and the publications that they must match.
 pub(crate) struct Prover<'a> {

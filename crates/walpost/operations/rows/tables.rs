@@ -187,6 +187,14 @@ pub(crate) fn is_timestamp(shape: &inspect::Table, column: &str) -> bool {
     matches!(kind_of(shape, column), Some(Kind::Timestamp | Kind::Timestamptz))
 }
 
+/// Returns whether a column's default shows the order of the inserts. A lower precision gives rows the same time, and a
+/// local time depends on the writer's zone.
+pub(crate) fn is_insert_time(shape: &inspect::Table, name: &str) -> bool {
+    let column = shape.description.column(name).filter(|column| matches!(column.type_modifier, -1 | 6));
+    let default = column.and_then(|column| column.default.as_deref());
+    shape.kind_of(name) == Some(Kind::Timestamptz) && default == Some("clock_timestamp()")
+}
+
 /// Returns the timestamp column that has a usual name for the insert time.
 pub(crate) fn usual_time_column(shape: &inspect::Table) -> Option<&str> {
     find_column(shape, &TIME_COLUMNS, |name| is_timestamp(shape, name))

@@ -77,11 +77,11 @@ impl State {
 impl Login {
     /// Returns `None` if the section has no source of tokens.
     pub(super) fn new(values: &Values, network: &Network) -> Result<Option<Self>, OptionError> {
-        let keys = ["token_command", "token_url", "client_id", "client_secret", "scope"];
+        let keys = ["token_command", "token_url", "client_id", "client_secret", "scope", "audience"];
         let source = match keys.map(|key| values.text(key).map(str::trim)) {
-            [None, None, None, None, None] => return Ok(None),
-            [Some(command), None, None, None, None] => Source::Command(command.to_owned()),
-            [None, Some(url), Some(id), Some(secret), scope] => {
+            [None, None, None, None, None, None] => return Ok(None),
+            [Some(command), None, None, None, None, None] => Source::Command(command.to_owned()),
+            [None, Some(url), Some(id), Some(secret), scope, audience] => {
                 let invalid = || OptionError::new("token_url", "write https://HOST/PATH, without a user name");
                 let mut network = Network { is_http2: false, ..network.clone() };
                 // The receiver may have a private authority, and the endpoint a public one.
@@ -94,6 +94,7 @@ impl Login {
                     client_secret: secret.to_owned(),
                     encodes_credentials: false,
                     scope: scope.unwrap_or_default().to_owned(),
+                    audience: audience.unwrap_or_default().to_owned(),
                     network,
                     keys: KEYS,
                 }))

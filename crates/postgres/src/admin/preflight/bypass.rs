@@ -129,7 +129,7 @@ impl Report<'_> {
             self.error(
                 if target.link == Link::Outbox { UNLOGGED } else { "outbox_partition_unlogged" },
                 format!("{table} is unlogged, so its rows never reach the WAL"),
-                format!("run ALTER TABLE {quoted} SET LOGGED; {FILL}"),
+                format!("run: ALTER TABLE {quoted} SET LOGGED; {FILL}"),
             );
         }
         if target.kind == 'f' {
@@ -165,7 +165,7 @@ impl Report<'_> {
         let (table, quoted) = (describe_target(target), quote_table(&target.name));
         for name in &target.rules {
             let rule = quote_identifier(name);
-            let drop = format!("run DROP RULE {rule} ON {quoted}");
+            let drop = format!("run: DROP RULE {rule} ON {quoted}");
             // A rule on a partition does not apply to rows that are inserted through its parent.
             if target.link == Link::Outbox && target.replacing_rules.contains(name) {
                 self.error(

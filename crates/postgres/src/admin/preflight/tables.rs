@@ -57,7 +57,7 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
     let quoted = quote_table(name);
     if table.identity.is_empty() {
         let remedy = format!(
-            "add a primary key and run ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or run ALTER TABLE {quoted} \
+            "add a primary key and run: ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or run: ALTER TABLE {quoted} \
              REPLICA IDENTITY USING INDEX with a unique index, {KEEP}"
         );
         let message =
@@ -83,7 +83,7 @@ fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Ve
         let message = format!(
             "[outbox_select_denied] the role \"{role}\" cannot read the table, but dead letters reference its rows"
         );
-        let grant = format!("run GRANT SELECT ON {} TO {}", quote_table(&subject.table), quote_identifier(role));
+        let grant = format!("run: GRANT SELECT ON {} TO {}", quote_table(&subject.table), quote_identifier(role));
         found.push(Finding::error(subject_of(&subject.table), message, grant));
     }
 }
@@ -110,7 +110,7 @@ fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
         found.push(Finding::error(&name, message, "set outbox.table to the table that stores the rows"));
     }
     if table.is_unlogged {
-        let remedy = format!("run ALTER TABLE {} SET LOGGED", quote_table(&subject.table));
+        let remedy = format!("run: ALTER TABLE {} SET LOGGED", quote_table(&subject.table));
         found.push(Finding::error(
             &name,
             "[outbox_unlogged] the table is unlogged or temporary, so its rows never reach the WAL",
@@ -200,7 +200,7 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
             subject_of(&subject.table),
             "[publication_by_partition] the table is partitioned, and its publication sends rows under the names \
              of the partitions, so walpost would skip them",
-            format!("run {}", by_leaf.publish_via_root_sql()),
+            format!("run: {}", by_leaf.publish_via_root_sql()),
         ),
         None => Finding::error(
             subject_of(&subject.table),
@@ -210,7 +210,7 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
                 publication.name
             ),
             format!(
-                "run: walpost init, or ALTER PUBLICATION {} ADD TABLE {}",
+                "run: walpost init, or run: ALTER PUBLICATION {} ADD TABLE {}",
                 quote_identifier(&publication.name),
                 quote_table(&subject.table)
             ),

@@ -8,13 +8,13 @@ use super::{Difference, Facts, Plan, SetupSettings, Step, StepKind};
 use crate::admin::grants::{Grants, hide_from_web_roles};
 use crate::admin::{inspect, publication_sql};
 use crate::client::error::Error;
-use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, field};
 
 pub(crate) const BACKFILL_TABLE: &str = include_str!("../../../../../migrations/0005_backfill.sql");
 pub(crate) const COVERAGE_TABLE: &str = include_str!("../../../../../migrations/0006_coverage.sql");
 const PARTITIONED_OUTBOX: &str = include_str!("../../../../../migrations/0007_partitioned_outbox.sql");
-const PARTITION_FUNCTIONS: &str = include_str!("../../../../../migrations/0008_partition_functions.sql");
+pub(crate) const PARTITION_FUNCTIONS: &str = include_str!("../../../../../migrations/0008_partition_functions.sql");
 
 const STATE: &str = "
 SELECT current_setting('is_superuser')::bool AS is_superuser,
@@ -148,10 +148,16 @@ impl Additions {
         grants
     }
 
-    /// Returns the SQL that creates an outbox without partitions.
+    /// Returns the SQL that creates an outbox. A partitioned one needs [`PARTITION_FUNCTIONS`].
     pub(crate) fn outbox_sql(&self, table: &TableName) -> String {
-        let other = self.tables.iter().find(|(other, _)| other == table);
-        other.map_or_else(|| OUTBOX_TABLE.replace(OUTBOX_NAME, &quote_table(table)), |(_, sql)| sql.clone())
+        let quoted = quote_table(table);
+        match self.tables.iter().find(|(other, _)| other == table) {
+            Some((_, sql)) => sql.clone(),
+            None if self.is_partitioned => {
+                PARTITIONED_OUTBOX.replace(OUTBOX_NAME, &quoted) + &first_partitions(&quoted)
+            }
+            None => OUTBOX_TABLE.replace(OUTBOX_NAME, &quoted),
+        }
     }
 
     fn grant(&self, plan: &mut Plan, name: &str, (settings, tables): (&SetupSettings, &[&str]), state: &State) {
@@ -216,13 +222,16 @@ fn partition(plan: &mut Plan, settings: &SetupSettings, state: &mut State) {
             continue;
         };
         step.sql = PARTITIONED_OUTBOX.replace(OUTBOX_NAME, &quoted);
-        step.reason = format!("creates the reference outbox table {table}, partitioned by day");
+        step.reason = format!("creates the outbox table {table}, partitioned by day");
         if !std::mem::replace(&mut state.has_functions, true) {
             add_step(plan, PARTITION_FUNCTIONS.to_owned(), "creates the functions that maintain partitions");
         }
-        let add = format!("SELECT walpost.add_partitions({})", quote_literal(&quoted));
-        add_step(plan, add, &format!("creates the first partitions of {table}"));
+        add_step(plan, first_partitions(&quoted), &format!("adds the first partitions of {table}"));
     }
+}
+
+fn first_partitions(quoted: &str) -> String {
+    do_block("", &format!("PERFORM walpost.add_partitions({})", quote_literal(quoted)))
 }
 
 /// Makes the step that creates the first publication create it for all tables.

@@ -87,13 +87,13 @@ fn outboxes(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
         if settings.with_outbox && facts.missing_schemas.contains(&table.schema) {
             plan.obstacles.push(format!(
                 "[outbox_schema_missing] the schema of the outbox table {table} does not exist; correct \
-                 outbox.table, or run CREATE SCHEMA {} and then walpost init --with-outbox again",
+                 outbox.table, or run: CREATE SCHEMA {}",
                 quote_identifier(&table.schema)
             ));
         } else if settings.with_outbox {
             plan.schema(
                 OUTBOX_TABLE.replace(OUTBOX_NAME, &quote_table(table)),
-                format!("creates the reference outbox table {table}"),
+                format!("creates the outbox table {table}"),
             );
         } else {
             let hint = inspected.nearest.as_ref().map(|name| format!(" (did you mean {name}?)")).unwrap_or_default();
@@ -177,7 +177,7 @@ fn check_publication(publication: &Publication, settings: &SetupSettings, facts:
     }
     if !publication.inserts {
         plan.obstacles.push(format!(
-            "[publication_without_inserts] the publication \"{name}\" does not publish inserts; run {}",
+            "[publication_without_inserts] the publication \"{name}\" does not publish inserts; run: {}",
             publication.publish_inserts_sql()
         ));
     } else if publication.updates || publication.deletes || publication.truncates {
@@ -203,16 +203,11 @@ fn check_publication(publication: &Publication, settings: &SetupSettings, facts:
             Some(publication.publish_via_root_sql()),
         );
     }
-    let extra_tables: Vec<&TableName> =
-        publication.members.iter().filter(|member| !settings.outboxes.contains(member)).collect();
-    if !extra_tables.is_empty() {
-        plan.difference(
-            format!(
-                "[publication_extra_tables] the publication \"{name}\" contains tables that are not outboxes, so \
-                 the server sends rows that walpost ignores"
-            ),
-            Some(format!("ALTER PUBLICATION {quoted} DROP TABLE {}", table_list(&extra_tables))),
-        );
+    // Another relay, or this one's other instances, may need them, and would lose their rows for good.
+    if publication.members.iter().any(|member| !settings.outboxes.contains(member)) {
+        let message =
+            format!("[publication_extra_tables] this relay ignores some tables of the publication \"{name}\"");
+        plan.difference(message, None);
     }
 }
 
@@ -286,7 +281,7 @@ fn slot(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint>
             plan.steps.push(Step {
                 kind: StepKind::Slot,
                 sql: slot_sql(name, failover),
-                reason: "creates the slot, which retains WAL from now on; waits for running transactions".to_owned(),
+                reason: "creates the slot, which retains WAL until you run: walpost remove".to_owned(),
             });
         }
         Some(slot) => {
@@ -331,20 +326,20 @@ fn privileges(settings: &SetupSettings, facts: &Facts, database: Option<&str>, p
     if !role.may_create && plan.steps.iter().any(creates) {
         let database = database.map_or_else(|| "…".to_owned(), quote_identifier);
         plan.lacks.push(format!(
-            "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run GRANT CREATE \
+            "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run: GRANT CREATE \
              ON DATABASE {database} TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
              walpost config sql"
         ));
     }
     for table in unpublished(settings, facts).filter(|table| has_other_owner(facts, table)) {
         plan.lacks.push(format!(
-            "[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish the table; make \
-             it a member of the owner's role (GRANT OWNER TO {quoted}), or let the owner run the SQL from walpost config sql"
+            "[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish the table; let \
+             the owner run the SQL from: walpost config sql --grant-to {quoted}"
         ));
     }
     if !role.may_replicate && plan.steps.iter().any(|step| step.kind == StepKind::Slot) {
         plan.lacks.push(format!(
-            "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; run ALTER ROLE {quoted} \
+            "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; as a superuser, run: ALTER ROLE {quoted} \
              REPLICATION. If it is the application's role, let it run the SQL from walpost config sql instead, and run \
              this command as the relay's role"
         ));

@@ -49,7 +49,7 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
                  under the names of the partitions",
                 publication.name
             ),
-            format!("run {}", publication.publish_via_root_sql()),
+            format!("run: {}", publication.publish_via_root_sql()),
         )
     })
 }

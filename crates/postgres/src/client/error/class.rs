@@ -12,6 +12,8 @@ const ENABLE_BINDING: &str = "channel binding needs TLS with a certificate signe
      connection may be intercepted";
 const SET_PASSWORD: &str =
     "set the password in source.password_file, source.url, PGPASSWORD, or the password file that PGPASSFILE names";
+const POOLER: &str = "the connection goes through a pooler: point source.url directly at PostgreSQL, or use poll mode";
+
 const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
      source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and \
      database";
@@ -89,13 +91,8 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         ),
         // The database has ALLOW_CONNECTIONS false, usually for maintenance.
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
-        "55000" if phase == Phase::Query => {
-            Class::NeedsOperator("see the server's message, and run walpost check to list what is missing")
-        }
-        "55000" => Class::NeedsOperator(
-            "the slot is invalidated: check pg_replication_slots, drop the slot with pg_drop_replication_slot, \
-             then run walpost init",
-        ),
+        "55000" if phase == Phase::Query => Class::NeedsOperator("correct what the server's message names"),
+        "55000" => Class::NeedsOperator("the slot is invalidated; to recover its events, run: walpost repair"),
         "42704" if phase == Phase::Streaming => Class::NeedsOperator(
             "the publication is missing at the stream's position, so the slot cannot be read any further: recreate \
              the publication if it does not exist (walpost status prints the SQL), then, with a TIME before it was \
@@ -108,19 +105,20 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         }
         // walpost's own SQL raises it, with a hint.
         "WP001" => Class::NeedsOperator("then run this command again"),
-        "42501" => Class::NeedsOperator("the role lacks a privilege: run walpost check, which prints the GRANT"),
+        "42501" => Class::NeedsOperator("as the owner, GRANT the role that privilege; docs/security.md lists them"),
         "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
-        "58P01" => Class::NeedsOperator("the WAL that the slot needs is gone: drop the slot and run walpost init"),
+        "58P01" => Class::NeedsOperator("the WAL that the slot needs is gone; to recover, run: walpost repair"),
         "0A000" => Class::NeedsOperator(
             "this server lacks a required feature: connect to a primary that runs PostgreSQL 14 or later",
         ),
         "22023" => Class::NeedsOperator(
             "the server rejected a parameter: correct the options in source.url and the publication",
         ),
-        "08P01" if error.message.contains("startup parameter") => Class::NeedsOperator(
-            "the connection goes through a pooler: point source.url directly at PostgreSQL, or use poll mode",
-        ),
+        "08P01" if error.message.contains("startup parameter") => Class::NeedsOperator(POOLER),
+        // Only a pooler gives a session another's prepared statements, or sends a replication command as SQL.
+        "42P05" | "26000" => Class::NeedsOperator(POOLER),
+        "42601" if error.message.contains("IDENTIFY_SYSTEM") => Class::NeedsOperator(POOLER),
         // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
         // after a failover
         "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient,
@@ -144,9 +142,7 @@ fn classify_by_class(class: &str) -> Class {
         // connection exception, insufficient resources, system error (I/O)
         "08" | "53" | "58" => Class::Transient,
         "28" => Class::NeedsOperator(CHECK_LOGIN),
-        "42" => Class::NeedsOperator(
-            "the server rejected walpost's statement: run walpost check to see whether the server is too old",
-        ),
+        "42" => Class::NeedsOperator("the server's log has the statement that it rejected"),
         _ => Class::Unforeseen,
     }
 }

@@ -110,7 +110,7 @@ pub(super) async fn replica_identity(
             "[poll_replica_identity] PostgreSQL rejects the relay's changes, because {name} has no replica identity \
              and is in the publication \"{publication}\""
         );
-        plan.error(outbox, &message, &format!("add a primary key, or run ALTER TABLE {name} REPLICA IDENTITY FULL"));
+        plan.error(outbox, &message, &format!("add a primary key, or run: ALTER TABLE {name} REPLICA IDENTITY FULL"));
     }
     Ok(())
 }

@@ -130,7 +130,7 @@ pub(super) async fn complete(
         plan.findings.push(Finding::warning(
             format!("outbox {}", outbox.table),
             "[poll_sequence_cached] the ID sequence caches values, so events may be published out of order",
-            format!("run ALTER SEQUENCE {sequence} CACHE 1"),
+            format!("run: ALTER SEQUENCE {sequence} CACHE 1"),
         ));
     }
     Ok(())
@@ -179,7 +179,7 @@ fn missing_privilege(outbox: &Outbox, facts: &Facts, role: &str) -> Finding {
     let subject = format!("outbox {}", outbox.table);
     if facts.may_poll {
         let message = "[outbox_update_denied] row-level security may hide rows from the role";
-        return Finding::error(subject, message, format!("run ALTER ROLE {role} BYPASSRLS"));
+        return Finding::error(subject, message, format!("run: ALTER ROLE {role} BYPASSRLS"));
     }
     let message = "[outbox_update_denied] the role cannot read and change the table";
     let grants = table_grants(outbox, role).join("; ");

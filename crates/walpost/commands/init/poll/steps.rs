@@ -12,6 +12,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::poll::setup::{Step, Target};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::commands::init::print_step;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
@@ -31,7 +32,7 @@ const QUERY_CANCELED: &str = "57014";
 
 /// Applies a step that locks no existing table.
 pub(super) async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
-    say!("  - {}", step.reason);
+    print_step(&step.sql, &step.reason);
     step.apply(sql).await.map_err(|error| explain(step, error))
 }
 
@@ -46,7 +47,7 @@ pub(super) async fn apply_plan(
     let mut steps = steps.into_iter();
     let mut deadline = Instant::now() + WAIT_LIMIT;
     while let Some(step) = steps.next() {
-        say!("  - {}", step.reason);
+        print_step(&step.sql, &step.reason);
         if apply_patiently(polled, sql, &step, deadline).await? {
             deadline = Instant::now() + WAIT_LIMIT;
         } else {

@@ -1,0 +1,101 @@
+//! Finds and deletes the progress that one relay has stored in its database.
+
+use super::inspect;
+use super::support::SupportTable;
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::Session;
+
+/// The tables in which WAL mode stores its progress under the relay's name.
+const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon", "origin", "statistics", "checkpoint"];
+
+/// The roles that can only be a relay's: they own nothing, write no other table, and have no privilege elsewhere.
+const ROLES: &str = "
+SELECT DISTINCT grantee::regrole::text FROM pg_class own, aclexplode(own.relacl) JOIN pg_roles r ON r.oid = grantee
+WHERE own.oid = to_regclass('walpost.publisher') AND privilege_type = 'INSERT' AND NOT rolsuper
+  AND NOT EXISTS (SELECT FROM pg_shdepend LEFT JOIN pg_database ON pg_database.oid = dbid
+                  WHERE refobjid = grantee AND (deptype = 'o' OR datname <> current_database()))
+  AND NOT EXISTS (SELECT FROM pg_class WHERE relkind IN ('r', 'p') AND relnamespace <> own.relnamespace
+                                         AND has_table_privilege(grantee, oid, 'INSERT'))";
+
+const SLOTS: &str = "
+SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database() AND NOT temporary";
+
+/// One relay in one database. Each method fails if the session has ended, or the role lacks a privilege.
+#[derive(Debug)]
+pub struct Removal<'a> {
+    /// The session for the queries.
+    pub session: &'a Session,
+    /// The relay's name.
+    pub relay: &'a str,
+    /// Its slot or its polled table, as in `walpost.publisher`.
+    pub source: String,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "the type's documentation has them")]
+impl Removal<'_> {
+    /// Returns the statements that delete its progress, which are empty if it has none.
+    pub async fn deletes(&self) -> Result<String, Error> {
+        let mut places = vec![("publisher", "source", self.source.as_str())];
+        match self.source.strip_prefix("table ") {
+            Some(outbox) => places.extend(["lease", "poller"].map(|table| (table, "outbox", outbox))),
+            None => places.extend(OF_RELAY.map(|table| (table, "relay", self.relay))),
+        }
+        let mut statements = String::new();
+        for (table, column, value) in places {
+            let rows = format!("FROM walpost.{table} WHERE {column} = {}", quote_literal(value));
+            if inspect::may_write(self.session, table).await?.is_some()
+                && self.session.query_value(&format!("SELECT EXISTS (SELECT {rows})"), &[]).await?
+            {
+                statements += &format!("DELETE {rows};");
+            }
+        }
+        Ok(statements)
+    }
+
+    /// Marks its open entries in `walpost.dead_letter` as dropped.
+    pub async fn drop_dead_letters(&self) -> Result<(), Error> {
+        let update = "UPDATE walpost.dead_letter SET state = 'dropped', ended_at = now()
+                      WHERE relay = $1 AND state IN ('waiting', 'replay', 'drop')";
+        if inspect::may_write(self.session, "dead_letter").await? == Some(true) {
+            self.session.query(update, &[&self.relay]).await?;
+        }
+        Ok(())
+    }
+
+    /// Describes the relays that have its source under another name, or its name and another slot.
+    pub async fn namesakes(&self) -> Result<Vec<String>, Error> {
+        self.relays(&format!(
+            "(relay = $1) <> (source = $2) AND (source = $2 OR $2 LIKE 'slot %' AND source IN ({SLOTS}))"
+        ))
+        .await
+    }
+
+    /// Describes the other relays of this outbox.
+    pub async fn readers_of(&self, outbox: &str) -> Result<Vec<String>, Error> {
+        let outbox = quote_literal(outbox);
+        self.relays(&format!("profile -> 'filters' ? {outbox} OR observed ? ('outbox ' || {outbox})")).await
+    }
+
+    /// Returns whether another relay or subscriber may use the publication or the schema.
+    pub async fn has_neighbours(&self) -> Result<bool, Error> {
+        let slots: Vec<String> = self.session.query_values(SLOTS, &[]).await?;
+        Ok(slots.iter().any(|slot| *slot != self.source) || !self.relays("true").await?.is_empty())
+    }
+
+    /// Returns the quoted names of the roles that have no other use.
+    pub async fn roles(&self) -> Result<Vec<String>, Error> {
+        self.session.query_values(ROLES, &[]).await
+    }
+
+    async fn relays(&self, condition: &str) -> Result<Vec<String>, Error> {
+        if !SupportTable::Publisher.is_usable(self.session).await? {
+            return Ok(Vec::new());
+        }
+        let query = format!(
+            "SELECT format('the relay %s of the %s', to_json(relay), source) FROM walpost.publisher
+             WHERE (relay, source) <> ($1::text, $2::text) AND ({condition})"
+        );
+        self.session.query_values(&query, &[&self.relay, &self.source]).await
+    }
+}

@@ -1,0 +1,169 @@
+//! `walpost remove`: retires one relay from one database.
+//!
+//! The slot goes first, because it is what harms the server. The progress goes last, so that after an interruption no
+//! relay takes the database for a new one, and no other relay prunes the rows that this one still needed.
+
+use walpost_core::dlq::admin::State;
+use walpost_postgres::admin::{inspect, repair};
+use walpost_postgres::client::identifier::quote_identifier;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::has_live_pollers;
+use walpost_postgres::internal::{Removal, history};
+
+use super::counted;
+use crate::backends::database::STATEMENT_TIMEOUT;
+use crate::checks::{self, User};
+use crate::config::Settings;
+use crate::config::settings::Store;
+use crate::exit::{CommandError, Exit, Outcome};
+use crate::operations::delivery::Watch;
+use crate::operations::error::SetupError;
+use crate::operations::history::Audit;
+use crate::operations::polled::Polled;
+use crate::operations::rows::discarded;
+use crate::operations::{publisher, slot_copy};
+
+/// The operation's name in the audit trail.
+const OPERATION: &str = "remove";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Remove {
+    /// Go on although events or dead letters are unpublished, or the slot is missing
+    #[arg(long)]
+    accept_loss: bool,
+    /// Remove the relay instead of showing a preview
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
+    let settings = &settings;
+    let sql = &settings.connect(STATEMENT_TIMEOUT).await?;
+    let removal = Removal { session: sql, relay: settings.name(), source: publisher::source(settings) };
+    if let Some(other) = removal.namesakes().await?.first() {
+        let message = format!("[remove_refused] this would remove a part of {other}; correct name or source.slot");
+        return Err(CommandError::with_message(Exit::SourceRefused, message));
+    }
+    let has_slot = has_idle_slot(sql, settings).await?;
+    let deletes = removal.deletes().await?;
+    if !has_slot && deletes.is_empty() && !settings.is_polling() {
+        report!("The relay {:?} has no slot and no progress in this database", settings.name());
+        return print_rest(settings, &removal).await;
+    }
+    let slot = if has_slot { format!("the {} and ", removal.source) } else { String::new() };
+    let database = settings.source().connection().database();
+    report!("This removes {slot}the progress of the relay {:?} in {database} at {}", settings.name(), sql.endpoint());
+    let loss = match losses(sql, settings, has_slot).await {
+        Ok(losses) => losses.join(", and "),
+        Err(error) => CommandError::from(error).to_string(),
+    };
+    if !loss.is_empty() {
+        report!("warning: [remove_loses_events] events may stay unpublished: {loss}");
+        for outbox in settings.all_outboxes().iter() {
+            for other in removal.readers_of(&outbox.table.to_string()).await? {
+                report!("warning: [remove_loses_events] {other} could then prune their rows from {}", outbox.table);
+            }
+        }
+        if !options.accept_loss {
+            let message = "[remove_refused] nothing was removed; publish those events first, or add --accept-loss";
+            return Err(CommandError::with_message(Exit::SourceRefused, message));
+        }
+    }
+    if !options.yes {
+        report!("dry run, nothing was changed; to apply, add --yes");
+        return Ok(Exit::Success);
+    }
+    let entry = Audit::new(settings, options.accept_loss.then_some("--accept-loss"), &[])
+        .begin(OPERATION, &removal.source)
+        .await;
+    if has_slot {
+        repair::drop_slot(sql, settings.source().slot()).await?;
+    }
+    if !settings.is_polling() && settings.dead_letter().is_used() {
+        drop_dead_letters(settings, &removal).await?;
+    }
+    sql.execute_batch(&deletes).await?;
+    entry.finish(0).await;
+    report!("Done.");
+    print_rest(settings, &removal).await
+}
+
+/// Returns whether the relay has a slot in this database. Fails while an instance runs, and keeps fills from starting.
+async fn has_idle_slot(sql: &sql::Session, settings: &Settings) -> Result<bool, CommandError> {
+    let source = settings.source();
+    let mut slot = None;
+    let is_running = if let Some(polled) = Polled::of(settings) {
+        has_live_pollers(sql, &polled.outbox.table).await?
+    } else {
+        slot = inspect::slot_state(sql, source.slot()).await?;
+        slot = slot.filter(|slot| slot.database.as_deref() == Some(source.connection().database()));
+        repair::lock(sql, source.slot()).await?.is_err() || slot.as_ref().is_some_and(|slot| slot.active_pid.is_some())
+    };
+    if is_running {
+        let message =
+            "[remove_refused] an instance of the relay is running, or has just been killed; stop them all first";
+        return Err(CommandError::with_message(Exit::SlotBusy, message));
+    }
+    Ok(slot.is_some())
+}
+
+/// Says what the relay has not published. An error means that this is unknown.
+async fn losses(sql: &sql::Session, settings: &Settings, has_slot: bool) -> Result<Vec<String>, SetupError> {
+    if let Some(polled) = Polled::of(settings) {
+        let rows = polled.open(sql, None).await?.summary(sql).await?;
+        let unsent = rows.pending + rows.scheduled + rows.retrying + rows.parked + rows.dead;
+        return Ok(Vec::from_iter((unsent > 0).then(|| format!("the table has {}", counted(unsent, "unsent row")))));
+    }
+    if !has_slot {
+        let last = history::latest(sql, settings.name(), OPERATION, "").await?;
+        let was_interrupted = last.is_some_and(|last| last.finished_at.is_none());
+        return Ok(Vec::from_iter((!was_interrupted).then(|| "this database has no slot that shows which".to_owned())));
+    }
+    checks::refuse_skipped_events(settings, User::Wait).await?;
+    let mut watch = Watch::new(settings);
+    watch.skip_to(slot_copy::start_state(sql, settings).await?.0.start().unwrap_or_default());
+    let mut losses = Vec::from_iter(watch.look_with_marks(None).await?.0.oldest.map(|oldest| oldest.to_string()));
+    losses.extend(watch.dead_letters().await?.diagnostic().map(|open| open.what));
+    Ok(losses)
+}
+
+async fn drop_dead_letters(settings: &Settings, removal: &Removal<'_>) -> Result<(), SetupError> {
+    // A copy of the database may be unable to reach the DLQ topic.
+    if let Err(error) = discarded::record_drops(removal.session, settings, &State::OPEN).await {
+        report!(
+            "warning: [replay_drops_unknown] cannot record the dead letters as drops: {}",
+            CommandError::from(error)
+        );
+    }
+    Ok(removal.drop_dead_letters().await?)
+}
+
+/// Prints what remains, and how to remove it.
+async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
+    if matches!(settings.checkpoint().store(), Store::File(_) | Store::Kafka(_)) {
+        let forget = crate::hint::command("checkpoint forget");
+        report!("The checkpoint outside the database remains. Unless this database is a copy, run: {forget}");
+    }
+    if settings.dead_letter().is_used() && !settings.dead_letter().is_used_table() {
+        let topic = settings.dead_letter().topic();
+        report!("The DLQ topic remains. If no relay uses it, run: kafka-topics.sh --delete --topic {topic}");
+    }
+    report!("The outbox tables remain, because applications may still write to them.");
+    let mut prefix = "";
+    if removal.has_neighbours().await? {
+        report!("Another relay or subscriber may use the rest. Once it is gone too, an administrator can run:");
+        prefix = "-- ";
+    } else {
+        report!("To remove the rest, run this SQL as an administrator:");
+    }
+    for name in settings.source().publications().iter().filter(|_| !settings.is_polling()) {
+        say!("{prefix}DROP PUBLICATION IF EXISTS {};", quote_identifier(name));
+    }
+    say!("-- Applications may still use walpost.enqueue and its event numbers.");
+    say!("-- The schema also has the history, and the records of drops and erasures.");
+    say!("{prefix}DROP SCHEMA IF EXISTS walpost CASCADE;");
+    for role in removal.roles().await? {
+        say!("{prefix}DROP OWNED BY {role}; DROP ROLE {role};");
+    }
+    Ok(Exit::Success)
+}

@@ -1,0 +1,76 @@
+//! Routine changes to a running deployment.
+
+use std::fs;
+
+use walpost_testkit::destinations::{Server as _, Webhook};
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::Says as _;
+
+use super::{MODES, call, documented, prepare, shell, values};
+use crate::documentation::{blocks, read};
+use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::shell::section;
+
+#[test]
+#[ignore = "slow: starts a server for each mode"]
+fn a_rolling_upgrade_adds_a_column_as_a_header() {
+    let page = read("docs/outboxes.md");
+    let (_, options) = blocks(section(&page, "Adding a header"), "toml")[0].split_once("[outbox.router]").unwrap();
+    for mode in MODES {
+        let mut shop = Ordinary::start(&*WALPOST, mode).unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        for (name, value) in options.lines().filter_map(|line| line.split_once(" = ")) {
+            shop.configure(|config| config.router(&[(name.trim_matches('"'), value.trim_matches('"'))])).unwrap();
+        }
+        for step in ["walpost config check", "walpost check", "WALPOST_SOURCE__URL"] {
+            shell(&shop).run(&documented(&shop, "upgrading", step));
+        }
+        shop.roll().unwrap();
+        shop.sql(Role::Owner, "ALTER TABLE outbox ADD region text DEFAULT 'eu'").unwrap();
+        shop.insert(ROUTE, "1", "2").unwrap();
+        call(&shop, "wait").assert_success();
+        assert_eq!(values(&shop, ROUTE), ["1", "2"]);
+        assert_eq!(shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap()[1].header("region"), Some("eu"));
+    }
+}
+
+#[test]
+#[ignore = "slow: starts a server for each mode"]
+fn check_prints_the_command_that_creates_a_forgotten_topic() {
+    for mode in MODES {
+        let shop = Ordinary::start(&*WALPOST, mode).unwrap();
+        shop.insert("payment", "1", "1").unwrap();
+        eventually("status to fail", || call(&shop, "status").code() == Some(10));
+        super::hints::follow_hint(&shop, "check", "topic_missing");
+        call(&shop, "wait --timeout 100s").assert_success();
+        assert_eq!(values(&shop, "payment"), ["1"]);
+    }
+}
+
+#[test]
+fn an_added_outbox_is_readable_and_a_second_relay_leaves_it_published() {
+    let mut shop = prepare(Mode::Wal);
+    let receiver = Webhook::start().unwrap();
+    let second = shop.config().set("source", "slot", "'second'").outbox_key("include_routes", "['invoice']");
+    let second = receiver.configure(second, &receiver.ports());
+    shop.configure(|config| config.outbox("public.shipping", &[])).unwrap();
+    let shell = shell(&shop);
+    shell.run(&format!(
+        "WALPOST_SOURCE__URL={} {}",
+        shop.url(Role::Owner),
+        documented(&shop, "outboxes", "walpost init")
+    ));
+    shop.sql(Role::Relay, "TABLE shipping").unwrap();
+
+    fs::write(shell.directory().join("second.toml"), second.to_string()).unwrap();
+    let advice = shell.run(&documented(&shop, "outboxes", "init -c second.toml")).output;
+    assert!(!advice.says("DROP TABLE"), "{advice}");
+    receiver.create_topic(&shop.topic("invoice")).unwrap();
+    shop.insert(ROUTE, "1", "1").unwrap();
+    shop.insert("invoice", "1", "2").unwrap();
+    shell.run("walpost run -c second.toml --drain");
+    assert_eq!(receiver.take(&shop.topic("invoice")).unwrap().len(), 1);
+
+    shop.sql(Role::Owner, "REVOKE ALL ON shipping FROM walpost").unwrap();
+    call(&shop, "explain --key 1").assert_said(0, &["pending:", "warning: … shipping"]);
+}

@@ -1,0 +1,128 @@
+//! `walpost remove`, resets and staging copies.
+
+use std::fs;
+
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::{Says as _, toml_string};
+
+use super::{MODES, call, follow, prepare, shell, values};
+use crate::rig::{LIMIT, eventually};
+
+const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary";
+
+/// Leaves a published event, a dead letter and a pending event.
+fn leave_unpublished(shop: &Ordinary) {
+    shop.insert(ROUTE, "1", "1").unwrap();
+    shop.insert("illegal topic", "2", "2").unwrap();
+    call(shop, "run --drain").assert_success();
+    shop.insert(ROUTE, "1", "3").unwrap();
+}
+
+#[test]
+fn the_printed_sql_leaves_only_a_writable_outbox() {
+    for mode in MODES {
+        let shop = prepare(mode);
+        let relay = shop.start_instance().unwrap();
+        eventually("a refusal", || call(&shop, "remove --accept-loss").log.says("[remove_refused] … running"));
+        relay.stop(LIMIT).unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        call(&shop, "remove --yes").assert_said(4, &["[remove_loses_events]", "--accept-loss"]);
+
+        let printed = follow(&shell(&shop), "removal", "Uninstall walpost").output;
+        shop.sql(Role::Administrator, printed.split_once("as an administrator:").unwrap().1).unwrap();
+        let left = "SELECT concat((SELECT slot_name FROM pg_replication_slots), (SELECT pubname FROM pg_publication),
+                                  to_regnamespace('walpost'), to_regrole('walpost'), count(*)) FROM outbox";
+        shop.insert(ROUTE, "1", "2").unwrap();
+        assert_eq!(shop.value(left).unwrap(), "2", "{printed}");
+        shop.sql(Role::Application, "DELETE FROM outbox").unwrap();
+        assert_eq!(values(&shop, ROUTE), ["1"]);
+    }
+}
+
+#[test]
+fn an_accepted_loss_makes_drops_and_spares_the_other_relay() {
+    let shop = prepare(Mode::Wal);
+    let shell = shell(&shop);
+    shell.run("export WALPOST_SOURCE__SLOT=other; walpost init; walpost run --drain");
+    leave_unpublished(&shop);
+    call(&shop, "remove --accept-loss").assert_said(0, &["dead letter", "\"other\" … could then prune"]);
+    assert_eq!(shop.value(SLOTS).unwrap(), "2");
+    call(&shop, "remove --accept-loss --yes").assert_said(0, &["-- DROP SCHEMA"]);
+    assert_eq!(shop.value("SELECT string_agg(relay, ',') FROM walpost.checkpoint").unwrap(), "other");
+    assert_eq!(shop.value("SELECT count(*) FROM walpost.dropped").unwrap(), "1");
+    assert_eq!(shop.value("SELECT count(*) FROM outbox").unwrap(), "3");
+    shell.run("WALPOST_SOURCE__SLOT=other walpost run --drain");
+    assert_eq!(values(&shop, ROUTE), ["1", "1", "3"]);
+}
+
+#[test]
+fn a_second_run_finishes_an_interrupted_removal_but_a_lost_slot_needs_the_flag() {
+    let shop = prepare(Mode::Wal);
+    let obstacle = "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
+                    CREATE TRIGGER fail BEFORE DELETE ON walpost.checkpoint EXECUTE FUNCTION fail()";
+    shop.sql(Role::Owner, obstacle).unwrap();
+    assert!(!call(&shop, "remove --yes").status.success());
+    assert_eq!(shop.value(SLOTS).unwrap(), "0");
+    shop.sql(Role::Owner, "DROP FUNCTION fail CASCADE").unwrap();
+    call(&shop, "remove --yes").assert_said(0, &["Done."]);
+
+    call(&shop, "init").assert_success();
+    shop.sql(Role::Relay, "SELECT pg_drop_replication_slot('walpost')").unwrap();
+    call(&shop, "remove --yes").assert_said(4, &["no slot"]);
+}
+
+#[test]
+#[ignore = "slow: starts a server for each mode"]
+fn events_flow_after_each_kind_of_reset() {
+    let resets = [
+        "TRUNCATE outbox RESTART IDENTITY",
+        "DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION shop_owner",
+        "DROP SCHEMA public, walpost CASCADE; CREATE SCHEMA public AUTHORIZATION shop_owner",
+        "\\c postgres\nDROP DATABASE shop; CREATE DATABASE shop OWNER shop_owner",
+    ];
+    for mode in MODES {
+        let shop = prepare(mode);
+        for reset in resets {
+            println!("{mode:?}: {reset}");
+            leave_unpublished(&shop);
+            shop.sql(Role::Administrator, reset).unwrap();
+            follow(&shell(&shop), "removal", "Reset a development database");
+            shop.sql(Role::Owner, "GRANT USAGE ON SCHEMA public TO shop_app; GRANT INSERT ON outbox TO shop_app")
+                .unwrap();
+            shop.insert(ROUTE, "1", "4").unwrap();
+            shell(&shop).run("walpost run --drain; walpost wait; walpost check");
+        }
+        assert_eq!(values(&shop, ROUTE), ["1", "4"].repeat(resets.len()));
+    }
+}
+
+#[test]
+#[ignore = "slow: starts a server for each mode"]
+fn a_staging_copy_sends_only_its_own_events() {
+    for mode in MODES {
+        let shop = prepare(mode);
+        leave_unpublished(&shop);
+        call(&shop, "dlq replay --all --yes").assert_success();
+        let mut shell = shell(&shop);
+        let copy = shop.url(Role::Administrator).replace("/shop", "/staging");
+        shell.run(&format!(
+            "psql $ADMIN_URL -c 'CREATE DATABASE staging OWNER shop_owner'; pg_dump $ADMIN_URL | psql {copy}"
+        ));
+        shell.before(&format!("ADMIN_URL={copy}; cp walpost.toml production.toml"));
+        let url = toml_string(&shop.url_without_password("walpost").replace("/shop", "/staging"));
+        let staging = shop.config().stdout().set("source", "url", &url).set("source", "slot", "'staging'");
+        fs::write(shell.directory().join("staging.toml"), staging.to_string()).unwrap();
+        follow(&shell, "removal", "Make a staging copy");
+
+        shell.run(&format!(
+            "psql $ADMIN_URL -c \"INSERT INTO outbox ({}) VALUES ('order', 2, 'T', '9')\"",
+            mode.columns()
+        ));
+        let sent = shell.run("walpost run -c staging.toml --drain").output;
+        assert!(sent.lines().count() == 1 && sent.contains(r#""value":"9""#), "{sent}");
+        shell.run("export WALPOST_CONFIG=staging.toml; walpost wait; walpost check");
+        assert_eq!(values(&shop, ROUTE), ["1"]);
+        call(&shop, "run --drain").assert_success();
+        assert_eq!(values(&shop, ROUTE), ["1", "3"]);
+    }
+}

@@ -1,0 +1,26 @@
+//! The output in a terminal that is 80 columns wide.
+
+use walpost_testkit::ordinary::{Mode, ROUTE};
+
+use super::{prepare, shell};
+
+#[test]
+fn reports_are_coloured_and_wrapped() {
+    let shop = prepare(Mode::Wal);
+    shop.insert(ROUTE, "1", "1").unwrap();
+    let shell = shell(&shop);
+    for command in ["init", "check", "status", "explain --key 1", "remove"] {
+        let [coloured, plain] = ["", "1"].map(|no_colour| {
+            shell
+                .run(&format!(
+                    "TERM=xterm NO_COLOR={no_colour} script -qc 'stty cols 80 rows 24; walpost {command}' /dev/null"
+                ))
+                .output
+        });
+        assert!(coloured.contains('\x1b') && !plain.contains('\x1b'), "{coloured}\n{plain}");
+        let mut prose = plain.lines().filter(|line| !line.trim_start().starts_with("ALTER SYSTEM"));
+        assert!(prose.all(|line| line.chars().count() <= 80), "{plain}");
+    }
+    let log = shell.run("script -qc 'walpost run --drain' /dev/null").output;
+    assert!(log.contains("drained") && !log.contains("walpost::"), "{log}");
+}
