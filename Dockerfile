@@ -11,7 +11,7 @@ RUN cargo xtask notices > NOTICES
 
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 999 walpost \
     && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
@@ -20,5 +20,6 @@ COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/NOTICES /usr/share/d
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 999:999
 ENV WALPOST_CONFIG=/etc/walpost/walpost.toml
-ENTRYPOINT ["walpost"]
+# The kernel drops each signal for which process 1 has no handler.
+ENTRYPOINT ["tini", "-s", "--", "walpost"]
 CMD ["run"]

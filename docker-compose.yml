@@ -1,11 +1,11 @@
 # PostgreSQL, one Kafka broker and walpost: `docker compose up --build`, then write to the outbox:
 #
 #   docker compose exec postgres psql -U postgres app -c "insert into public.outbox (id, aggregatetype, aggregateid, type, payload)
-#     values (gen_random_uuid(), 'Order', '1', 'OrderCreated', '{\"total\": 10}')"
+#     values (gen_random_uuid(), 'order', '1', 'OrderCreated', '{\"total\": 10}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
-#     --topic outbox.event.Order --from-beginning --property print.key=true --property print.headers=true
+#     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
 #
-# The status page is at http://127.0.0.1:9464.
+# The status page is at http://127.0.0.1:9464. This file needs Compose 2.23.1 or later.
 #
 # `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
 # (http://127.0.0.1:3000).
@@ -42,14 +42,6 @@ services:
       interval: 5s
       retries: 20
 
-  # walpost does not create event topics.
-  topics:
-    image: apache/kafka:4.1.0
-    entrypoint: ["/opt/kafka/bin/kafka-topics.sh"]
-    command: ["--bootstrap-server", "kafka:9092", "--create", "--if-not-exists", "--topic", "outbox.event.Order", "--partitions", "3"]
-    depends_on:
-      kafka: { condition: service_healthy }
-
   # Creates the outbox table, the publication, the slot and the first checkpoint. Safe to run again.
   init:
     build: .
@@ -73,7 +65,7 @@ services:
         target: /etc/walpost/walpost.toml
     depends_on:
       init: { condition: service_completed_successfully }
-      topics: { condition: service_completed_successfully }
+      kafka: { condition: service_healthy }
 
   prometheus:
     profiles: [monitoring]
@@ -116,6 +108,10 @@ configs:
 
       [sink.kafka]
       "bootstrap.servers" = "kafka:9092"
+
+      [sink.topic_creation]
+      "default.partitions" = 3
+      "default.replication.factor" = 1
 
       [http]
       listen = "0.0.0.0:9464"

@@ -7,6 +7,7 @@ mod dashboard;
 mod helm;
 mod incidents;
 mod installation;
+mod kubelet;
 mod release;
 
 use std::path::{Path, PathBuf};

@@ -122,8 +122,7 @@ fn compose_configuration_is_valid_and_matches_the_services() {
     let bootstrap = advertised.strip_prefix("PLAINTEXT://").unwrap();
     assert!(config.contains(&format!("\"bootstrap.servers\" = \"{bootstrap}\"")), "{config}");
     assert!(strings(at(compose, &["services", "postgres", "command"])).contains(&"wal_level=logical"));
-    let topics = strings(at(compose, &["services", "topics", "command"]));
-    assert!(topics.contains(&"--if-not-exists") && topics.contains(&"outbox.event.Order"), "{topics:?}");
+    assert!(config.contains("[sink.topic_creation]"), "{config}");
 }
 
 #[test]
@@ -212,7 +211,7 @@ fn image_runs_existing_commands_as_non_root() {
         let list = arguments_of(&instructions, name)[0];
         serde_json::from_str::<Vec<String>>(list).unwrap()
     };
-    assert_eq!(arguments("ENTRYPOINT"), ["walpost"]);
+    assert_eq!(arguments("ENTRYPOINT"), ["tini", "-s", "--", "walpost"]);
     assert!(
         arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("dist/walpost /usr/local/bin/walpost"))
     );

@@ -227,9 +227,13 @@ impl Process {
         fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
 
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
     /// Waits for the program to exit, and returns whether it succeeded.
     pub(crate) fn succeeds(&mut self) -> bool {
-        eventually("the program to exit", || self.child.try_wait().unwrap().is_some());
+        eventually("the program to exit", || self.has_exited());
         self.child.wait().unwrap().success()
     }
 

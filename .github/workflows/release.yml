@@ -26,51 +26,8 @@ jobs:
     needs: tag
     uses: ./.github/workflows/suites.yml
 
-  linux:
-    needs: tag
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
-    strategy:
-      matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    # Debian 12 sets the oldest glibc that the binary supports. The smoke tests run buildah.
-    container:
-      image: rust:1.95.0-bookworm
-      options: --init --privileged --shm-size 1g
-    steps:
-      - uses: actions/checkout@v6.0.1
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/prepare
-      - run: cargo xtask dist
-      - uses: actions/upload-artifact@v6.0.0
-        with:
-          name: packages-${{ matrix.runner }}
-          path: target/dist/walpost*
-          if-no-files-found: error
-
-  macos:
-    needs: tag
-    runs-on: macos-15
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@v6.0.1
-        with:
-          persist-credentials: false
-      - name: Put GNU's tar and coreutils first
-        run: |
-          brew install coreutils gnu-tar
-          echo "$(brew --prefix coreutils)/libexec/gnubin" >> "$GITHUB_PATH"
-          echo "$(brew --prefix gnu-tar)/libexec/gnubin" >> "$GITHUB_PATH"
-      - run: cargo xtask dist
-      - uses: actions/upload-artifact@v6.0.0
-        with:
-          name: packages-macos
-          path: target/dist/walpost*
-          if-no-files-found: error
-
   assemble:
-    needs: [tests, suites, linux, macos]
+    needs: [tests, suites]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:

@@ -1,4 +1,4 @@
-# Everything that the default tests leave out, each night and before a release.
+# Everything that the default tests leave out, and every package: each night and before a release.
 name: Suites
 
 on:
@@ -71,4 +71,45 @@ jobs:
         with:
           name: image-${{ matrix.architecture }}
           path: ${{ matrix.architecture }}.tar
+          if-no-files-found: error
+
+  linux:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    # Debian 12 sets the oldest glibc that the binary supports. The smoke tests run buildah.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init --privileged --shm-size 1g
+    steps:
+      - uses: actions/checkout@v6.0.1
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+      - run: cargo xtask dist
+      - uses: actions/upload-artifact@v6.0.0
+        with:
+          name: packages-${{ matrix.runner }}
+          path: target/dist/walpost*
+          if-no-files-found: error
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6.0.1
+        with:
+          persist-credentials: false
+      - name: Put GNU's tar and coreutils first
+        run: |
+          brew install coreutils gnu-tar
+          echo "$(brew --prefix coreutils)/libexec/gnubin" >> "$GITHUB_PATH"
+          echo "$(brew --prefix gnu-tar)/libexec/gnubin" >> "$GITHUB_PATH"
+      - run: cargo xtask dist
+      - uses: actions/upload-artifact@v6.0.0
+        with:
+          name: packages-macos
+          path: target/dist/walpost*
           if-no-files-found: error

@@ -1,111 +1,153 @@
-//! Installs and upgrades the chart on a real API server. The test plays the kubelet and the Job controller.
+//! Installs, upgrades and rolls back the chart on a real API server with its controllers, while events are written.
 
-use std::thread;
+use std::collections::BTreeSet;
+use std::fs;
 
 use serde_json::{Value, json};
-use walpost_testkit::checker::Repeats;
-use walpost_testkit::servers::{ApiServer, Tool, shared_kafka};
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::{Ended, Says as _};
+use walpost_testkit::servers::Tool;
 
-use super::helm::{CHART, Release};
-use super::installation::Installation;
-use super::{items, output_of};
-use crate::rig::{LIMIT, eventually};
-use crate::wording;
+use super::helm::CHART;
+use super::kubelet::Kubelet;
+use super::repository;
+use crate::languages::Process;
+use crate::rig::{LIMIT, WALPOST, eventually};
 
-const INIT_JOB: &str = "job/orders-walpost-init";
-
-#[track_caller]
-fn call(server: &ApiServer, tool: Tool, arguments: &[&str]) -> String {
-    output_of(server.command(tool).unwrap().args(arguments))
+struct Cluster {
+    kubelet: Kubelet,
+    shop: Ordinary,
+    values: Value,
+    /// The number of events so far. Each has its number as its payload.
+    written: usize,
+    is_writing: bool,
 }
 
-/// Returns the object that kubectl prints, or null if it prints none.
-#[track_caller]
-fn kubectl(server: &ApiServer, arguments: &[&str]) -> Value {
-    call(server, Tool::KUBECTL, &[arguments, &["-o=json"]].concat()).parse().unwrap_or_default()
-}
+impl Cluster {
+    fn install(mode: Mode) -> Self {
+        let shop = Ordinary::prepare(&*WALPOST, mode).unwrap();
+        let kubelet = Kubelet::start();
+        kubelet.kubectl("create namespace test");
+        kubelet.kubectl("label namespace test pod-security.kubernetes.io/enforce=restricted");
+        let values = json!({
+            "config": {
+                "source": { "mode": format!("{mode:?}"), "url": shop.url(Role::Relay) },
+                "outbox": [{ "table": "public.outbox", "topic": shop.topic("{route}") }],
+                "dead_letter": { "on_closed_route": "defer" },
+                "sink": { "kafka": { "bootstrap.servers": shop.kafka.bootstrap() } },
+                "log": { "format": "text" },
+            },
+            "init": {
+                "enabled": true,
+                "args": ["--with-outbox"],
+                "extraEnv": [{ "name": "WALPOST_SOURCE__URL", "value": shop.url(Role::Owner) }],
+            },
+            "serviceAccount": { "create": true },
+            "minReadySeconds": 0,
+        });
+        let mut cluster = Self { kubelet, shop, values, written: 0, is_writing: true };
+        cluster.deploy("install --wait");
+        cluster
+    }
 
-/// Asserts that the namespace admits a pod of this Deployment or Job.
-fn assert_admitted(server: &ApiServer, installation: &Installation, owner: &Value) {
-    let mut pod = owner["spec"]["template"].clone();
-    pod["apiVersion"] = json!("v1");
-    pod["kind"] = json!("Pod");
-    pod["metadata"]["name"] = json!("pod");
-    kubectl(server, &["create", "--dry-run=server", "-f", &installation.write("pod.json", &pod.to_string())]);
-}
+    /// Keeps the pods and the writer going until a condition holds.
+    fn run_until(&mut self, what: &str, mut is_done: impl FnMut(&Kubelet) -> bool) {
+        eventually(what, || {
+            self.kubelet.sync();
+            if self.is_writing {
+                self.shop.insert(ROUTE, "Changed", &self.written.to_string()).unwrap();
+                self.written += 1;
+            }
+            is_done(&self.kubelet)
+        });
+    }
 
-fn complete_init_job(server: &ApiServer, installation: &mut Installation) {
-    let mut job = Value::Null;
-    eventually("a new init Job", || {
-        job = kubectl(server, &["get", INIT_JOB, "--ignore-not-found"]);
-        job.is_object() && job["status"]["succeeded"].is_null()
-    });
-    assert_admitted(server, installation, &job);
-    installation.run_job(&job, 0, &[]);
-    let time = &job["metadata"]["creationTimestamp"];
-    let conditions = ["SuccessCriteriaMet", "Complete"].map(|kind| json!({ "type": kind, "status": "True" }));
-    let status = json!({ "succeeded": 1, "startTime": time, "completionTime": time, "conditions": conditions });
-    let patch = json!({ "status": status }).to_string();
-    kubectl(server, &["patch", INIT_JOB, "--subresource=status", "--type=merge", "--patch", &patch]);
-}
+    fn helm(&mut self, line: &str) -> String {
+        let mut command = self.kubelet.server.command(Tool::HELM).unwrap();
+        command.args(line.split(' ')).current_dir(repository(""));
+        let mut helm = Process::start(command);
+        self.run_until(line, |_| helm.has_exited());
+        assert!(helm.succeeds(), "{:?}", self.kubelet.exited.last());
+        helm.log()
+    }
 
-/// Runs `helm install` or `helm upgrade`, and returns the objects that the server then has.
-fn deploy(server: &ApiServer, installation: &mut Installation, action: &str) -> Release {
-    let values = installation.values_file();
-    thread::scope(|scope| {
-        scope.spawn(|| call(server, Tool::HELM, &[action, "orders", CHART, "-f", &values]));
-        complete_init_job(server, installation);
-    });
-    let list = kubectl(server, &["get", "deployments,configmaps,jobs"]);
-    Release(items(&list["items"]).cloned().collect())
-}
+    fn deploy(&mut self, action: &str) -> String {
+        let path = self.shop.write_secret("values.yaml", &self.values.to_string()).unwrap();
+        self.helm(&format!("{action} orders {CHART} -f {}", path.display()))
+    }
 
-/// Creates a Job for a command as the manual says, and runs it.
-#[track_caller]
-fn assert_job(server: &ApiServer, installation: &mut Installation, arguments: &str, exit: i32, patterns: &[&str]) {
-    let values = installation.values_file();
-    let setting = format!("job.args={{{arguments}}}");
-    let template = ["template", "orders", CHART, "-f", &values, "-s", "templates/job.yaml", "--set", &setting];
-    let manifest = installation.write("job.yaml", &call(server, Tool::HELM, &template));
-    installation.run_job(&kubectl(server, &["create", "-f", &manifest]), exit, patterns);
+    /// Runs a command in a Job, as the manual says.
+    fn job(&mut self, arguments: &str) -> Ended {
+        let path = self.shop.walpost.folder().join("job.yaml");
+        fs::write(&path, self.deploy(&format!("template -s templates/job.yaml --set job.args={{{arguments}}}")))
+            .unwrap();
+        self.kubelet.exited.clear();
+        self.kubelet.kubectl(&format!("create -f {}", path.display()));
+        self.run_until(arguments, |kubelet| !kubelet.exited.is_empty());
+        self.kubelet.exited.remove(0)
+    }
+
+    /// The old pods must survive a restart during a rollout that a mistyped user has stopped.
+    fn make_a_mistake_and_roll_back(&mut self) {
+        let url = self.shop.url(Role::Relay).replace("//walpost:", "//walpots:");
+        self.deploy(&format!("upgrade --set-string config.source.url={url}"));
+        self.run_until("a failed pod", |kubelet| kubelet.exited.iter().any(|ended| ended.log.says("walpots")));
+        self.kubelet.kill_all();
+        self.run_until("the restart", |_| true);
+        self.assert_delivered();
+        self.helm("rollback --wait orders");
+    }
+
+    #[track_caller]
+    fn assert_delivered(&self) {
+        self.shop.call(&["wait", "--timeout", "50s"]).unwrap().assert_success();
+        let mut consumer = self.shop.consumer(ROUTE).unwrap();
+        let numbers = consumer.read_to_end(LIMIT).unwrap().iter().map(|record| record.value_text().parse().unwrap());
+        let mut seen = BTreeSet::new();
+        let first_deliveries: Vec<usize> = numbers.filter(|number| seen.insert(*number)).collect();
+        assert_eq!(first_deliveries, Vec::from_iter(0..self.written));
+    }
 }
 
 #[test]
-#[ignore = "slow: installs and runs a Kubernetes API server"]
-fn chart_installs_upgrades_and_runs_commands_in_jobs() {
-    // The installation of Helm must not count against a wait below.
-    Tool::HELM.command().unwrap();
-    let server = ApiServer::start().unwrap_or_else(|error| panic!("{error}"));
-    kubectl(&server, &["create", "namespace", "test"]);
-    kubectl(&server, &["label", "namespace", "test", "pod-security.kubernetes.io/enforce=restricted"]);
-    kubectl(&server, &["create", "serviceaccount", "default"]);
-    let mut installation = Installation::new("chart", shared_kafka());
-    // The server lacks the Prometheus Operator's resource types.
-    installation.values["podMonitor"]["enabled"] = json!(false);
-    installation.values["prometheusRule"]["enabled"] = json!(false);
+#[ignore = "slow: runs a Kubernetes control plane"]
+fn wal_mode_survives_a_mistake_and_an_added_outbox_and_says_that_its_slot_remains() {
+    let mut cluster = Cluster::install(Mode::Wal);
+    cluster.make_a_mistake_and_roll_back();
 
-    let installed = deploy(&server, &mut installation, "install");
-    assert_admitted(&server, &installation, installed.object("Deployment"));
-    let old = installation.start_pod(&installed);
-    installation.rig.insert("key", 0, 3);
+    cluster.shop.create_topic("parcel").unwrap();
+    let outbox = json!({ "table": "public.shipping", "topic": cluster.shop.topic("parcel") });
+    cluster.values["config"]["outbox"].as_array_mut().unwrap().push(outbox);
+    // An upgrade must not run this.
+    cluster.values["job"]["args"] = json!(["unknown"]);
+    cluster.deploy("upgrade");
+    let insert = format!("INSERT INTO shipping ({}) VALUES ('parcel', 1, 'T', '1')", Mode::Wal.columns());
+    cluster.shop.sql(Role::Application, &insert).unwrap();
+    cluster.deploy("upgrade --wait");
+    cluster.is_writing = false;
+    cluster.job("wait").assert_success();
+    assert_eq!(cluster.shop.consumer("parcel").unwrap().read_to_end(LIMIT).unwrap().len(), 1);
+    cluster.assert_delivered();
 
-    installation.values["config"]["log"]["level"] = json!("debug");
-    installation.values["job"]["args"] = json!(["status"]);
-    let upgraded = deploy(&server, &mut installation, "upgrade");
-    assert_ne!(upgraded.pod(), installed.pod());
-    assert_eq!(upgraded.0.iter().filter(|object| object["kind"] == "Job").count(), 1, "the upgrade ran job.args");
-    let new = installation.start_pod(&upgraded);
-    old.stop(LIMIT).unwrap().assert_success();
-    installation.rig.insert("key", 3, 3);
-    installation.rig.assert_delivered(Repeats::Forbidden);
-    assert_job(&server, &mut installation, "status", 0, &[]);
-    assert_job(&server, &mut installation, "dlq,list", 0, &[wording::DLQ_NO_MATCH]);
+    cluster.kubelet.kubectl("scale deployment/orders-walpost --replicas=0");
+    cluster.run_until("the pods to stop", |kubelet| {
+        !kubelet.kubectl("get pods -l app.kubernetes.io/name=walpost").contains("orders")
+    });
+    cluster.job("status").assert_said(10, &["[slot_inactive]"]);
+    cluster.job("remove,--yes").assert_success();
+    assert!(cluster.helm("uninstall orders").contains("slot-retains-wal"));
+}
 
-    new.stop(LIMIT).unwrap().assert_success();
-    installation.rig.drop_slot();
-    assert_job(&server, &mut installation, "status", 10, &["[slot_missing]"]);
-    assert_job(&server, &mut installation, "repair,--recreate,--accept-gap,--yes", 0, &[]);
-    let _repaired = installation.start_pod(&upgraded);
-    installation.rig.insert("key", 6, 3);
-    installation.rig.assert_delivered(Repeats::Forbidden);
+#[test]
+#[ignore = "slow: runs a Kubernetes control plane"]
+fn poll_mode_survives_a_mistake_and_rolls_out_another_key() {
+    let mut cluster = Cluster::install(Mode::Poll);
+    cluster.make_a_mistake_and_roll_back();
+    // Both columns have the same value, so the order stays visible.
+    cluster.values["config"]["outbox"][0]["key_column"] = json!("event_type");
+    cluster.deploy("upgrade --wait");
+    cluster.is_writing = false;
+    cluster.job("wait").assert_success();
+    cluster.shop.configure(|config| config.outbox_key("key_column", "'event_type'")).unwrap();
+    cluster.assert_delivered();
 }

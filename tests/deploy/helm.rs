@@ -31,9 +31,10 @@ config:
   limits: { in_flight_records: 5000, in_flight_bytes: 67108864 }
   http: { listen: "[::]:8080" }
   log: { level: null }
-image: { tag: "1.2", digest: "sha256:0123" }
+image: { tag: 20261231, digest: "sha256:0123" }
 fullnameOverride: relay
-init: { enabled: true, args: [--with-outbox], extraEnv: [{ name: PGAPPNAME, value: job }], secretName: owner }
+init: { enabled: true, args: [--with-outbox], extraEnv: [{ name: PGAPPNAME, value: job }], secretName: owner,
+        annotations: { helm.sh/hook-weight: "5" }, activeDeadlineSeconds: 90 }
 job: { args: [dlq, show, 17] }
 topologySpreadConstraints: [{ maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule }]
 imagePullSecrets: [{ name: registry }]
@@ -41,6 +42,10 @@ extraEnv: [{ name: PGAPPNAME, value: orders }]
 extraVolumeMounts: [{ name: ca, mountPath: /etc/ca }]
 extraVolumes: [{ name: ca, configMap: { name: ca } }]
 serviceAccountName: orders
+serviceAccount: { create: true, annotations: { role: relay } }
+envFrom: [{ secretRef: { name: variables } }]
+sidecars: [{ name: proxy, image: proxy }]
+strategy: { type: Recreate }
 podAnnotations: { team: orders }
 podLabels: { team: orders }
 priorityClassName: high
@@ -60,6 +65,12 @@ pub(super) fn helm(arguments: &[&str]) -> Command {
     let mut helm = Tool::HELM.command().unwrap();
     helm.args(arguments);
     helm
+}
+
+/// Returns the file that a pod's first volume holds.
+pub(super) fn mounted_config(pod: &Value) -> &str {
+    let field = pod["spec"]["volumes"][0]["downwardAPI"]["items"][0]["fieldRef"]["fieldPath"].as_str().unwrap();
+    pod["metadata"]["annotations"][field.split('\'').nth(1).unwrap()].as_str().unwrap()
 }
 
 /// The objects of a release.
@@ -88,7 +99,7 @@ impl Release {
     }
 
     pub(super) fn config(&self) -> &str {
-        self.object("ConfigMap")["data"]["walpost.toml"].as_str().unwrap()
+        mounted_config(self.pod())
     }
 
     pub(super) fn pod(&self) -> &Value {
@@ -135,8 +146,17 @@ fn packaged_chart_renders_poll_mode_with_every_value() {
     assert_eq!(release.container()["ports"][0]["containerPort"], 8080);
     assert_eq!(release.pod()["spec"]["serviceAccountName"], "orders");
     assert_eq!(release.pod()["spec"]["topologySpreadConstraints"][0]["topologyKey"], "zone");
-    assert_eq!(release.container()["image"], "walpost:1.2@sha256:0123");
+    assert_eq!(release.container()["image"], "walpost:20261231@sha256:0123");
     assert_eq!(release.object("Deployment")["metadata"]["name"], "relay");
+    assert_eq!(release.object("Deployment")["spec"]["strategy"], json!({ "type": "Recreate" }));
+    assert_eq!(release.object("ServiceAccount")["metadata"]["annotations"]["role"], "relay");
+    let hook = release.object("Job");
+    assert_eq!(hook["metadata"]["annotations"]["helm.sh/hook-weight"], "5");
+    assert_eq!(hook["spec"]["activeDeadlineSeconds"], 90);
+    for pod in [release.pod(), &hook["spec"]["template"]] {
+        assert_eq!(pod["spec"]["initContainers"][0]["restartPolicy"], "Always");
+        assert_eq!(pod["spec"]["containers"][0]["envFrom"][0]["secretRef"]["name"], "variables");
+    }
     let job = &release.object("Job")["spec"]["template"]["spec"]["containers"][0];
     let names = items(&job["env"]).filter(|variable| variable["name"] == "PGAPPNAME");
     assert_eq!(names.map(|variable| &variable["value"]).collect::<Vec<_>>(), ["job"]);

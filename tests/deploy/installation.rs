@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::KafkaEndpoint;
 
-use super::helm::{CHART, Release, SECRETS, documented_values, helm};
+use super::helm::{CHART, Release, SECRETS, documented_values, helm, mounted_config};
 use super::{items, output_of, yaml};
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::security::guarded_postgres;
@@ -84,9 +84,6 @@ impl Installation {
     #[track_caller]
     pub(super) fn run_job(&mut self, job: &Value, exit: i32, patterns: &[&str]) {
         let pod = &job["spec"]["template"];
-        let field = pod["spec"]["volumes"][0]["downwardAPI"]["items"][0]["fieldRef"]["fieldPath"].as_str().unwrap();
-        let annotation = field.split('\'').nth(1).unwrap();
-        let config = pod["metadata"]["annotations"][annotation].as_str().unwrap();
-        self.start(pod, config).wait(LIMIT).unwrap().assert_said(exit, patterns);
+        self.start(pod, mounted_config(pod)).wait(LIMIT).unwrap().assert_said(exit, patterns);
     }
 }

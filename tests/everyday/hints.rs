@@ -72,7 +72,7 @@ fn hint_of(shop: &Ordinary, command: &str, code: &str) -> Option<String> {
     let ended = call(shop, command);
     let report = ended.output + &ended.log;
     let (_, finding) = report.split_once(&format!("[{code}]"))?;
-    let pasted = r"(?m)(?:(?:run|from|with|up to): |(?=kafka-topics))(.*?)(?:[;,] [a-z]|\. [A-Z]| \(with|$)";
+    let pasted = r"(?m)(?:(?:run|from|with|up to): |(?=kafka-topics))(.*?)(?:[;,] [a-z]+ |\. [A-Z]| \(with|$)";
     let finding = finding.split(": [").next().unwrap();
     Some(fancy_regex::Regex::new(pasted).unwrap().captures(finding).unwrap().expect(&report)[1].to_owned())
 }

@@ -18,7 +18,8 @@ fn reports_are_coloured_and_wrapped() {
                 .output
         });
         assert!(coloured.contains('\x1b') && !plain.contains('\x1b'), "{coloured}\n{plain}");
-        let mut prose = plain.lines().filter(|line| !line.trim_start().starts_with("ALTER SYSTEM"));
+        let mut prose =
+            plain.lines().filter(|line| !line.trim_start().starts_with("kafka-") && !line.starts_with("hint: kafka-"));
         assert!(prose.all(|line| line.chars().count() <= 80), "{plain}");
     }
     let log = shell.run("script -qc 'walpost run --drain' /dev/null").output;

@@ -24,12 +24,12 @@ fn forward(mut client: TcpStream, mut broker: TcpStream, refused: &Mutex<&str>) 
 
 #[test]
 #[ignore = "slow: starts a broker"]
-fn init_leaves_out_a_refused_segment_size_and_reports_the_reason_for_any_other_refusal() {
+fn init_leaves_out_refused_tuning_and_reports_the_reason_for_any_other_refusal() {
     let front = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = front.local_addr().unwrap();
     let kafka = Kafka::builder().proxied_by(address.port()).start().unwrap();
     let port = kafka.proxied_port().unwrap();
-    let refused = Arc::new(Mutex::new("3600000"));
+    let refused = Arc::new(Mutex::new("compact"));
     let shared = Arc::clone(&refused);
     thread::spawn(move || {
         for mut client in front.incoming().flatten() {
@@ -42,7 +42,7 @@ fn init_leaves_out_a_refused_segment_size_and_reports_the_reason_for_any_other_r
     let mut rig = Rig::with_tables_on(shared_postgres(), kafka.endpoint(), "policy", &["public.outbox"]);
     rig.configure(|config| config.kafka(&address.to_string()));
     rig.keep_all_in_kafka();
-    rig.call(&["init"]).assert_said(6, &["[topic_create_failed] … x600000 … delete.retention.ms"]);
-    *refused.lock().unwrap() = "16777216";
+    rig.call(&["init"]).assert_said(6, &["[topic_create_failed] … xompact … cleanup.policy"]);
+    *refused.lock().unwrap() = "3600000";
     rig.init();
 }

@@ -104,12 +104,12 @@ fn follows_a_url_file_to_a_new_user() {
 }
 
 #[test]
-fn failing_password_command_at_startup_exits_with_4() {
+fn failing_password_command_ends_a_command_with_4() {
     let (mut rig, role) = guarded("command");
     let url = address(&rig, &role, "127.0.0.1");
     set_source_url(&mut rig, &url);
     rig.configure(|config| config.set("source", "password_command", "\"echo pearl; echo expired >&2; exit 77\""));
-    let ended = rig.call(&["run"]);
+    let ended = rig.call(&["init"]);
     ended.assert_said(4, &["source.password_command", "77", "expired"]);
     assert_no_secret(&ended);
 

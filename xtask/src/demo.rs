@@ -224,7 +224,13 @@ impl Demo {
 
 fn build(sink: Sink) -> Result<()> {
     let build = ["build", "--quiet", "--locked", "--package", "walpost"];
-    install(&[Need::Build])?;
+    let of_sink = match sink {
+        Sink::Kafka => Some(Need::Kafka),
+        Sink::Sqs => Some(Need::Java),
+        Sink::Webhook | Sink::Sns => Some(Need::Python),
+        Sink::Stdout | Sink::Rabbitmq | Sink::Nats | Sink::Redis => None,
+    };
+    install(&[&[Need::Build, Need::Postgres], of_sink.as_slice()].concat())?;
     match sink {
         // Omitting the Kafka sink avoids building librdkafka.
         Sink::Stdout => run_cargo(&[&build[..], &["--no-default-features"]].concat(), &[]),

@@ -67,6 +67,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(command: Command) -> Result<()> {
+    require_linux(&command, std::env::consts::OS)?;
     match command {
         Command::Demo { kafka, sink, poll } => demo::run(
             if kafka { demo::Sink::Kafka } else { sink },
@@ -104,6 +105,34 @@ fn dispatch(command: Command) -> Result<()> {
     }
 }
 
+fn require_linux(command: &Command, system: &str) -> Result<()> {
+    let name = match command {
+        Command::Demo { .. } => "demo",
+        Command::Test { .. } => "test",
+        _ => return Ok(()),
+    };
+    anyhow::ensure!(
+        system == "linux",
+        "the servers of this command need Linux; run it in a container:\n\
+         docker run --rm -it --init --shm-size 1g -v \"$PWD:/src\" -w /src rust:bookworm cargo xtask {name}"
+    );
+    Ok(())
+}
+
 fn as_strs(strings: &[String]) -> Vec<&str> {
     strings.iter().map(String::as_str).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn macos_gets_the_command_for_a_container() {
+        for name in ["demo", "test"] {
+            let error = require_linux(&cli::parse(&[name]).unwrap(), "macos").unwrap_err().to_string();
+            assert!(error.contains("docker run") && error.ends_with(name), "{error}");
+        }
+        require_linux(&cli::parse(&["dist"]).unwrap(), "macos").unwrap();
+    }
 }

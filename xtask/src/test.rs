@@ -13,7 +13,7 @@ use std::thread;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum as _;
-use walpost_testkit::servers::{Kafka, Language, Need, install};
+use walpost_testkit::servers::{Kafka, Language, install_system_packages};
 
 use self::harness::{INTEGRATION, Run, TESTS};
 use self::selection::SOAK;
@@ -34,7 +34,7 @@ pub(crate) fn default() -> Result<()> {
 
 fn run_default(skipped: &[&str]) -> Result<()> {
     let mut steps = Steps::default();
-    steps.step("installing build tools", || Ok(install(&[Need::Build])?))?;
+    steps.step("installing packages", || Ok(install_system_packages(harness::NEEDS)?))?;
     steps.ensure_passed()?;
     // The servers download while the code compiles.
     thread::scope(|scope| {
@@ -142,14 +142,18 @@ fn skip_unavailable_tools() -> Vec<&'static str> {
     for (is_available, tests) in [
         (Language::Go.is_available(), "languages::go_"),
         (Language::TypeScript.is_available(), "languages::typescript_"),
+        (Language::Go.is_available(), "real_libraries::go_"),
         (Language::Go.is_available(), "::nats::"),
         (Language::Go.is_available(), "messages::nats_"),
         (has_micromamba, "::rabbitmq::"),
+        (has_micromamba, "first_event::redis"),
         (has_micromamba, "::redis::"),
         (has_micromamba, "messages::redis_"),
     ] {
         if std::env::var_os("CI").is_none() && !is_available {
-            say!("warning: skipping the tests that match {tests}; install micromamba, which provides their tools");
+            say!(
+                "warning: skipping the tests that match {tests}; to run them, install micromamba (mamba.readthedocs.io)"
+            );
             arguments.extend(["--skip", tests]);
         }
     }

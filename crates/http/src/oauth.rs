@@ -104,9 +104,11 @@ impl Token {
 /// # Errors
 /// The command fails, or prints no token.
 pub async fn from_command(name: &str, command: &str) -> Result<Token, TokenError> {
-    let refused = |what: String| TokenError::Refused(format!("{name} {what}; test the command in a shell"));
-    let output = walpost_shell::read_secret(command).await.map_err(refused)?;
-    Token::parse(&String::from_utf8_lossy(&output)).map_err(|what| refused(format!("printed {what}")))
+    let describe = |what: String| format!("{name} {what}; test the command in a shell");
+    // A secrets agent may not be up yet when the machine boots.
+    let output = walpost_shell::read_secret(command).await.map_err(|what| TokenError::Unavailable(describe(what)))?;
+    Token::parse(&String::from_utf8_lossy(&output))
+        .map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
 }
 
 /// Reads a number of seconds. Microsoft Entra ID's first API sends them as a string.
@@ -160,9 +162,12 @@ mod tests {
         let error =
             from_command("c", "echo hunter2; echo expired hunter2 >&2; exit 7").await.err().unwrap().to_string();
         assert!(error.contains('7') && error.contains("expired") && !error.contains("hunter2"), "{error}");
-        for command in ["true", "echo hunter2; echo hunter2", "yes hunter2", "a\0b"] {
+        for (command, has_succeeded) in
+            [("true", true), ("echo hunter2; echo hunter2", true), ("yes hunter2", false), ("a\0b", false)]
+        {
             let error = from_command("c", command).await.err().unwrap();
-            assert!(matches!(&error, TokenError::Refused(text) if !text.contains("hunter2")), "{command}: {error}");
+            assert!(!error.to_string().contains("hunter2"), "{command}: {error}");
+            assert_eq!(matches!(error, TokenError::Refused(_)), has_succeeded, "{command}");
         }
     }
 }

@@ -85,7 +85,9 @@ fn create_within_policy(settings: &Settings, name: &str, config: &[(&str, &str)]
     let mut topic = NewTopic { name, partitions: 1, replication_factor: -1, config: config.to_vec() };
     match topic.create(settings) {
         Err(Refusal { code: Code::PolicyViolation | Code::InvalidConfig, .. }) => {
-            topic.config.retain(|(name, _)| !["segment.bytes", "min.cleanable.dirty.ratio"].contains(name));
+            topic.config.retain(|(name, _)| {
+                !["segment.bytes", "min.cleanable.dirty.ratio", "delete.retention.ms"].contains(name)
+            });
             topic.create(settings)
         }
         outcome => outcome,

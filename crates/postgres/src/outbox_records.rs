@@ -19,7 +19,7 @@ use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 use crate::retention::coverage::{Period, Periods};
 use crate::xid::NEXT;
 
@@ -255,7 +255,7 @@ fn member_name(table: &TableName) -> String {
 fn read(row: &Row) -> Result<OutboxRecord, Error> {
     Ok(OutboxRecord {
         columns: UnlistedTable {
-            table: TableName { schema: field(row, "schema_name")?, table: field(row, "table_name")? },
+            table: table_name(row, "schema_name", "table_name")?,
             id_column: field(row, "id_column")?,
             route_column: field(row, "route_column")?,
             key_column: field(row, "key_column")?,

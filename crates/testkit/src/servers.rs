@@ -60,7 +60,7 @@ pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;
 pub use examples::{Example, Language, Library, Program};
-pub use install::{Need, PROGRAMS_VARIABLE, kafka_tool, namastack_class_path};
+pub use install::{Need, PROGRAMS_VARIABLE, install_system_packages, kafka_tool, namastack_class_path};
 pub use jars::{elasticmq_class_path, flyway_class_path, perf_test_class_path, services_folder};
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]

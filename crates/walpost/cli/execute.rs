@@ -13,6 +13,7 @@ use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
 use crate::output;
+use crate::runtime::signals::within_deadline;
 use crate::telemetry::{lock_wait, log};
 
 /// Runs a command, and prints its errors to standard error.
@@ -127,7 +128,7 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
         .build()
         .map_err(|cause| CommandError::because(Exit::Unexpected, cause))?;
     let outcome = runtime.block_on(command);
-    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    runtime.shutdown_timeout(within_deadline(SHUTDOWN_TIMEOUT));
     outcome
 }
 

@@ -47,10 +47,12 @@ pub async fn check(settings: Settings) -> Outcome {
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
     let name = settings.name();
     match (count(Severity::Error), count(Severity::Warning)) {
-        (0, 0) => say!("check passed: relay {name:?} is ready to run"),
-        (0, warnings) => say!("check passed: relay {name:?} is ready to run, but has {}", counted(warnings, "warning")),
+        (0, 0) => report!("check passed: relay {name:?} is ready to run"),
+        (0, warnings) => {
+            report!("check passed: relay {name:?} is ready to run, but has {}", counted(warnings, "warning"))
+        }
         (errors, _) => {
-            say!("check failed: {} found", counted(errors, "error"));
+            report!("check failed: {} found", counted(errors, "error"));
             return Ok(Exit::Findings);
         }
     }

@@ -27,6 +27,7 @@ use crate::operations::{publisher, slot_copy};
 const OPERATION: &str = "remove";
 
 #[derive(Debug, clap::Args)]
+#[group(skip)]
 pub(crate) struct Remove {
     /// Go on although events or dead letters are unpublished, or the slot is missing
     #[arg(long)]

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::sync::watch::Sender;
-use tokio::task::LocalSet;
+use tokio::task::{LocalSet, spawn_local};
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::ConnectionSettings;
@@ -16,7 +16,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::polled::{Polled, require_wal};
 use crate::runtime::drain::{Drain, until_stalled};
-use crate::runtime::signals::Stop;
+use crate::runtime::signals::{Stop, start_deadline, within_deadline};
 use crate::runtime::supervisor::{Supervisor, takeover};
 use crate::runtime::table_session::seed;
 use crate::runtime::{checker, dlq_age, guard, partitions, poll, retention, systemd};
@@ -118,8 +118,8 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         "starting"
     );
 
-    tokio::task::spawn_local(status.clone().beat());
-    tokio::task::spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
+    spawn_local(status.clone().beat());
+    spawn_local(stall::tell(status.clone(), Limits::of(&settings)));
     status.measurements().redactions = settings.redaction_matches();
     let is_drain = matches!(end, End::Drained(_));
     let started = start_http(&settings, &status);
@@ -132,21 +132,22 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
         started => started?,
     }
     let stop = Stop::listen_with(stopper).map_err(|error| CommandError::because(Exit::Unexpected, error))?;
+    spawn_local(start_deadline(stop.clone(), settings.stop_timeout()));
     let mut sink =
         SelectedSink::open(&settings).map_err(|failure| CommandError::because(Exit::SinkRefused, failure))?;
     retention::start(&settings, &status)?;
     dlq_age::start(&settings, &status)?;
     crate::runtime::reconcile::start(&settings, &status)?;
-    tokio::task::spawn_local(guard::run(settings.clone(), status.clone()));
-    tokio::task::spawn_local(takeover::run(settings.clone(), status.clone()));
-    tokio::task::spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
+    spawn_local(guard::run(settings.clone(), status.clone()));
+    spawn_local(takeover::run(settings.clone(), status.clone()));
+    spawn_local(systemd::notify(status.clone(), Limits::of(&settings), stop.clone()));
     let mut recorder = Recorder::new(status.clone());
     let exporter = Exporter::start(&settings, &status, &mut recorder.tracer);
     let checked = settings.clone();
-    let on_first_stream = || drop(tokio::task::spawn_local(checker::run(checked.clone(), status.clone())));
+    let on_first_stream = || drop(spawn_local(checker::run(checked.clone(), status.clone())));
     if let Some(polled) = Polled::of(&settings) {
         let outcome = poll::run(polled, (&mut sink, stop), recorder, on_first_stream).await;
-        tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
+        close(sink, exporter).await;
         return outcome.inspect(|_| {
             tracing::info!(code = "stopped", "stopped; the outcomes of all rows that were read are stored");
         });
@@ -160,14 +161,19 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     supervisor.awaits_stop = is_drain;
     #[cfg(feature = "kafka")]
     if let Some(topic) = supervisor.open_dlq().into_topic() {
-        tokio::task::spawn_local(dlq_age::follow_topic(topic, status.clone()));
+        spawn_local(dlq_age::follow_topic(topic, status.clone()));
     }
     let (sink, outcome) = supervisor.supervise(on_first_stream).await;
-    tokio::join!(sink.close(CLOSE_TIMEOUT), exporter.finish());
+    close(sink, exporter).await;
     if outcome.is_ok() {
         tracing::info!(code = "stopped", "stopped; all received rows are published or dead-lettered, and checkpointed");
     }
     outcome
+}
+
+async fn close(sink: SelectedSink, exporter: Exporter) {
+    let limit = within_deadline(CLOSE_TIMEOUT);
+    let _ = tokio::join!(sink.close(limit), tokio::time::timeout(limit, exporter.finish()));
 }
 
 /// Starts the probe of WAL mode, which otherwise runs on the HTTP server's thread. Only the guard needs its metrics.
@@ -178,7 +184,7 @@ fn start_probe(settings: &Settings, status: &SharedStatus) {
     let probe = Probe::new(settings.source().connection().clone(), settings.source().slot().clone());
     let measures = settings.guard().max.is_some();
     let status = status.clone();
-    tokio::task::spawn_local(async move { probe.repeat(&status, measures).await });
+    spawn_local(async move { probe.repeat(&status, measures).await });
 }
 
 /// Formats the database's hosts and name for the log.

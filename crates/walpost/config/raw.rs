@@ -435,7 +435,8 @@ section! {
     /// Graceful shutdown on SIGTERM, SIGINT and SIGHUP. A second SIGTERM or SIGINT stops the relay immediately.
     "[stop]" Stop {
         /// How long the relay waits at shutdown for in-flight records to be delivered and checkpointed. With 0 it does
-        /// not wait. Keep it below the grace period of your process manager (10 s in Docker).
+        /// not wait. Closing the connections takes up to a second more. Keep the sum below the grace period of your
+        /// process manager (10 s in Docker).
         timeout_ms: Millis = Millis(8000), "2000" | "8000";
     }
 }

@@ -108,7 +108,11 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             Ok((table, membership))
         };
         let reason = match attempt.await {
-            Err(SetupError::Postgres(error)) if error.class().is_retried() => CommandError::from(error).to_string(),
+            Err(SetupError::Postgres(error))
+                if error.class().is_retried() || matches!(error, walpost_postgres::Error::PasswordCommand { .. }) =>
+            {
+                CommandError::from(error).to_string()
+            }
             result => return Ok(result?),
         };
         recorder.reconnecting("postgres", &reason);

@@ -3,13 +3,32 @@
 //! The first SIGTERM or SIGINT drains in-flight records, and a second one exits immediately. SIGHUP only ever starts a
 //! drain, because a closing terminal often sends it twice. It stays ignored if the parent process ignored it (`nohup`).
 
+use std::cell::Cell;
 use std::fs;
+use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::exit::Exit;
 use crate::telemetry::log;
+
+thread_local! {
+    /// When the process must have ended.
+    static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// Starts the deadline at the request to stop. It leaves a second after the drain for closing the connections.
+pub(crate) async fn start_deadline(mut stop: Stop, drain_timeout: Duration) {
+    DEADLINE.set(None);
+    stop.asked().await;
+    DEADLINE.set(Some(Instant::now() + drain_timeout + Duration::from_secs(1)));
+}
+
+/// Shortens the timeout of one step of a stop, so that all steps together meet the deadline.
+pub(crate) fn within_deadline(timeout: Duration) -> Duration {
+    DEADLINE.get().map_or(timeout, |deadline| timeout.min(deadline - Instant::now()))
+}
 
 /// A handle that reports whether a stop was requested. Clones share the same state.
 #[derive(Debug, Clone)]
@@ -96,4 +115,18 @@ fn ignores_hangups() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stop_shortens_all_later_timeouts() {
+        let minute = Duration::from_secs(60);
+        assert_eq!(within_deadline(minute), minute);
+        let sender = watch::Sender::new(true);
+        start_deadline(Stop(sender.subscribe()), Duration::from_secs(8)).await;
+        assert!(within_deadline(minute) <= Duration::from_secs(9));
+    }
 }

@@ -14,7 +14,7 @@ fullnameOverride: ""
 # In WAL mode, one replica publishes and the others stand by. In poll mode, up to 16 replicas share the work.
 replicaCount: 2
 
-# The content of walpost.toml; see docs/configuration.md. It is stored in a ConfigMap, so keep passwords out of it.
+# The content of walpost.toml; see docs/configuration.md. It is stored in an annotation, so keep passwords out of it.
 config:
   source: {}
   #   mode: wal
@@ -50,6 +50,12 @@ init:
   # Further variables, and a Secret to mount at /run/secrets/job, for a role with more privileges than the relay's.
   extraEnv: []
   secretName: ""
+  # Further annotations of the Job, such as helm.sh/hook-weight or those of Argo CD.
+  annotations: {}
+  # Fails the Job after this long. 0 sets no limit.
+  activeDeadlineSeconds: 0
+  # An existing service account for the Job, instead of the relay's.
+  serviceAccountName: ""
 job:
   # A command for `helm template -s templates/job.yaml`; see docs/deploy.md. Do not keep it in a values file.
   args: []
@@ -60,6 +66,14 @@ job:
 extraEnv: []
 extraVolumeMounts: []
 extraVolumes: []
+# Secrets or ConfigMaps whose keys become environment variables.
+envFrom: []
+# Containers beside the relay and each Job, such as a Cloud SQL proxy. Give each a startupProbe. Needs Kubernetes 1.29.
+sidecars: []
+
+# The Deployment's strategy. By default, each old pod stays until a new one is ready. If Helm sees that a setting has
+# changed which all polling instances must share, it uses Recreate.
+strategy: {}
 
 # Raise the memory limit together with config.limits.
 resources:
@@ -86,6 +100,10 @@ securityContext:
 
 # An existing service account, such as one with a cloud role. The relay does not use the Kubernetes API.
 serviceAccountName: ""
+serviceAccount:
+  # Creates that account instead, by default with the release's name. The init Job gets another, which ends in -init.
+  create: false
+  annotations: {}
 podAnnotations: {}
 podLabels: {}
 priorityClassName: ""

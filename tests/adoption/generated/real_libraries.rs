@@ -58,8 +58,13 @@ impl Application {
 }
 
 #[test]
-fn programs_pass_their_linters() {
-    for library in [Library::Watermill, Library::Modulith] {
+fn go_program_passes_its_linter() {
+    Example::of_library(Library::Watermill).unwrap().lint().unwrap();
+}
+
+#[test]
+fn other_programs_pass_their_linters() {
+    for library in [Library::Modulith, Library::SpringJpa, Library::SqlAlchemy, Library::DjangoOrm] {
         Example::of_library(library).unwrap().lint().unwrap();
     }
 }

@@ -128,7 +128,7 @@ fn web_identity_gets_a_stable_session_name() {
     set_source_url(&mut rig, &url);
     rig.configure(|config| config.set("source", "password_command", r#""printenv AWS_ROLE_SESSION_NAME >&2; false""#));
     rig.walpost.set_variable("AWS_WEB_IDENTITY_TOKEN_FILE", "/dev/null");
-    rig.call(&["run"]).assert_said(4, &["web-identity-token-walpost"]);
+    rig.call(&["init"]).assert_said(4, &["web-identity-token-walpost"]);
     rig.walpost.set_variable("AWS_ROLE_SESSION_NAME", "orders-relay");
-    rig.call(&["run"]).assert_said(4, &["orders-relay"]);
+    rig.call(&["init"]).assert_said(4, &["orders-relay"]);
 }

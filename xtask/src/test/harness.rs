@@ -29,10 +29,22 @@ const SHARED_BROKER_JVM: &[&str] =
 /// Most integration tests wait for timers and servers, so several of them share a CPU.
 pub(super) const TESTS_PER_CPU: usize = 3;
 
+/// All that the default tests need from Debian and Maven.
+pub(super) const NEEDS: &[Need] = &[
+    Need::Build,
+    Need::Postgres,
+    Need::PostgresVersions,
+    Need::PgBouncer,
+    Need::Kafka,
+    Need::Java,
+    Need::Python,
+    Need::Luacheck,
+    Need::Procps,
+];
+
 /// Installs the build tools, the servers and the given PostgreSQL versions.
 pub(super) fn install_servers(versions: &[u32]) -> Result<()> {
-    let others = if versions.is_empty() { &[][..] } else { &[Need::PostgresVersions] };
-    install(&[&[Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka], others].concat())?;
+    install(NEEDS)?;
     versions.iter().try_for_each(|major| postgres_of(*major).map(drop))?;
     Ok(())
 }

@@ -16,7 +16,10 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
     (Suite::Memory, &["memory::", "registry::memory::", "exactly_once::large_topics::standby_reads_the_dlq"]),
     (Suite::Chaos, &["chaos::", "*::survives_chaos"]),
     (Suite::Destinations, &["destinations::", "compat::messages::", "first_event::", "health::quiet::"]),
-    (Suite::Versions, &["repair::standby::", "server_settings::timeouts::", "server_settings::upgrade::"]),
+    (
+        Suite::Versions,
+        &["platforms::postgres_19", "repair::standby::", "server_settings::timeouts::", "server_settings::upgrade::"],
+    ),
     (
         Suite::Outages,
         &[
@@ -57,6 +60,7 @@ const SLOW_TESTS: &[(Suite, &[&str])] = &[
         &[
             "cloudevents::",
             "delivery::",
+            "frameworks::",
             "handover::",
             "languages::",
             "latency::",
@@ -120,6 +124,9 @@ const NEW_IN_16: &[&str] = &["describing::renames::", "slot::refuses_standby", "
 /// of failover slots and of `transaction_timeout` start that version themselves.
 const NEW_IN_17: &[&str] = &["slot::refuses_invalidated", "describing::catalog_", "repair::bytes::"];
 
+/// PostgreSQL 18 can publish generated columns, and invalidates idle slots.
+const NEW_IN_18: &[&str] = &["slot::refuses_invalidated", "describing::catalog_"];
+
 fn matches(pattern: &str, name: &str) -> bool {
     match pattern.strip_prefix('*') {
         Some(part) => name.contains(part),
@@ -158,6 +165,7 @@ pub(super) fn on_version(major: u32, tests: &BTreeSet<String>) -> Result<BTreeSe
     match major {
         16 => matching(NEW_IN_16, tests),
         17 => matching(NEW_IN_17, tests),
+        18 => matching(NEW_IN_18, tests),
         _ => {
             let mut selected = matching(VERSION_DEPENDENT, tests)?;
             selected.remove(VERSION_INDEPENDENT);

@@ -5,7 +5,7 @@ use walpost_core::table::TableName;
 
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 
 /// The most values that [`values`] returns. A status column has far fewer.
 const MAX_VALUES: usize = 30;
@@ -126,7 +126,7 @@ pub async fn count(
 /// The session has ended.
 pub async fn tables(session: &Session) -> Result<Vec<Listed>, Error> {
     let listed = |row: &Row| {
-        let name = TableName { schema: field(row, "schema")?, table: field(row, "name")? };
+        let name = table_name(row, "schema", "name")?;
         Ok(Listed { name, columns: field(row, "columns")? })
     };
     session.query(TABLES, &[]).await?.iter().map(listed).collect()
@@ -137,7 +137,7 @@ pub async fn tables(session: &Session) -> Result<Vec<Listed>, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn wal_level(session: &Session) -> Result<String, Error> {
-    field(&session.query_one("SELECT current_setting('wal_level') AS level", &[]).await?, "level")
+    Ok(super::inspect::read_server(session).await?.0.wal_level)
 }
 
 /// Returns the first integer column that a sequence fills.

@@ -10,7 +10,8 @@ use crate::client::sql::{Session, field, lsn};
 const STATE: &str = "
 SELECT pg_is_in_recovery() AS is_standby, (pg_control_system()).system_identifier AS system,
        current_setting('track_commit_timestamp')::bool AS tracks_commits,
-       current_setting('wal_level') = 'logical' AS is_logical, coalesce(s.temporary, false) AS is_temporary,
+       current_setting('wal_level') = 'logical' OR current_setting('server_version_num')::int >= 190000 AS is_logical,
+       coalesce(s.temporary, false) AS is_temporary,
        coalesce(s.slot_name IS NOT NULL AND s.wal_status IS DISTINCT FROM 'lost'
                 AND to_jsonb(s) ->> 'invalidation_reason' IS NULL, false) AS is_usable,
        coalesce((to_jsonb(s) ->> 'synced')::bool, false) AS is_synced, s.confirmed_flush_lsn AS confirmed
@@ -38,7 +39,7 @@ pub struct Server {
     pub system: i64,
     /// Its `track_commit_timestamp`.
     pub tracks_commits: bool,
-    /// Whether its `wal_level` is `logical`.
+    /// Whether its `wal_level` allows logical decoding.
     pub is_logical: bool,
     /// Its copy of the slot.
     pub slot: SlotCopy,

@@ -28,6 +28,7 @@ use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, FromSqlOwned, PgLsn, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::table::TableName;
 
 pub(crate) use self::plans::abandon_plans;
 pub(crate) use self::pooled::TextRow;
@@ -431,6 +432,11 @@ fn config(settings: &ConnectionSettings, statement_timeout: Duration) -> Config 
 /// Reads a column of a row by name or index.
 pub(crate) fn field<'a, T: FromSql<'a>>(row: &'a Row, column: impl RowIndex + Display) -> Result<T, Error> {
     row.try_get(column).map_err(|error| Error::from_sql(error, Phase::Query))
+}
+
+/// Reads a table's name from two columns.
+pub(crate) fn table_name(row: &Row, schema: &str, table: &str) -> Result<TableName, Error> {
+    Ok(TableName { schema: field(row, schema)?, table: field(row, table)? })
 }
 
 /// Reads a nullable `pg_lsn` column.

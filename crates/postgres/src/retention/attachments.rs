@@ -8,7 +8,7 @@ use walpost_core::table::TableName;
 
 use crate::admin::inspect;
 use crate::client::error::Error;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 use crate::xid;
 
 /// The first `server_version_num` in which a running stream notices an attached partition.
@@ -84,7 +84,7 @@ impl Attachments {
         let query = ATTACHED_SINCE.replace("WIDENED", &xid::widened("link.xmin"));
         let mut others = Vec::new();
         for row in session.query(&query, &[&self.before, &self.later]).await? {
-            let ancestor = TableName { schema: field(&row, "parent_schema")?, table: field(&row, "parent_name")? };
+            let ancestor = table_name(&row, "parent_schema", "parent_name")?;
             others.push(Attachment { xid: field(&row, "xid")?, partition: field(&row, "partition")?, ancestor });
         }
         Ok(others)

@@ -8,7 +8,7 @@ use walpost_core::time::Timestamp;
 use crate::admin::inspect;
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
-use crate::client::sql::{Session, field, lsn};
+use crate::client::sql::{Session, field, lsn, table_name};
 
 /// The format version of a row. A row of another version proves nothing.
 const FORMAT_VERSION: i32 = 1;
@@ -64,7 +64,7 @@ impl<'a> Periods<'a> {
     pub async fn load(&self) -> Result<Vec<Period>, Error> {
         let period = |row: &Row| {
             Ok(Period {
-                table: TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? },
+                table: table_name(row, "outbox_schema", "outbox_table")?,
                 setup: field(row, "setup")?,
                 since: field::<ServerTime>(row, "since")?.0,
                 awaits_start: lsn(row, "awaits_start")?,

@@ -8,7 +8,7 @@ use walpost_core::table::TableName;
 
 use super::coverage::Period;
 use crate::client::error::Error;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 use crate::xid;
 
 // The catalog rows of a table's system columns never change, so they show the transaction that created it. ATTACH
@@ -120,7 +120,7 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
             id: field(&row, "oid")?,
             file: field(&row, "file")?,
             refiled_xid: field(&row, "refiled_xid")?,
-            name: TableName { schema: field(&row, "schema")?, table: field(&row, "name")? },
+            name: table_name(&row, "schema", "name")?,
             created_by: field(&row, "created_by")?,
             created_xid: field(&row, "created_xid")?,
             links: field(&row, "links")?,

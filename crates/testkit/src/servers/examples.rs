@@ -26,7 +26,7 @@ pub enum Language {
     TypeScript,
 }
 
-/// An outbox library with a program in `tests/libraries`.
+/// An outbox library with a program in `tests/libraries`, or an ORM with one in `tests/frameworks`.
 #[derive(Clone, Copy, Debug)]
 pub enum Library {
     /// watermill-sql, with the Kafka subscriber.
@@ -37,6 +37,12 @@ pub enum Library {
     PgOutbox,
     /// Spring Modulith, without a consumer.
     Modulith,
+    /// `SQLAlchemy` with Alembic.
+    SqlAlchemy,
+    /// Django without an outbox library.
+    DjangoOrm,
+    /// Spring with JPA and Flyway.
+    SpringJpa,
 }
 
 /// One of the programs of an example.
@@ -153,6 +159,21 @@ const DJANGO: Recipe = Recipe {
     ..PYTHON
 };
 
+/// Like [`WATERMILL`].
+const SQLALCHEMY: Recipe = Recipe {
+    directory: "tests/frameworks/sqlalchemy",
+    sources: &["pyproject.toml", "shop.py", "migrations"],
+    install: &[],
+    lint: &["\"$RUFF\" check --no-respect-gitignore ."],
+    build: &["python3 -m venv .venv", DJANGO.install[1]],
+    ..DJANGO
+};
+
+const DJANGO_ORM: Recipe =
+    Recipe { directory: "tests/frameworks/django-orm", sources: &["pyproject.toml", "shop"], ..SQLALCHEMY };
+
+const SPRING_JPA: Recipe = Recipe { directory: "tests/frameworks/spring-jpa", ..MODULITH };
+
 const PG_OUTBOX: Recipe = Recipe {
     directory: "tests/libraries/pg-outbox",
     sources: &["writer.js"],
@@ -242,6 +263,9 @@ impl Example {
             Library::Django => Self::of_recipe(Language::Python, &DJANGO),
             Library::PgOutbox => Self::of_recipe(Language::TypeScript, &PG_OUTBOX),
             Library::Modulith => Self::of_recipe(Language::Java, &MODULITH),
+            Library::SqlAlchemy => Self::of_recipe(Language::Python, &SQLALCHEMY),
+            Library::DjangoOrm => Self::of_recipe(Language::Python, &DJANGO_ORM),
+            Library::SpringJpa => Self::of_recipe(Language::Java, &SPRING_JPA),
         }
     }
 
@@ -285,6 +309,12 @@ impl Example {
             Program::Tests => self.recipe.tests,
         };
         self.prepare(dependent(words[0]), &words[1..])
+    }
+
+    /// Returns the directory of the copy.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     fn copy_files(&self) -> Result<()> {

@@ -50,6 +50,8 @@ pub enum Need {
     Wrk,
     /// The linter for Lua.
     Luacheck,
+    /// The program `kill`.
+    Procps,
     /// The PgBouncer connection pooler.
     PgBouncer,
     /// namastack outbox, and a JDK to compile an application for it.
@@ -58,13 +60,20 @@ pub enum Need {
     Java,
 }
 
+/// Installs only the Debian packages. A command calls it at its start, while its user can still answer sudo.
+///
+/// # Errors
+///
+/// [`Error::Missing`] if they cannot be installed.
+pub fn install_system_packages(needs: &[Need]) -> Result<()> {
+    let packages = missing_packages(needs);
+    if packages.is_empty() { Ok(()) } else { install_packages(&packages, needs) }
+}
+
 /// Installs any missing packages and jars.
 pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
     let lock = lock()?;
-    let packages = missing_packages(needs);
-    if !packages.is_empty() {
-        install_packages(&packages, needs)?;
-    }
+    install_system_packages(needs)?;
     let programs = [
         (Need::Kafka, &KAFKA),
         (Need::Debezium, &DEBEZIUM),
@@ -196,13 +205,13 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(is_program("setpriv"), "util-linux");
             }
             Need::PostgresVersions => {
-                require(is_program("java"), "openjdk-17-jre-headless");
+                require(is_program("java"), "default-jre-headless");
                 require(is_program("mvn"), "maven");
                 require(is_program("unzip"), "unzip");
                 require(is_program("xz"), "xz-utils");
             }
             Need::Kafka => {
-                require(is_program("java"), "openjdk-17-jre-headless");
+                require(is_program("java"), "default-jre-headless");
                 require(KAFKA.are_downloaded() || is_program("mvn"), "maven");
                 require(is_program("openssl"), "openssl");
                 require(is_program("setpriv"), "util-linux");
@@ -220,6 +229,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
             }
             Need::Chromium => require(is_program("chromium"), "chromium"),
             Need::Luacheck => require(is_program("luacheck"), "lua-check"),
+            Need::Procps => require(is_program("kill"), "procps"),
             Need::Wrk => require(is_program("wrk"), "wrk"),
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::PgBouncer => {
@@ -227,12 +237,12 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
                 require(is_program("setpriv"), "util-linux");
             }
             Need::Namastack | Need::Java => {
-                require(is_program("javac") && is_program("jar"), "openjdk-17-jdk-headless");
+                require(is_program("javac") && is_program("jar"), "default-jdk-headless");
                 require(is_program("mvn"), "maven");
             }
             Need::Debezium | Need::Apicurio => {
                 let jars = if *need == Need::Debezium { &DEBEZIUM } else { &APICURIO };
-                require(is_program("java"), "openjdk-17-jre-headless");
+                require(is_program("java"), "default-jre-headless");
                 require(jars.are_downloaded() || is_program("mvn"), "maven");
                 require(is_program("setpriv"), "util-linux");
             }
@@ -267,7 +277,7 @@ fn install_packages(packages: &[&'static str], needs: &[Need]) -> Result<()> {
     }
     let use_sudo = !is_root()?;
     if use_sudo && !can_sudo() {
-        return fail("installing them requires root or passwordless sudo");
+        return fail("installing them requires root, or sudo and a terminal");
     }
     eprintln!("installing Debian packages: {}", packages.join(" "));
     let update = apt_get(use_sudo, &["update"]);
@@ -294,8 +304,9 @@ pub(super) fn update_package_lists() -> Result<()> {
     apt_get(!is_root()?, &["update"])
 }
 
+/// Lets sudo ask for the password, which it remembers for the next commands.
 fn can_sudo() -> bool {
-    let status = Command::new("sudo").args(["-n", "true"]).stdin(Stdio::null()).stderr(Stdio::null()).status();
+    let status = Command::new("sudo").arg("true").status();
     status.is_ok_and(|status| status.success())
 }
 

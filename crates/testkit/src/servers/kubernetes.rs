@@ -1,4 +1,4 @@
-//! Runs a Kubernetes API server and its etcd. Without a node or a controller, it stores objects but runs no pod.
+//! Runs a Kubernetes API server with its etcd and controllers. Without a node, it creates pods but runs none.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,10 +12,10 @@ use super::{Certificates, Result, Scratch, Tool, ports};
 const START_LIMIT: Duration = Duration::from_secs(180);
 const BIND_ERROR: &str = "address already in use";
 
-/// An API server. Dropping it kills both processes and deletes their files.
+/// An API server. Dropping it kills its processes and deletes their files.
 #[derive(Debug)]
 pub struct ApiServer {
-    daemons: [Daemon; 2],
+    daemons: [Daemon; 3],
     dir: Scratch,
 }
 
@@ -29,7 +29,7 @@ impl ApiServer {
         let dir = Scratch::new("kubernetes")?;
         let (etcd, etcd_url) = start_etcd(dir.path())?;
         let server = start_server(dir.path(), &etcd_url)?;
-        Ok(Self { daemons: [server, etcd], dir })
+        Ok(Self { daemons: [start_controllers(dir.path())?, server, etcd], dir })
     }
 
     /// Returns a command for kubectl or Helm that uses this server.
@@ -113,6 +113,21 @@ fn start_server(dir: &Path, etcd_url: &str) -> Result<Daemon> {
         Ok((process, (), ready))
     })?;
     Ok(server)
+}
+
+fn start_controllers(dir: &Path) -> Result<Daemon> {
+    const SERVER: &str = "kube-controller-manager";
+    let log = dir.join("controllers.log");
+    let (manager, ()) = daemon::first_start(SERVER, BIND_ERROR, &log, |_| {
+        let mut manager = dependent(Tool::CONTROLLER_MANAGER.path()?);
+        manager.current_dir(dir).args(["--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0"]);
+        manager.arg("--controllers=deployment,replicaset,job,disruption,serviceaccount,garbagecollector");
+        daemon::log_into(&mut manager, &log, SERVER)?;
+        let mut process = Process::spawn(manager, SERVER)?;
+        let ready = daemon::wait_until_logged(SERVER, &mut process, START_LIMIT, "Caches are synced", &log, 0);
+        Ok((process, (), ready))
+    })?;
+    Ok(manager)
 }
 
 fn query_readiness(dir: &Path) -> Result<()> {

@@ -44,6 +44,7 @@ impl Tool {
     pub(super) const ETCD: Self = Self::new(Source::Conda("3.4.16"), "etcd");
     pub(super) const API_SERVER: Self =
         Self { program: "kube-apiserver", ..Self::new(Source::Conda("1.34.3"), "kubernetes-server") };
+    pub(super) const CONTROLLER_MANAGER: Self = Self { program: "kube-controller-manager", ..Self::API_SERVER };
     /// The Kubernetes client.
     pub const KUBECTL: Self = Self { program: "kubectl", ..Self::new(Source::Conda("1.34.3"), "kubernetes-client") };
     /// Runs Kubernetes in Docker.
@@ -183,6 +184,10 @@ impl Tool {
                 let downloads = Scratch::new("download")?;
                 let download = || call("apt-get", |apt| apt.args(["download", package]).current_dir(downloads.path()));
                 download().or_else(|_| update_package_lists().and_then(|()| download()))?;
+                if package == Self::PROMTOOL.package {
+                    // Only Debian 13 and later have this package.
+                    let _ = call("apt-get", |apt| apt.args(["download", "promtool"]).current_dir(downloads.path()));
+                }
                 create_dir(root)?;
                 let files = fs::read_dir(downloads.path()).map_err(Error::io("list the downloaded packages"))?;
                 files.flatten().try_for_each(|deb| call("dpkg-deb", |dpkg| dpkg.arg("-x").arg(deb.path()).arg(root)))

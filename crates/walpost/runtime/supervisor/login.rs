@@ -2,10 +2,11 @@
 //!
 //! During a rotation, the server and the secret files change at different moments. Each attempt reads the files again,
 //! so the relay recovers without a restart. At startup the same failure is a configuration error and ends the process.
+//! A failing password command is always retried, because its secrets agent may start after the relay.
 
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::wal::session::Cause;
-use walpost_postgres::Class;
+use walpost_postgres::{Class, Error};
 
 use super::Supervisor;
 use super::decide::{AttemptEnd, Decision};
@@ -14,7 +15,8 @@ use crate::telemetry::events;
 impl Supervisor {
     /// Returns the decision to retry if the attempt failed to log in and this relay has streamed or stood by before.
     pub(super) fn retry_login(&self, ending: &AttemptEnd) -> Option<Decision> {
-        if !self.has_streamed && self.wait_reason.is_none() {
+        let is_command = matches!(ending, AttemptEnd::Postgres(Error::PasswordCommand { .. }));
+        if !is_command && !self.has_streamed && self.wait_reason.is_none() {
             return None;
         }
         let (class, reason) = match ending {

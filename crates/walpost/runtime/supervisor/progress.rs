@@ -17,6 +17,7 @@ use walpost_core::wal::startup::ServerState;
 use super::Supervisor;
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::{checkpoint, factory};
+use crate::runtime::signals::within_deadline;
 
 /// The delay before retrying the final checkpoint. The previous session's writer may briefly hold the file lock.
 const SAVE_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -157,7 +158,7 @@ impl Supervisor {
         if last_session.unfinished.unsaved == 0 || self.sink.is_transactional() {
             return last_session.unfinished;
         }
-        let saved = timeout(self.settings.stop_timeout(), async {
+        let saved = timeout(within_deadline(self.settings.stop_timeout()), async {
             loop {
                 match self.try_to_save(last_session).await {
                     Ok(is_saved) => return is_saved,

@@ -26,6 +26,7 @@ use super::{Supervisor, attachments, busy, publications, synchronous};
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::dlq::AnyDlq;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Driven, Signals, Workers, drive_within};
+use crate::runtime::signals::within_deadline;
 use crate::telemetry::events;
 
 /// How long a stopping relay waits for the sink to reset.
@@ -240,7 +241,7 @@ impl Supervisor {
         loop {
             let given_up = async {
                 stop.asked().await;
-                sleep(RESET_TIMEOUT).await;
+                sleep(within_deadline(RESET_TIMEOUT)).await;
             };
             let outcome = tokio::select! {
                 outcome = self.sink.reset() => outcome,

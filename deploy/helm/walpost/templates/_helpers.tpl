@@ -14,6 +14,28 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 
+{{- define "walpost.isPolling" -}}
+{{- if eq (dig "source" "mode" "wal" .Values.config | toString | lower) "poll" }}true{{ end -}}
+{{- end -}}
+
+{{- define "walpost.serviceAccount" -}}
+{{- if .Values.serviceAccountName }}{{ .Values.serviceAccountName }}
+{{- else if (.Values.serviceAccount).create }}{{ include "walpost.name" . }}
+{{- end -}}
+{{- end -}}
+
+{{/* A hash of the settings on which all polling instances must agree. */}}
+{{- define "walpost.sharedSettings" -}}
+{{- $config := .Values.config -}}
+{{- $poll := $config.poll | default dict -}}
+{{- $settings := list ($config.sink).type $poll.ordering ($poll.columns).id ($poll.columns).status -}}
+{{- range $config.outbox -}}
+  {{- $key := .key_column | default (get (.router | default dict) "table.field.event.key") -}}
+  {{- $settings = append $settings (list $key .has_key (get (.json_fields | default dict) $key)) -}}
+{{- end -}}
+{{- toJson $settings | sha256sum -}}
+{{- end -}}
+
 {{/* The port of config.http.listen. */}}
 {{- define "walpost.port" -}}
 {{- $listen := dig "http" "listen" "" .Values.config | toString -}}

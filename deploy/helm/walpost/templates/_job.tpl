@@ -1,7 +1,4 @@
-{{/*
-A Job that runs walpost once with .args. It carries the configuration in an annotation, because the ConfigMap is missing
-before the installation, and outdated before an upgrade.
-*/}}
+{{/* A Job that runs walpost once with .args. */}}
 {{- define "walpost.job" -}}
 {{- $root := .root -}}
 {{- $job := .values -}}
@@ -20,9 +17,12 @@ metadata:
   name: {{ include "walpost.name" $root | trunc 57 | trimSuffix "-" }}-{{ .suffix }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
-  annotations: { helm.sh/hook: {{ quote .hook }} }
+  annotations: {{ merge dict ($job.annotations | default dict) (dict "helm.sh/hook" .hook) | toJson }}
 spec:
   backoffLimit: 0
+  {{- with $job.activeDeadlineSeconds }}
+  activeDeadlineSeconds: {{ int . }}
+  {{- end }}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
@@ -30,6 +30,9 @@ spec:
       annotations: {{- merge $annotations $root.Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       restartPolicy: Never
+      {{- with .account | default (include "walpost.serviceAccount" $root) }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- include "walpost.pod" $root | nindent 6 }}
       {{- with $root.Values.affinity.nodeAffinity }}
       affinity: { nodeAffinity: {{ toJson . }} }
@@ -43,10 +46,6 @@ spec:
             - { name: job-secret, mountPath: /run/secrets/job, readOnly: true }
             {{- end }}
       volumes:
-        - name: config
-          downwardAPI:
-            items:
-              - { path: walpost.toml, fieldRef: { fieldPath: "metadata.annotations['walpost/config']" } }
         {{- include "walpost.volumes" $root | nindent 8 }}
         {{- with $job.secretName }}
         - { name: job-secret, secret: { secretName: {{ quote . }}, defaultMode: 288 } }

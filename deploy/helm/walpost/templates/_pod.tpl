@@ -4,7 +4,14 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
-{{- range $key := list "imagePullSecrets" "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with .Values.sidecars }}
+# Kubernetes starts these before walpost, and stops them after it, so that a Job can finish.
+initContainers:
+  {{- range . }}
+  - {{ merge (dict "restartPolicy" "Always") . | toJson }}
+  {{- end }}
+{{- end }}
+{{- range $key := list "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" }}
 {{- with get $.Values $key }}
 {{ dict $key . | toYaml }}
 {{- end }}
@@ -13,13 +20,16 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 
 {{/* Ends with volumeMounts, so that the caller can add to that list. */}}
 {{- define "walpost.container" -}}
-{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion | toJson | trimAll `"`) -}}
 {{- with .Values.image.digest }}{{ $image = printf "%s@%s" $image . }}{{ end -}}
 image: {{ quote $image }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- with .Values.envFrom }}
+envFrom: {{ toJson . }}
+{{- end }}
 volumeMounts:
   - { name: config, mountPath: /etc/walpost, readOnly: true }
   - { name: tmp, mountPath: /tmp }
@@ -45,8 +55,12 @@ volumeMounts:
 {{- end }}
 {{- end -}}
 
-{{/* All volumes but the configuration. */}}
+{{/* Each pod carries its configuration in an annotation, so that an upgrade cannot change that of an old pod. */}}
 {{- define "walpost.volumes" -}}
+- name: config
+  downwardAPI:
+    items:
+      - { path: walpost.toml, fieldRef: { fieldPath: "metadata.annotations['walpost/config']" } }
 - { name: tmp, emptyDir: {} }
 {{- with .Values.secret.name }}
 # 288 is the mode 0440. The relay warns about a password file that is world-readable.

@@ -1,4 +1,6 @@
-{{- $isPolling := eq (dig "source" "mode" "wal" .Values.config | toString | lower) "poll" -}}
+{{- $isPolling := include "walpost.isPolling" . -}}
+{{- $shared := include "walpost.sharedSettings" . -}}
+{{- $running := lookup "apps/v1" "Deployment" .Release.Namespace (include "walpost.name" .) -}}
 {{- $checkpoint := include "walpost.unmountedCheckpoint" . -}}
 {{- $mayBeWritable := or .Values.extraVolumeMounts (regexMatch `^/(tmp|dev/shm)/|\$` $checkpoint) -}}
 {{- if and $checkpoint (.Values.securityContext).readOnlyRootFilesystem (not $mayBeWritable) -}}
@@ -10,25 +12,35 @@ metadata:
   name: {{ include "walpost.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "walpost.labels" . | nindent 4 }}
+  annotations: { walpost/shared-settings: {{ quote $shared }} }
 spec:
   replicas: {{ .Values.replicaCount }}
   minReadySeconds: {{ .Values.minReadySeconds }}
   strategy:
+    {{- if .Values.strategy }}
+    {{- toYaml .Values.strategy | nindent 4 }}
+    {{- else if and $isPolling (ne $shared (dig "metadata" "annotations" "walpost/shared-settings" $shared $running)) }}
+    # A new instance refuses to poll beside the old ones.
+    type: Recreate
+    {{- else }}
     type: RollingUpdate
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+    {{- end }}
   selector:
     matchLabels: {{- include "walpost.selector" . | nindent 6 }}
   template:
     metadata:
       labels: {{- merge (include "walpost.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
-        # The relay reads its configuration once, so a change must replace the pods.
-        checksum/config: {{ include "walpost.config" . | sha256sum | quote }}
+        walpost/config: {{ include "walpost.config" . | toJson }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
       {{- include "walpost.pod" . | nindent 6 }}
+      {{- with include "walpost.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -65,5 +77,4 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
       volumes:
-        - { name: config, configMap: { name: {{ include "walpost.name" . }} } }
         {{- include "walpost.volumes" . | nindent 8 }}

@@ -37,7 +37,8 @@ pub struct Publication {
 impl Publication {
     /// Whether the publication contains the table, by name, by schema or through FOR ALL TABLES.
     pub(crate) fn has(&self, table: &TableName) -> bool {
-        self.all_tables || self.members.contains(table) || self.tables.iter().any(|published| published.name == *table)
+        // From PostgreSQL 19, a publication for all tables can have members: those of its EXCEPT clause.
+        self.all_tables != self.members.contains(table) || self.tables.iter().any(|published| published.name == *table)
     }
 
     /// Returns the statement that adds inserts to the published operations.

@@ -15,7 +15,7 @@ use crate::client::sql::{Session, field};
 pub struct Server {
     /// As `server_version_num`: 150018 is 15.18.
     pub version: i32,
-    /// `wal_level`.
+    /// `wal_level` once a logical slot exists. From PostgreSQL 19, such a slot raises `replica` to `logical`.
     pub wal_level: String,
     /// The system identifier of the cluster.
     pub system: SystemIdentifier,
@@ -68,7 +68,8 @@ pub struct Role {
 // `pg_settings` takes milliseconds to read. The shift converts bytes to megabytes, and keeps -1, which means no limit.
 const SERVER: &str = "
 SELECT current_setting('server_version_num')::int AS version,
-       current_setting('wal_level') AS wal_level,
+       CASE WHEN current_setting('server_version_num')::int < 190000 THEN current_setting('wal_level')
+            ELSE replace(current_setting('wal_level'), 'replica', 'logical') END AS wal_level,
        CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn()
             -- Aurora rejects this function.
             WHEN to_regproc('aurora_version') IS NULL THEN pg_last_wal_replay_lsn() END AS flushed,

@@ -11,7 +11,7 @@ use walpost_core::util::nearest::nearest;
 use super::OutboxSubject;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 use crate::wal::describe::describe;
 
 /// The result of looking up an outbox.
@@ -158,7 +158,7 @@ pub async fn missing_tables(session: &Session, outboxes: &[OutboxSubject]) -> Re
     let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.schema.as_str()).collect();
     let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
     let rows = session.query_prepared(MISSING, &[&schemas, &tables]).await?;
-    rows.iter().map(|row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })).collect()
+    rows.iter().map(|row| table_name(row, "schema", "name")).collect()
 }
 
 /// Counts the rows of a table. Needs SELECT on it.
@@ -191,7 +191,7 @@ SELECT n.nspname::text AS schema, c.relname::text AS name FROM pg_class c JOIN p
 WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence <> 't'
   AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'walpost') ORDER BY 1, 2";
     let rows = session.query(ALL, &[]).await?;
-    rows.iter().map(|row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })).collect()
+    rows.iter().map(|row| table_name(row, "schema", "name")).collect()
 }
 
 /// Returns whether the role may read and write this table in the schema `walpost`, or `None` if it does not exist.
@@ -208,7 +208,7 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
     let kind: String = field(row, "kind")?;
     let root: (Option<String>, Option<String>) = (field(row, "root_schema")?, field(row, "root_name")?);
     let children = session.query_prepared(INHERITANCE_CHILDREN, &[&oid]).await?;
-    let child = |row: &Row| Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? });
+    let child = |row: &Row| table_name(row, "schema", "name");
     let columns = session.query_prepared(COLUMNS, &[&oid]).await?;
     let column = |row: &Row| {
         Ok(TableColumn {
@@ -234,7 +234,7 @@ async fn nearest_table(session: &Session, name: &str) -> Result<Option<String>, 
     // Quotes would count as differences, so the names are compared without them.
     let mut tables = BTreeMap::new();
     for row in session.query(TABLE_NAMES, &[]).await? {
-        let table = TableName { schema: field(&row, "schema")?, table: field(&row, "name")? };
+        let table = table_name(&row, "schema", "name")?;
         tables.insert(format!("{}.{}", table.schema, table.table), table);
     }
     let found = nearest(name, tables.keys().map(String::as_str));

@@ -191,9 +191,7 @@ fn published(inspection: &Inspection, subject: &OutboxSubject, table: &Table, fo
 /// elsewhere.
 fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) -> Option<Finding> {
     let publication = inspection.publications.first()?;
-    let is_by_leaf = |publication: &&Publication| {
-        !publication.via_root && (publication.all_tables || publication.members.contains(&subject.table))
-    };
+    let is_by_leaf = |publication: &&Publication| !publication.via_root && publication.has(&subject.table);
     let by_leaf = inspection.publications.iter().find(is_by_leaf).filter(|_| table.kind == 'p');
     Some(match by_leaf {
         Some(by_leaf) => Finding::error(

@@ -1,0 +1,19 @@
+{{- if (.Values.serviceAccount).create }}
+{{- $name := include "walpost.serviceAccount" . }}
+{{- $accounts := dict $name dict }}
+{{- if (.Values.init).enabled }}
+  {{- /* A hook runs before the release's objects exist, so it needs an account of its own. */}}
+  {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-weight" "-100" }}
+  {{- $_ := set $accounts (print $name "-init") $hook }}
+{{- end }}
+{{- range $account, $annotations := $accounts }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "walpost.labels" $ | nindent 4 }}
+  annotations: {{ merge $annotations ($.Values.serviceAccount.annotations | default dict) | toJson }}
+{{- end }}
+{{- end }}
