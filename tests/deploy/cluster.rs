@@ -79,8 +79,9 @@ impl Cluster {
     /// Runs a command in a Job, as the manual says.
     fn job(&mut self, arguments: &str) -> Ended {
         let path = self.shop.walpost.folder().join("job.yaml");
-        fs::write(&path, self.deploy(&format!("template -s templates/job.yaml --set job.args={{{arguments}}}")))
-            .unwrap();
+        let printed = self.deploy(&format!("template -s templates/job.yaml --set job.args={{{arguments}}}"));
+        // Helm logs a line first.
+        fs::write(&path, printed.split_once("---").unwrap().1).unwrap();
         self.kubelet.exited.clear();
         self.kubelet.kubectl(&format!("create -f {}", path.display()));
         self.run_until(arguments, |kubelet| !kubelet.exited.is_empty());

@@ -1,7 +1,7 @@
 //! The questions of someone on call.
 
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
-use walpost_testkit::ordinary::{Mode, ROUTE};
+use walpost_testkit::ordinary::{Mode, ROUTE, Role};
 use walpost_testkit::relay::Says as _;
 
 use super::{MODES, call, documented, prepare, shell, values};
@@ -57,4 +57,12 @@ fn a_stall_fails_the_standby_and_is_not_called_resumed_at_a_stop() {
         shop.call_beside(&shop.instances[1], &["status"]).unwrap().code() == Some(10)
     });
     assert!(!shop.instances.remove(0).stop(LIMIT).unwrap().log.says("[delivery_resumed]"));
+}
+
+#[test]
+fn the_forecast_of_a_fill_knows_of_a_recent_truncate() {
+    let shop = prepare(Mode::Wal);
+    call(&shop, "check").assert_said(0, &["ok: [failover_needs_fill]"]);
+    shop.sql(Role::Owner, "TRUNCATE outbox").unwrap();
+    call(&shop, "check").assert_said(0, &["[failover_unsafe] … truncated"]);
 }

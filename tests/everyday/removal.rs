@@ -118,11 +118,31 @@ fn a_staging_copy_sends_only_its_own_events() {
             "psql $ADMIN_URL -c \"INSERT INTO outbox ({}) VALUES ('order', 2, 'T', '9')\"",
             mode.columns()
         ));
-        let sent = shell.run("walpost run -c staging.toml --drain").output;
+        let sent = shell.run("walpost run -c staging.toml --drain --confirm-sink-change").output;
         assert!(sent.lines().count() == 1 && sent.contains(r#""value":"9""#), "{sent}");
         shell.run("export WALPOST_CONFIG=staging.toml; walpost wait; walpost check");
         assert_eq!(values(&shop, ROUTE), ["1"]);
         call(&shop, "run --drain").assert_success();
         assert_eq!(values(&shop, ROUTE), ["1", "3"]);
     }
+}
+
+#[test]
+fn an_unlisted_outbox_a_foreign_slot_and_a_role_with_other_uses_are_spared() {
+    let mut shop = prepare(Mode::Wal);
+    shop.migrate(&shop.config().outbox("public.shipping", &[])).unwrap();
+    call(&shop, "remove --yes").assert_said(4, &["lacks … public.shipping"]);
+    let removed = call(&shop, "remove --accept-loss --yes");
+    assert!(removed.output.contains("DROP SCHEMA") && !removed.output.contains("DROP ROLE"), "{removed:?}");
+
+    shop.sql(Role::Relay, "SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')").unwrap();
+    shop.configure(|config| config.set("source", "slot", "'debezium'")).unwrap();
+    call(&shop, "remove --yes").assert_said(4, &["another program"]);
+}
+
+#[test]
+fn other_writes_are_no_loss() {
+    let shop = prepare(Mode::Wal);
+    shop.sql(Role::Owner, "CREATE TABLE other AS SELECT repeat('x', 1000) FROM generate_series(1, 9000)").unwrap();
+    call(&shop, "remove --yes").assert_success();
 }

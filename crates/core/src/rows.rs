@@ -160,7 +160,7 @@ impl Reason {
             Self::OtherStatus => "excluded by a status that the relay does not read",
             Self::NotFollowed => {
                 "not proven to be published, because the relay was not following the table on this server, or had \
-                 another sink, at that time"
+                 another name, table name or sink, at that time"
             }
             Self::FilterUnproven => {
                 "not proven to be published, because the table is filtered, and its statistics show an update or were \

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
+use walpost_postgres::{ConnectionSettings, SlotName};
 
 use crate::config::Settings;
 
@@ -11,7 +12,15 @@ use crate::config::Settings;
 pub(crate) const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Settings {
+    pub(crate) fn connection(&self) -> &ConnectionSettings {
+        self.source().connection()
+    }
+
+    pub(crate) fn slot(&self) -> &SlotName {
+        self.source().slot()
+    }
+
     pub(crate) async fn connect(&self, statement_timeout: Duration) -> Result<sql::Session, Error> {
-        sql::Session::connect(self.source().connection(), statement_timeout).await
+        sql::Session::connect(self.connection(), statement_timeout).await
     }
 }

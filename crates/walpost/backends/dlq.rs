@@ -183,7 +183,7 @@ impl AnyDlq {
             store,
             rows: reader(settings),
             outboxes: settings.all_outboxes().clone(),
-            connection: settings.source().connection().clone(),
+            connection: settings.connection().clone(),
             owner: drop_owner(settings),
         }
     }
@@ -358,13 +358,13 @@ pub async fn open_of(settings: &Settings, relay: &str) -> Result<u64, Error> {
 
 /// Returns the relay, as the records of drops name it.
 pub(crate) fn drop_owner(settings: &Settings) -> Owner {
-    let slot = (!settings.is_polling()).then(|| settings.source().slot().to_string());
+    let slot = (!settings.is_polling()).then(|| settings.slot().to_string());
     Owner { relay: settings.name().to_owned(), slot }
 }
 
 /// Returns a reader for the source rows that dead letters refer to.
 pub fn reader(settings: &Settings) -> RowReader {
-    RowReader::new(settings.source().connection().clone())
+    RowReader::new(settings.connection().clone())
 }
 
 /// Rejects a row that has changed since it was dead-lettered, unless the replay was requested with `--changed`.
@@ -403,7 +403,7 @@ impl Store {
         let dead_letter = settings.dead_letter();
         match dead_letter.store() {
             settings::DlqStoreKind::Postgres => {
-                let connection = settings.source().connection().clone();
+                let connection = settings.connection().clone();
                 let table = DlqTable::new(connection, settings.name(), dead_letter.keep_ended())
                     .deferring(dead_letter.defers, !dead_letter.policy().is_parking());
                 Self::Table(table.for_standbys(settings.source().is_for_standbys()))

@@ -26,7 +26,7 @@ impl AnyDlqAdmin {
     pub(crate) async fn open(settings: &Settings) -> Result<Self, Error> {
         match settings.dead_letter().store() {
             DlqStoreKind::Postgres => {
-                let admin = Table::connect(settings.source().connection(), settings.name()).await;
+                let admin = Table::connect(settings.connection(), settings.name()).await;
                 Ok(Self::Table(admin?))
             }
             #[cfg(feature = "kafka")]

@@ -19,8 +19,8 @@ use crate::config::settings::{self, Settings};
 pub fn wanted(settings: &Settings) -> Expected {
     Expected {
         relay: settings.name().to_owned(),
-        database: settings.source().connection().database().to_owned(),
-        slot: settings.source().slot().to_string(),
+        database: settings.connection().database().to_owned(),
+        slot: settings.slot().to_string(),
         plugin: "pgoutput".to_owned(),
         is_exactly_once: matches!(settings.checkpoint().store(), settings::Store::Kafka(_)),
     }
@@ -35,13 +35,11 @@ pub fn store(settings: &Settings) -> AnyStore {
 /// Returns a checkpoint store of the given kind for this relay.
 #[must_use]
 pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {
-    let connection = settings.source().connection().clone();
+    let connection = settings.connection().clone();
     AnyStore::Own(match kind {
         settings::Store::Postgres => Store::postgres(PostgresStore::new(connection, settings.name())),
         settings::Store::File(path) => Store::file(FileStore::new(path as &Path)),
-        settings::Store::Slot => {
-            Store::slot(SlotStore::new(connection, settings.name(), settings.source().slot().clone()))
-        }
+        settings::Store::Slot => Store::slot(SlotStore::new(connection, settings.name(), settings.slot().clone())),
         #[cfg(feature = "kafka")]
         settings::Store::Kafka(kafka) => {
             let topic = settings.checkpoint().topic();
@@ -79,7 +77,7 @@ pub fn checkpoint_at(
 #[must_use]
 pub fn setup(settings: &Settings, with_outbox: bool) -> SetupSettings {
     SetupSettings {
-        slot: settings.source().slot().clone(),
+        slot: settings.slot().clone(),
         publications: settings.source().publications().to_vec(),
         outboxes: settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect(),
         with_outbox,
@@ -102,7 +100,7 @@ pub(crate) fn subject_of<'a>(settings: &Settings, outboxes: impl IntoIterator<It
         columns: outbox.router.required_columns().into_iter().map(str::to_owned).collect(),
     };
     Subject {
-        slot: settings.source().slot().clone(),
+        slot: settings.slot().clone(),
         publications: settings.source().publications().to_vec(),
         outboxes: outboxes.into_iter().map(outbox).collect(),
         with_checkpoint_table: *settings.checkpoint().store() == settings::Store::Postgres,

@@ -124,7 +124,7 @@ impl Context {
     pub(super) async fn inspection(&self) -> Result<&Inspection, PostgresError> {
         let read = async {
             let subject = factory::subject(self.expanded().await?);
-            inspect::inspect(self.sql().await?, self.configured.source().connection(), &subject).await
+            inspect::inspect(self.sql().await?, self.configured.connection(), &subject).await
         };
         self.inspection.get_or_try_init(|| read).await
     }

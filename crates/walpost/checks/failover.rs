@@ -15,7 +15,7 @@ use walpost_postgres::internal::support::SupportTable;
 use super::{Checked, Context};
 use crate::operations::gap::facts::{self, OutboxAnalysis};
 use crate::operations::gap::unfinished;
-use crate::operations::rows::coverage;
+use crate::operations::rows::{coverage, origin};
 
 /// The most causes that a note lists, because each tenant can add the same one.
 const MAX_CAUSES: usize = 3;
@@ -27,7 +27,7 @@ pub(super) async fn automatic_fill(context: &Context) -> Checked {
     if !context.configured.source().fills_lost_slot() {
         return Ok(Vec::new());
     }
-    let primary = standby::read(context.sql().await?, context.configured.source().slot()).await?;
+    let primary = standby::read(context.sql().await?, context.configured.slot()).await?;
     let Outlook { facts, tables, mut errors } = Outlook::read(context, primary.tracks_commits).await?;
     for (concern, diagnostic) in fill::plan(&facts, &tables).concerns {
         if concern.prevents_fill(false) {
@@ -175,7 +175,11 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
 }
 
 async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String, PostgresError> {
-    let Outlook { facts, tables, errors } = Outlook::read(context, tracks_commits).await?;
+    let Outlook { mut facts, tables, errors } = Outlook::read(context, tracks_commits).await?;
+    let sql = context.sql().await?;
+    if let Some(horizon) = origin::horizon(sql, &context.configured, &context.position().await?.server, None).await? {
+        facts.removed = origin::removed_tables(sql, &context.configured, context.expanded().await?, &horizon).await?;
+    }
     let mut forecast = fill::forecast(&facts, &tables);
     for error in errors {
         forecast.entry(Effect::Refusal).or_default().insert(without_code_and_hint(&error.sentence));

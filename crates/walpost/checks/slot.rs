@@ -104,5 +104,5 @@ pub(super) async fn health(context: &Context) -> Checked {
 }
 
 pub(super) async fn two_phase(context: &Context) -> Checked {
-    Ok(Vec::from_iter(two_phase_finding(context.sql().await?, context.configured.source().slot()).await?))
+    Ok(Vec::from_iter(two_phase_finding(context.sql().await?, context.configured.slot()).await?))
 }

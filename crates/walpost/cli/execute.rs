@@ -59,7 +59,7 @@ async fn reporting_waits<F: Future<Output = Outcome>>(
     settings: Settings,
     command: impl FnOnce(Settings) -> F,
 ) -> Outcome {
-    let connection = settings.source().connection().clone();
+    let connection = settings.connection().clone();
     lock_wait::reporting(&connection, |wait| output::error_line(&wait.to_string()), Box::pin(command(settings))).await
 }
 
@@ -157,7 +157,8 @@ pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
         && let Err(Error::Faulty { path, mut faults }) = config::load_for(Purpose::Routing, path, &Process)
     {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
-        for secret in faults.extract_if(.., |error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+        for secret in faults.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
+            faults.retain(|error| error.key != secret.key);
             output::error_line(&format!(
                 "note: {} was not checked, because its variable or file is missing",
                 secret.key

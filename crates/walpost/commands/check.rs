@@ -28,9 +28,9 @@ pub async fn check(settings: Settings) -> Outcome {
         let is_fine = !found.iter().any(checks::is_error);
         match (server, context.connected()) {
             (Server::Postgres, Some(sql)) if is_fine => {
-                report!("ok: PostgreSQL at {}, as {}", sql.endpoint(), settings.source().connection().user());
+                report!("ok: PostgreSQL at {}, as {}", sql.endpoint(), settings.connection().user());
             }
-            (Server::Broker, _) if found.is_empty() => report!("ok: {}", settings.sink_place()),
+            (Server::Broker, _) if found.is_empty() => report!("ok: destination {}", settings.sink_place()),
             _ => {}
         }
         for finding in found {

@@ -92,7 +92,7 @@ async fn show(settings: &Settings) -> Outcome {
             let (confirmed, restart) = (lsn_or_none(slot.confirmed), lsn_or_none(slot.restart));
             say!("slot:       {}, confirmed_flush_lsn {confirmed}, restart_lsn {restart}", slot.name);
         }
-        None => say!("slot:       [slot_missing] {} does not exist", settings.source().slot()),
+        None => say!("slot:       [slot_missing] {} does not exist", settings.slot()),
     }
     say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, server.flushed);
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
@@ -118,7 +118,7 @@ fn print_checkpoint(stored: &Stored) {
 async fn adopt_slot(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
-        let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.source().slot());
+        let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.slot());
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
     let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));
@@ -155,9 +155,9 @@ async fn copy(settings: &Settings, to: &Target) -> Outcome {
 }
 
 pub(super) async fn server_and_slot(settings: &Settings) -> Result<(ServerState, Option<SlotState>), CommandError> {
-    let connection = settings.source().connection();
+    let connection = settings.connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-    let slot = inspect::slot_state(&sql, settings.source().slot()).await?;
+    let slot = inspect::slot_state(&sql, settings.slot()).await?;
     let server = inspect::server_state(&sql, connection).await?;
     Ok((server, slot))
 }

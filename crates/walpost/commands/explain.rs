@@ -106,7 +106,7 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
     let mut states = States::new(sql, settings, explainer.evidence().await?).await?;
     let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();
     let ids = ids.iter().map(|id| Sought::Id(id));
-    let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
+    let mut reader = RowReader::new(settings.connection(), sql.endpoint());
     let mut found = Vec::new();
     for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
         let rows = explainer.rows(&mut reader, &states, sought, found.is_empty()).await?;
@@ -290,7 +290,7 @@ impl<'a> Explainer<'a> {
         match reason {
             Reason::Unconfirmed | Reason::BehindUnconfirmed | Reason::Ready => answer.next = Some(command("status")),
             _ if reason.state() == State::Unproven => {
-                answer.next = row.time.map(|time| self.verification(time));
+                answer.next = row.time.map(|time| self.verification(&row.event_id, time));
             }
             _ => {}
         }
@@ -301,13 +301,11 @@ impl<'a> Explainer<'a> {
     }
 
     /// Returns the command that checks or resends the unproven rows of this time.
-    fn verification(&self, time: Timestamp) -> String {
-        let since = time.to_rfc3339();
-        let until = Timestamp::from_postgres_micros(time.postgres_micros().saturating_add(1)).to_rfc3339();
+    fn verification(&self, id: &str, time: Timestamp) -> String {
         let has_reader = self.settings.destination().is_some_and(|destination| destination.kind.has_reader);
         match has_reader || self.settings.kafka().is_some() {
-            true => command(&format!("reconcile --since {since}")),
-            false => command(&format!("replay --since {since} --until {until} --include-unproven")),
+            true => command(&format!("reconcile --since {}", time.to_rfc3339())),
+            false => command(&format!("replay --id {} --include-unproven", quoted(id))),
         }
     }
 

@@ -41,7 +41,7 @@ pub(crate) async fn history(settings: Settings, options: History) -> Outcome {
 }
 
 async fn read(settings: &Settings, options: &History) -> Result<Vec<Entry>, SetupError> {
-    let sql = connect(settings.source().connection()).await?;
+    let sql = connect(settings.connection()).await?;
     if inspect::may_write(&sql, "history").await?.is_none() {
         let failure = Diagnostic::new(codes::SUPPORT_TABLE_MISSING, "this database has no audit trail")
             .cause("the table walpost.history does not exist")

@@ -3,6 +3,8 @@
 //! The slot goes first, because it is what harms the server. The progress goes last, so that after an interruption no
 //! relay takes the database for a new one, and no other relay prunes the rows that this one still needed.
 
+use std::time::Duration;
+
 use walpost_core::dlq::admin::State;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
@@ -16,12 +18,12 @@ use crate::checks::{self, User};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::operations::delivery::Watch;
+use crate::operations::delivery::{Unsettled, Watch};
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::rows::discarded;
-use crate::operations::{publisher, slot_copy};
+use crate::operations::{added_outboxes, publisher, slot_copy};
 
 /// The operation's name in the audit trail.
 const OPERATION: &str = "remove";
@@ -40,6 +42,8 @@ pub(crate) struct Remove {
 pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let settings = &settings;
     let sql = &settings.connect(STATEMENT_TIMEOUT).await?;
+    // A standby refuses this.
+    sql.execute_batch("BEGIN READ WRITE; COMMIT").await?;
     let removal = Removal { session: sql, relay: settings.name(), source: publisher::source(settings) };
     if let Some(other) = removal.namesakes().await?.first() {
         let message = format!("[remove_refused] this would remove a part of {other}; correct name or source.slot");
@@ -52,9 +56,12 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
         return print_rest(settings, &removal).await;
     }
     let slot = if has_slot { format!("the {} and ", removal.source) } else { String::new() };
-    let database = settings.source().connection().database();
+    let database = settings.connection().database();
     report!("This removes {slot}the progress of the relay {:?} in {database} at {}", settings.name(), sql.endpoint());
     let loss = match losses(sql, settings, has_slot).await {
+        _ if has_slot && deletes.is_empty() => {
+            "the slot may belong to another program, because walpost has no record of it".to_owned()
+        }
         Ok(losses) => losses.join(", and "),
         Err(error) => CommandError::from(error).to_string(),
     };
@@ -78,7 +85,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
         .begin(OPERATION, &removal.source)
         .await;
     if has_slot {
-        repair::drop_slot(sql, settings.source().slot()).await?;
+        repair::drop_slot(sql, settings.slot()).await?;
     }
     if !settings.is_polling() && settings.dead_letter().is_used() {
         drop_dead_letters(settings, &removal).await?;
@@ -118,12 +125,23 @@ async fn losses(sql: &sql::Session, settings: &Settings, has_slot: bool) -> Resu
     if !has_slot {
         let last = history::latest(sql, settings.name(), OPERATION, "").await?;
         let was_interrupted = last.is_some_and(|last| last.finished_at.is_none());
-        return Ok(Vec::from_iter((!was_interrupted).then(|| "this database has no slot that shows which".to_owned())));
+        return Ok(Vec::from_iter(
+            (!was_interrupted).then(|| "the slot is missing, and only `walpost repair` can find them".to_owned()),
+        ));
     }
     checks::refuse_skipped_events(settings, User::Wait).await?;
     let mut watch = Watch::new(settings);
     watch.skip_to(slot_copy::start_state(sql, settings).await?.0.start().unwrap_or_default());
+    // The first look is inconclusive while some WAL is unflushed, or the backlog is large.
+    if let Some(Unsettled::Unknown(_)) = watch.look(None).await?.oldest {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+    }
     let mut losses = Vec::from_iter(watch.look_with_marks(None).await?.0.oldest.map(|oldest| oldest.to_string()));
+    for record in added_outboxes::records(sql, settings).load().await? {
+        if !added_outboxes::is_listed(settings, &record.columns.table) {
+            losses.push(format!("this file lacks the relay's outbox {}", record.columns.table));
+        }
+    }
     losses.extend(watch.dead_letters().await?.diagnostic().map(|open| open.what));
     Ok(losses)
 }
@@ -143,7 +161,9 @@ async fn drop_dead_letters(settings: &Settings, removal: &Removal<'_>) -> Result
 async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     if matches!(settings.checkpoint().store(), Store::File(_) | Store::Kafka(_)) {
         let forget = crate::hint::command("checkpoint forget");
-        report!("The checkpoint outside the database remains. Unless this database is a copy, run: {forget}");
+        report!(
+            "The checkpoint outside the database remains, and a fill could resume from it. Unless this database is a copy, run: {forget}"
+        );
     }
     if settings.dead_letter().is_used() && !settings.dead_letter().is_used_table() {
         let topic = settings.dead_letter().topic();
@@ -163,7 +183,7 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     say!("-- Applications may still use walpost.enqueue and its event numbers.");
     say!("-- The schema also has the history, and the records of drops and erasures.");
     say!("{prefix}DROP SCHEMA IF EXISTS walpost CASCADE;");
-    for role in removal.roles().await? {
+    for role in removal.roles(&settings.outbox_names()).await? {
         say!("{prefix}DROP OWNED BY {role}; DROP ROLE {role};");
     }
     Ok(Exit::Success)

@@ -62,7 +62,9 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     if ids == 0 {
         plan::warn_about_missing_rows(settings, request, &plans);
     } else if tally.events() < ids {
-        complain!("warning: [replay_incomplete] some IDs have no row that can be resent; `walpost explain` says why");
+        complain!(
+            "warning: [replay_incomplete] some IDs have no row that can be resent; `walpost explain` shows their state and their exact spelling"
+        );
     }
     reject_bad_rows(&tally, request)?;
     if tally.events() > 0 {

@@ -181,7 +181,7 @@ fn start_probe(settings: &Settings, status: &SharedStatus) {
     if settings.is_polling() {
         return;
     }
-    let probe = Probe::new(settings.source().connection().clone(), settings.source().slot().clone());
+    let probe = Probe::new(settings.connection().clone(), settings.slot().clone());
     let measures = settings.guard().max.is_some();
     let status = status.clone();
     spawn_local(async move { probe.repeat(&status, measures).await });

@@ -70,7 +70,7 @@ async fn run(configured: &Settings, options: &Tail) -> Result<(), SetupError> {
 
 async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
     let Tables { sql, settings, .. } = *tables;
-    let timeline = inspect::server_state(sql, settings.source().connection()).await?.timeline;
+    let timeline = inspect::server_state(sql, settings.connection()).await?.timeline;
     let remedy = "run walpost init, or read only the table with --last 10 --no-follow";
     let (mut follower, next_xid) = Follower::start(preview::new_slot(sql, settings, remedy).await?).await?;
     let newest = tokio::select! {

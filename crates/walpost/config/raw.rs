@@ -119,6 +119,7 @@ section! {
         /// The name of this relay: 1 to 63 letters, digits, `.`, `_` or `-`. walpost stores the checkpoint under this
         /// name. PostgreSQL shows it as `application_name`, unless `url` or `PGAPPNAME` sets another. Defaults to the
         /// slot name. Set it when relays with the same slot name share a checkpoint store.
+        /// After a rename, all earlier rows are unproven, so prune first.
         name: Option<Text> = None, "\"orders\"" | "\"invoices\"";
     }
 }

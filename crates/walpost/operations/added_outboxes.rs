@@ -39,7 +39,7 @@ impl Skipped {
 }
 
 pub(crate) fn records<'a>(sql: &'a sql::Session, settings: &'a Settings) -> OutboxRecords<'a> {
-    OutboxRecords { session: sql, slot: settings.source().slot() }
+    OutboxRecords { session: sql, slot: settings.slot() }
 }
 
 pub(crate) fn is_listed(settings: &Settings, table: &TableName) -> bool {
@@ -86,7 +86,7 @@ pub(super) async fn extend(sql: &sql::Session, settings: &Settings, plan: &mut P
     }
     let step = Step {
         kind: StepKind::Schema,
-        sql: record_sql(settings.name(), settings.source().slot(), &outboxes),
+        sql: record_sql(settings.name(), settings.slot(), &outboxes),
         reason: "records the outboxes, so that no instance skips one unnoticed".to_owned(),
     };
     plan.steps.insert(plan.steps.partition_point(|step| step.kind == StepKind::Schema), step);

@@ -92,8 +92,7 @@ pub(crate) async fn pending(
                 let pending = Pending { backfill: backfill.clone(), readable, outbox: outbox.clone(), stored };
                 let subject = format!("outbox {}", backfill.table);
                 mark(sql).await?;
-                let problem =
-                    long_reads::yielding(settings.source().connection(), pending.problem(sql, settings)).await?;
+                let problem = long_reads::yielding(settings.connection(), pending.problem(sql, settings)).await?;
                 unmark(sql).await?;
                 problem.map_or(Ok(pending), |(message, remedy)| Err(Finding::error(subject, message, remedy)))
             }

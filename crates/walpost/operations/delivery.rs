@@ -117,7 +117,7 @@ impl Watch {
         let sql = self.take_session().await?;
         let is_connected = match &self.source {
             Some(Source::Table { table, .. }) => has_live_pollers(&sql, &table.outbox().table).await?,
-            _ => slot_state(&sql, self.settings.source().slot()).await?.is_some_and(|slot| slot.active_pid.is_some()),
+            _ => slot_state(&sql, self.settings.slot()).await?.is_some_and(|slot| slot.active_pid.is_some()),
         };
         self.sql = Some(sql);
         Ok(is_connected)

@@ -106,7 +106,7 @@ pub(crate) async fn query(settings: &Settings) -> Readiness {
         return Readiness::Unauthorized { address };
     }
     let is = |key: &str, expected: &str| response[key].as_str() == Some(expected);
-    if !is("relay", settings.name()) || !is("slot", settings.source().slot().as_str()) {
+    if !is("relay", settings.name()) || !is("slot", settings.slot().as_str()) {
         return Readiness::Other { address };
     }
     let messages = response["reasons"].as_array().into_iter().flatten();

@@ -91,7 +91,7 @@ impl Diagnosis {
         settings: &Settings,
         endpoint: Option<&Endpoint>,
     ) -> Result<Self, CommandError> {
-        let connection = settings.source().connection();
+        let connection = settings.connection();
         let sql = match endpoint {
             Some(endpoint) => sql::Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?,
             None => sql::Session::connect(connection, STATEMENT_TIMEOUT).await?,
@@ -99,7 +99,7 @@ impl Diagnosis {
         let setup = factory::setup(settings, false);
         let mut facts = setup::facts(&sql, &setup).await?;
         facts.role = inspect::verified_role(&sql, connection).await?;
-        let slot = inspect::slot_state(&sql, settings.source().slot()).await?;
+        let slot = inspect::slot_state(&sql, settings.slot()).await?;
         let mut store = factory::store(settings);
         let can_store_checkpoint = !setup.with_checkpoint_table || facts.has_checkpoint_table;
         let (stored, stale_warning) = match can_store_checkpoint {

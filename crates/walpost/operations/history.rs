@@ -65,7 +65,7 @@ impl<'a> Audit<'a> {
     /// Records work of the running relay, which has already warned about a missing table.
     pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64) {
         let add = async {
-            let sql = connect(self.settings.source().connection()).await?;
+            let sql = connect(self.settings.connection()).await?;
             if !SupportTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
@@ -83,7 +83,7 @@ impl<'a> Audit<'a> {
 
     pub(super) async fn write(&self, start: Start<'_>) -> Entry {
         let write = async {
-            let sql = connect(self.settings.source().connection()).await?;
+            let sql = connect(self.settings.connection()).await?;
             if SupportTable::History.is_usable(&sql).await? {
                 return history::begin(&sql, start).await.map(Ok);
             }
@@ -96,7 +96,7 @@ impl<'a> Audit<'a> {
 
 impl Entry {
     pub(crate) fn of(settings: &Settings, id: Option<i64>) -> Self {
-        Self { connection: settings.source().connection().clone(), id, progress: None }
+        Self { connection: settings.connection().clone(), id, progress: None }
     }
 
     /// Stores the point from which the operation starts.

@@ -114,7 +114,7 @@ async fn under_previous_name(sql: &sql::Session, settings: &Settings) -> Result<
     if !dead_letter.is_used() || settings.checkpoint().store() != &Store::Postgres {
         return Ok(None);
     }
-    let names = orphaned::names(sql, settings.name(), settings.source().slot()).await.map_err(LookupError::Postgres)?;
+    let names = orphaned::names(sql, settings.name(), settings.slot()).await.map_err(LookupError::Postgres)?;
     for name in names {
         let open = match dead_letter.store() {
             DlqStoreKind::Postgres => orphaned::open_letters(sql, &name).await.map_err(LookupError::Postgres)?,
@@ -132,7 +132,7 @@ fn count_label(count: u64) -> String {
 }
 
 fn finding(settings: &Settings, previous_name: &str, open: u64) -> Finding {
-    let (name, slot) = (settings.name(), settings.source().slot());
+    let (name, slot) = (settings.name(), settings.slot());
     let entries = count_label(open);
     let message = format!(
         "[dlq_orphaned_name] slot \"{slot}\" was previously read by relay \"{previous_name}\", which left {entries}: \

@@ -79,7 +79,7 @@ pub(crate) async fn targets(
     let prover = Prover::load(sql, settings).await?;
     let outboxes: Vec<TableName> = settings.outboxes().iter().map(|outbox| outbox.table.clone()).collect();
     let side_effects = SideEffects::watch(sql, &outboxes).await?;
-    let server = inspect::server_state(sql, settings.source().connection()).await?;
+    let server = inspect::server_state(sql, settings.connection()).await?;
     let now = repair::now(sql).await?;
     let inspector = Inspector { sql, settings, request, settled, prover, side_effects, server, now };
     let mut targets = Vec::new();
@@ -241,7 +241,7 @@ impl Inspector<'_> {
         criteria.cutoff = has_cutoff.then_some(earliest_from(sql, cutoff, zone.as_deref()).await?);
         criteria.id_column = tables::id_path(outbox);
         // The DLQ table is read last, because another relay may release a row as soon as its entry is there.
-        let slot = settings.source().slot();
+        let slot = settings.slot();
         let mut other_relays =
             retention::other_relays(sql, settings.name(), slot, &self.server, table, &criteria.id_column).await?;
         other_relays.sort_by_key(|relay| relay.released_xid);

@@ -15,7 +15,7 @@ use crate::config::settings::DlqStoreKind;
 pub(crate) fn source(settings: &Settings) -> String {
     match Polled::of(settings) {
         Some(polled) => polled_source(&polled.outbox.table),
-        None => slot_source(settings.source().slot()),
+        None => slot_source(settings.slot()),
     }
 }
 

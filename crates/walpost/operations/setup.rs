@@ -140,7 +140,7 @@ impl Preparation {
         (caller, extras): (Caller, Extras),
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
-        let connection = settings.source().connection();
+        let connection = settings.connection();
         let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
         let setup = factory::setup(settings, caller == Caller::Operator { with_outbox: true });
         let mut facts = setup::facts(&sql, &setup).await?;
@@ -271,7 +271,7 @@ impl Preparation {
                 "[outbox_added_while_streaming] a relay is reading the slot \"{}\" (pid {pid}) and skips the rows of \
                  {} unless its configuration lists them; restart it before the application writes there. With \
                  dead_letter.on_closed_route = \"defer\", it would keep them",
-                settings.source().slot(),
+                settings.slot(),
                 new.join(", ")
             );
             warnings.push(message);
@@ -354,10 +354,10 @@ impl Preparation {
         let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
         destination::set_up(&self.sql, settings, is_new_slot).await?;
         if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {
-            failover::carry_over(settings.source().connection(), self.sql.endpoint(), &self.setup.slot).await?;
+            failover::carry_over(settings.connection(), self.sql.endpoint(), &self.setup.slot).await?;
         }
         self.create_checkpoint_topic().await?;
-        let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
+        let server = inspect::server_state(&self.sql, settings.connection()).await?;
         origin::claim(&self.sql, settings, &server, self.checkpoint.as_ref()).await?;
         if self.has_checkpoint && settings.dead_letter().is_used() && self.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
@@ -392,7 +392,7 @@ impl Preparation {
             return Ok(());
         }
         self.create_checkpoint_topic().await?;
-        let server = inspect::server_state(&self.sql, settings.source().connection()).await?;
+        let server = inspect::server_state(&self.sql, settings.connection()).await?;
         let placeholder = factory::checkpoint_at(settings, Lsn::INVALID, None, None, &server);
         self.store.claim(&placeholder).await?;
         Ok(())

@@ -33,7 +33,7 @@ pub(crate) async fn create(sql: &sql::Session, settings: &Settings) -> Result<Te
 /// Returns how far the relay has settled the events. Fails unless a checkpoint confirms the slot's position, and the
 /// stored progress is this server's.
 pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result<Confirmed, SetupError> {
-    let backlog = horizon::backlog(sql, settings.source().slot()).await?;
+    let backlog = horizon::backlog(sql, settings.slot()).await?;
     let is_small = backlog.is_some_and(|backlog| backlog.bytes <= MAX_DECODED_BYTES);
     // The copy comes first, but its error last, because the start state explains a missing slot better.
     let copy = if is_small { Some(copy(sql, settings).await) } else { None };
@@ -69,7 +69,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
 
 /// Returns the progress that the relay stored last, if it counts on this server. It needs no slot.
 pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
-    let server = inspect::server_state(sql, settings.source().connection()).await?;
+    let server = inspect::server_state(sql, settings.connection()).await?;
     // Only the progress of an earlier release needs the checkpoint, and proves nothing without it.
     let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
     let horizon = origin::horizon(sql, settings, &server, checkpoint.as_ref()).await?;

@@ -129,7 +129,7 @@ pub(super) async fn abandoned_topic(
 
 /// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
 async fn held_rows(sql: &sql::Session, settings: &Settings) -> Result<bool, PostgresError> {
-    let system = inspect::server_state(sql, settings.source().connection()).await?.system;
+    let system = inspect::server_state(sql, settings.connection()).await?.system;
     let is_held = horizon::load(sql, settings.name(), system).await?.is_some_and(|horizon| !horizon.is_released);
     Ok(is_held && coverage::periods(sql, settings).await?.iter().any(|period| period.awaits_start.is_none()))
 }
@@ -222,7 +222,7 @@ async fn old_slot(
     previous: Option<&Publisher>,
 ) -> Result<Option<SlotName>, PostgresError> {
     let periods = coverage::periods(sql, settings).await?;
-    let configured = settings.source().slot();
+    let configured = settings.slot();
     let slot = match (previous, periods.iter().find(|period| period.table == outbox.table)) {
         (Some(previous), _) => previous.slot(),
         (None, Some(period)) => coverage::slot_of(period),
@@ -233,7 +233,7 @@ async fn old_slot(
     };
     let Some(slot) = slot else { return Ok(None) };
     let database = inspect::slot_state(sql, &slot).await?.and_then(|state| state.database);
-    Ok((database.as_deref() == Some(settings.source().connection().database())).then_some(slot))
+    Ok((database.as_deref() == Some(settings.connection().database())).then_some(slot))
 }
 
 /// Until the first start in poll mode, copies the drops of a WAL relay with another name. Returns whether that start is

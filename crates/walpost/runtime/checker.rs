@@ -70,7 +70,7 @@ impl Checker {
             }
         }
         outcome?;
-        if settings.source().connection().endpoints().len() > 1 && !settings.is_polling() {
+        if settings.connection().endpoints().len() > 1 && !settings.is_polling() {
             self.watch_standbys(&context).await?;
         }
         if let Some(polled) = Polled::of(settings)

@@ -183,7 +183,7 @@ impl Filling<'_> {
             read = self.recreate_slot_and_read() => read?,
             error = lock.lost() => return Err(error),
             () = stop.asked() => {
-                end_slot_creation(&self.diagnosis.sql, self.settings.source().slot()).await?;
+                end_slot_creation(&self.diagnosis.sql, self.settings.slot()).await?;
                 return Err(self.interrupted());
             }
         };
@@ -234,7 +234,7 @@ impl Filling<'_> {
         let sql = &self.diagnosis.sql;
         loop {
             let gaps = self.analysis.gaps();
-            let held = HeldRows::read(self.settings.source().connection(), sql.endpoint(), snapshot, &gaps).await?;
+            let held = HeldRows::read(self.settings.connection(), sql.endpoint(), snapshot, &gaps).await?;
             let held = held.map_err(|table| {
                 let message = format!(
                     "[fill_table_changed] {table} was rewritten, truncated or replaced, or lost a partition, after \

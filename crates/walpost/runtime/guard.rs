@@ -105,7 +105,7 @@ fn log(assessment: &Assessment, now: Moment, logged: &mut Option<(Moment, bool)>
 
 /// Drops the slot. The relay then finds it missing when it reconnects, and exits.
 async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<f64>) {
-    let (source, slot) = (settings.source(), settings.source().slot().as_str());
+    let (source, slot) = (settings.source(), settings.slot().as_str());
     // This comes first, because the relay may exit before the statement has returned.
     tracing::error!(
         code = "guard_dropping_slot",

@@ -48,8 +48,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 }
 
 async fn round(settings: &Settings, interval: Duration, unrepaired: &mut Unrepaired) -> Reconciliation {
-    let compared =
-        long_reads::yielding(settings.source().connection(), compare_window(settings, interval, unrepaired)).await;
+    let compared = long_reads::yielding(settings.connection(), compare_window(settings, interval, unrepaired)).await;
     let (counts, problem) = compared.map_err(CommandError::from).unwrap_or_else(|error| {
         let failure = Diagnostic::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
         (Vec::new(), Some(failure.cause(error.coded_messages().join("; "))))

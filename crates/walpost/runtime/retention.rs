@@ -59,7 +59,7 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
                 None => round(settings, status, request, &mut warnings).await,
             }
         };
-        if let Err(error) = long_reads::yielding(settings.source().connection(), work).await {
+        if let Err(error) = long_reads::yielding(settings.connection(), work).await {
             log_failure(&error.into());
         }
         sleep(settings.retention().interval).await;
@@ -84,7 +84,7 @@ async fn round(
     request: Request<'_>,
     warnings: &mut Warnings,
 ) -> Result<(), SetupError> {
-    let connection = settings.source().connection();
+    let connection = settings.connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
     changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for an open transaction")).await?;

@@ -253,7 +253,7 @@ impl Supervisor {
 
     fn relay(&self) -> decide::Relay<'_> {
         decide::Relay {
-            slot: self.settings.source().slot().as_str(),
+            slot: self.settings.slot().as_str(),
             keeps_a_checkpoint: self.settings.checkpoint().is_beside_the_slot(),
             sink_refusal: self.sink.exit(),
         }
@@ -294,7 +294,7 @@ impl Supervisor {
 
     async fn attempt(&mut self, on_first_stream: &impl Fn()) -> AttemptEnd {
         let mut stop = self.stop.clone();
-        let (source, status) = (self.settings.source().connection().clone(), self.recorder.status().clone());
+        let (source, status) = (self.settings.connection().clone(), self.recorder.status().clone());
         let report = |wait: &_| lock_wait::record(&status, wait);
         let connected = tokio::select! {
             connected = lock_wait::reporting(&source, report, self.connect()) => connected,

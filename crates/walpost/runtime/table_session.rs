@@ -101,7 +101,7 @@ async fn end_stalled_read(settings: &Settings, status: &SharedStatus) -> Infalli
         let progress = waiting.map(|view| (snapshot.totals.delivered, view.counters.events));
         let is_stalled = progress.is_some() && before == progress;
         before = progress;
-        if is_stalled && long_reads::end_all(settings.source().connection()).await.unwrap_or(false) {
+        if is_stalled && long_reads::end_all(settings.connection()).await.unwrap_or(false) {
             tracing::warn!(
                 code = "read_stalled",
                 "closed the transaction that reads the outbox, because no row was delivered for {} s",
@@ -127,7 +127,7 @@ pub(crate) async fn server_gone(sql: &sql::Session, settings: &Settings) -> Arc<
     let mut watcher = sql.watcher();
     tokio::select! {
         error = watcher.ended() => error,
-        never = ping(sql, settings.source().connection().connect_timeout()) => match never {},
+        never = ping(sql, settings.connection().connect_timeout()) => match never {},
     }
 }
 

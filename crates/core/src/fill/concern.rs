@@ -178,7 +178,7 @@ impl Concern {
                 format!("the statistics do not cover the gap, so they cannot show deletes from {name}"),
             ),
             Self::DroppedRows(count) => {
-                let what = format!("the fill skips {} of {name} that were dropped", rows(count));
+                let what = format!("the fill skips {} of {name}, dropped from the DLQ", rows(count));
                 Diagnostic::new(codes::FILL_SKIPS_DEAD_LETTERS, what)
                     .hint("if a new row has the ID and time of a dropped one, delete its record from walpost.dropped")
             }

@@ -9,14 +9,17 @@ use crate::client::sql::Session;
 /// The tables in which WAL mode stores its progress under the relay's name.
 const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon", "origin", "statistics", "checkpoint"];
 
-/// The roles that can only be a relay's: they own nothing, write no other table, and have no privilege elsewhere.
+/// The roles that can only be a relay's: they own nothing, have no members, and can only read and clean outboxes.
 const ROLES: &str = "
 SELECT DISTINCT grantee::regrole::text FROM pg_class own, aclexplode(own.relacl) JOIN pg_roles r ON r.oid = grantee
 WHERE own.oid = to_regclass('walpost.publisher') AND privilege_type = 'INSERT' AND NOT rolsuper
   AND NOT EXISTS (SELECT FROM pg_shdepend LEFT JOIN pg_database ON pg_database.oid = dbid
                   WHERE refobjid = grantee AND (deptype = 'o' OR datname <> current_database()))
-  AND NOT EXISTS (SELECT FROM pg_class WHERE relkind IN ('r', 'p') AND relnamespace <> own.relnamespace
-                                         AND has_table_privilege(grantee, oid, 'INSERT'))";
+  AND NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = grantee AND NOT admin_option)
+  AND NOT EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS other
+                  WHERE other.grantee = r.oid AND relnamespace <> own.relnamespace
+                    AND (other.privilege_type = 'INSERT'
+                         OR format('%s.%I', relnamespace::regnamespace, relname) <> ALL (string_to_array($1, ', '))))";
 
 const SLOTS: &str = "
 SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database() AND NOT temporary";
@@ -83,9 +86,9 @@ impl Removal<'_> {
         Ok(slots.iter().any(|slot| *slot != self.source) || !self.relays("true").await?.is_empty())
     }
 
-    /// Returns the quoted names of the roles that have no other use.
-    pub async fn roles(&self) -> Result<Vec<String>, Error> {
-        self.session.query_values(ROLES, &[]).await
+    /// Returns the quoted names of the roles that have no other use. `outboxes` is a list with commas.
+    pub async fn roles(&self, outboxes: &str) -> Result<Vec<String>, Error> {
+        self.session.query_values(ROLES, &[&outboxes]).await
     }
 
     async fn relays(&self, condition: &str) -> Result<Vec<String>, Error> {

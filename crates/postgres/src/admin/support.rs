@@ -228,5 +228,5 @@ async fn sequence_step(session: &Session) -> Result<Option<Step>, Error> {
     let roles: Vec<String> = writers(session).await?.iter().map(|role| quote_identifier(role)).collect();
     let sql = format!("GRANT {SEQUENCES} TO {}", roles.join(", "));
     let is_needed = !roles.is_empty() && sequences::are_owned(session).await?;
-    Ok(is_needed.then(|| step(sql, "lets the relays advance walpost's sequences after a move".to_owned())))
+    Ok(is_needed.then(|| step(sql, "grants the relays access to walpost's sequences".to_owned())))
 }

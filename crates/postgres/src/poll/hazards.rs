@@ -20,6 +20,14 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
     let tables = with_partitions(&table.outbox.table);
     let mut findings = Vec::new();
 
+    if first_text(session, "SELECT 1 WHERE pg_is_in_recovery()").await?.is_some() {
+        findings.push(Finding::error(
+            "source.url",
+            "[server_is_standby] the server is a standby",
+            "connect to the primary",
+        ));
+    }
+
     let unlogged = format!("SELECT oid::regclass FROM pg_class WHERE oid IN ({tables}) AND relpersistence = 'u'");
     if let Some(name) = first_text(session, &unlogged).await? {
         let message = format!("[poll_table_unlogged] {name} is unlogged, so a crash or failover loses its unsent rows");

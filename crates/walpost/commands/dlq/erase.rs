@@ -121,7 +121,7 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
     if entries.is_empty() {
         return Ok(());
     }
-    let connection = settings.source().connection();
+    let connection = settings.connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
     for step in (Wanted { tables: vec![SupportTable::Erased], ..Wanted::default() }).steps(&sql, false).await? {
         support::apply(&sql, &step).await?;

@@ -177,7 +177,7 @@ async fn server_and_idle_slot(settings: &Settings) -> Result<(ServerState, SlotS
     let Some(slot) = slot else {
         let message = format!(
             "[slot_missing] cannot import the connector's position: the slot {} does not exist",
-            settings.source().slot()
+            settings.slot()
         );
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };

@@ -126,7 +126,7 @@ async fn collect(
     let mut preview = Preview::new(settings.outboxes().clone());
     preview::route(&mut preview, sql, &query.table.relation()).await?;
     preview.set_commit_time(now);
-    let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
+    let mut reader = RowReader::new(settings.connection(), sql.endpoint());
     let mut rows = query.scan(&mut reader).await?;
     while let Some(row) = rows.next().await? {
         let key = key_of(settings, &row);

@@ -18,14 +18,14 @@ use crate::operations::rows::{coverage, origin};
 pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
     diagnosis.ensure_slot_can_change()?;
     let outcome = options::adopting(diagnosis).map_err(|reasons| impossible(&reasons))?;
-    say!("adopting the slot {outcome}");
+    report!("adopting the slot {outcome}");
     if !is_agreed {
-        say!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
+        report!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
         return Ok(Exit::Success);
     }
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     adopt_slot(&diagnosis.sql, &diagnosis.configured, &diagnosis.server, slot, audit).await?;
-    say!("to resume streaming, run: walpost run");
+    report!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
 }
 
@@ -53,7 +53,7 @@ pub(crate) async fn adopt_slot(
     let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
     let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
     entry.finish(0).await;
-    say!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
+    report!("the checkpoint of relay {:?} is now at the slot's position, {}", adopted.relay, adopted.position);
     if let Some(loss) = loss {
         let since = stored.as_ref().and_then(|stored| stored.commit_time);
         let since = since.map_or("TIME".to_owned(), |time| time.before(Fill::default().margin).to_rfc3339());
@@ -78,35 +78,35 @@ pub(super) async fn recreate(
     let fill = Fill { rows_are_kept: true, ..Fill::default() };
     let analysis = GapAnalysis::run(settings, diagnosis, &fill, None).await?;
     let outcome = options::recreating(diagnosis, &analysis);
-    say!("recreating the slot {outcome}");
+    report!("recreating the slot {outcome}");
     for warning in &analysis.reused_ids {
         complain!("warning: {warning}");
     }
     if !is_agreed {
-        say!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
+        report!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
         return Ok(Exit::Success);
     }
     diagnosis.begin_repair(settings, true).await?;
     let entry = audit.begin("recreate slot", &outcome).await;
-    let name = settings.source().slot();
+    let name = settings.slot();
     if diagnosis.slot.is_some() {
         repair::drop_slot(&diagnosis.sql, name).await?;
     }
     let for_standbys = diagnosis.is_for_standbys(settings);
     repair::create_slot(&mut diagnosis.sql, name, for_standbys).await?;
-    let server = inspect::server_state(&diagnosis.sql, settings.source().connection()).await?;
+    let server = inspect::server_state(&diagnosis.sql, settings.connection()).await?;
     let slot = inspect::slot_state(&diagnosis.sql, name).await?;
     if let Some(slot) = slot.filter(|_| diagnosis.store.keeps_a_checkpoint()) {
         let wanted = factory::wanted(settings);
         let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
         let adopted = adopted.await?;
-        say!(
+        report!(
             "recreated the slot {name}, and the checkpoint of relay {:?} is now at {}",
             adopted.relay,
             adopted.position
         );
     }
     entry.finish(0).await;
-    say!("to resume streaming, run: walpost run");
+    report!("to resume streaming, run: walpost run");
     Ok(Exit::Success)
 }

@@ -26,7 +26,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
     } else {
         print_state(settings, diagnosis);
         if let Some(problem) = &problem {
-            say!("problem:    {}", problem.without_severity());
+            report!("problem:    {}", problem.without_severity());
         }
         print_gap(diagnosis, &analysis);
         print_options(&options);
@@ -40,25 +40,30 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
 
 fn print_state(settings: &Settings, diagnosis: &Diagnosis) {
     let Diagnosis { state, stored, slot, server, .. } = diagnosis;
-    say!("state:      {} (exit code {})", state.name(), state.exit_code());
-    say!("            {}", state.message());
+    report!("state:      {} (exit code {})", state.name(), state.exit_code());
+    report!("            {}", state.message());
     match slot {
-        Some(slot) => say!(
+        Some(slot) => report!(
             "slot:       {}, confirmed_flush_lsn {}, restart_lsn {}",
             slot.name,
             lsn_or_none(slot.confirmed),
             lsn_or_none(slot.restart)
         ),
-        None => say!("slot:       {} does not exist", settings.source().slot()),
+        None => report!("slot:       {} does not exist", settings.slot()),
     }
     match stored {
         Some(stored) => {
             let time = stored.commit_time.map_or_else(|| "none yet".to_owned(), |time| time.to_rfc3339());
-            say!("checkpoint: {} on timeline {}, last settled commit {time}", stored.position, stored.timeline.0);
+            report!("checkpoint: {} on timeline {}, last settled commit {time}", stored.position, stored.timeline.0);
         }
-        None => say!("checkpoint: none"),
+        None => report!("checkpoint: none"),
     }
-    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, server.flushed);
+    report!(
+        "server:     system {}, timeline {}, WAL flushed to {}",
+        server.system.0,
+        server.timeline.0,
+        server.flushed
+    );
 }
 
 fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
@@ -66,10 +71,10 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
         return;
     }
     if let Some((from, to)) = diagnosis.gap_range() {
-        say!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
+        report!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
     for line in lines(analysis) {
-        say!("{line}");
+        report!("{line}");
     }
 }
 
@@ -104,19 +109,21 @@ fn print_options(options: &[EvaluatedOption]) {
     let (mut possible, impossible): (Vec<_>, Vec<_>) = options.iter().partition(is_offered);
     possible.sort_by_key(|option| option.loses_rows);
     for (index, option) in possible.iter().enumerate() {
-        say!("{}{}", if index == 0 { "options:    " } else { "            " }, option.command);
+        report!("{}{}", if index == 0 { "options:    " } else { "            " }, option.command);
         match &option.outcome {
-            Ok(outcome) => say!("              {outcome}"),
+            Ok(outcome) => report!("              {outcome}"),
             Err(requirements) => {
-                say!("              publishes the missed rows from the outbox tables, once you resolve the following:");
-                requirements.iter().for_each(|requirement| say!("              - {requirement}"));
+                report!(
+                    "              publishes the missed rows from the outbox tables, once you resolve the following:"
+                );
+                requirements.iter().for_each(|requirement| report!("              - {requirement}"));
             }
         }
     }
     for (index, option) in impossible.iter().enumerate() {
-        say!("{}{}", if index == 0 { "blocked:    " } else { "            " }, option.command);
+        report!("{}{}", if index == 0 { "blocked:    " } else { "            " }, option.command);
         for reason in option.outcome.as_ref().err().into_iter().flatten() {
-            say!("              {reason}");
+            report!("              {reason}");
         }
     }
 }

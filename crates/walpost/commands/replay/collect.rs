@@ -87,7 +87,7 @@ impl Collector<'_> {
             tally: Tally::default(),
             bar: progress::start("reading rows", None),
         };
-        let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
+        let mut reader = RowReader::new(settings.connection(), sql.endpoint());
         for plan in plans {
             preview::route(&mut collector.preview, sql, &plan.query.table.relation()).await?;
             if let Some(archives) = &archives {

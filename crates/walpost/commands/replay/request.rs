@@ -115,7 +115,7 @@ impl Request {
 
     /// Returns the options for the audit trail.
     pub(super) fn describe(&self) -> String {
-        let mut options = vec![format!("--since {}", self.since().to_rfc3339())];
+        let mut options = Vec::from_iter(self.has_period().then(|| format!("--since {}", self.since().to_rfc3339())));
         options.extend(self.until().map(|until| format!("--until {}", until.to_rfc3339())));
         options.extend(self.selection.keys.first().map(|_| format!("--key {HIDDEN_KEY}")));
         options.extend(self.selection.ids.first().map(|_| "--id [id]".to_owned()));

@@ -101,7 +101,7 @@ impl Tracker<'_> {
 
     /// Stores the position, and returns the number of erased events.
     async fn save(&self) -> Result<i64, PostgresError> {
-        let sql = connect(self.settings.source().connection()).await?;
+        let sql = connect(self.settings.connection()).await?;
         if let Some(id) = self.entry.id {
             let position = self.position.get();
             let json = serde_json::to_string(&self.progress.at(position)).ok();

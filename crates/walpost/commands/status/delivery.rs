@@ -53,7 +53,7 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
     let problem = match source {
         Source::Slot(position, _) if position.usage.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none()) => {
             let can_start = position.start.as_ref().is_none_or(|state| state.start().is_some());
-            if let Ok(Some(_)) = lock_holder(context.connected()?, settings.source().slot()).await {
+            if let Ok(Some(_)) = lock_holder(context.connected()?, settings.slot()).await {
                 "the stream is waiting for a running fill".clone_into(&mut reason);
             } else if can_start
                 && let Ok(Ok(Look { oldest: Some(oldest), .. })) =
@@ -61,9 +61,7 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
             {
                 reason = format!("{reason}, and {oldest}");
             }
-            can_start.then(|| {
-                format!("[slot_inactive] no relay is reading the slot {}; run: {run}", settings.source().slot())
-            })
+            can_start.then(|| format!("[slot_inactive] no relay is reading the slot {}; run: {run}", settings.slot()))
         }
         Source::Table(summary) if summary.instances.is_empty() => Some(format!(
             "[poll_no_instance] no relay is polling {}, or none can reach its sink; check the relay's log, or run: {run}",

@@ -65,7 +65,7 @@ impl<'a> Report<'a> {
     fn new(settings: &'a Settings, status: &'a Status<'_>) -> Self {
         let mode = match status.source {
             Some(Source::Slot(position, dlq)) => Mode::Wal(Box::new(Wal {
-                slot: Some(Slot::new(settings.source().slot().as_str(), &position.usage)),
+                slot: Some(Slot::new(settings.slot().as_str(), &position.usage)),
                 checkpoint: position.stored.as_ref().ok().and_then(Option::as_ref).map(Checkpoint::new),
                 dead_letters: DeadLetters::new(dlq),
                 flushed: Some(position.usage.flushed.to_string()),

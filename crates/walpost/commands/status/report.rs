@@ -96,7 +96,7 @@ fn endpoint(relay: &Readiness) -> String {
 }
 
 fn print_slot(settings: &Settings, position: &Position) {
-    let name = settings.source().slot();
+    let name = settings.slot();
     let usage = &position.usage;
     match &usage.slot {
         None => report!("slot:       {name} does not exist"),

@@ -39,7 +39,7 @@ impl Tables<'_> {
         let publications = selection::prepare(self.sql, self.settings).await?;
         let mut newest = Vec::new();
         let mut unordered = Vec::new();
-        let mut reader = RowReader::new(self.settings.source().connection(), self.sql.endpoint());
+        let mut reader = RowReader::new(self.settings.connection(), self.sql.endpoint());
         for outbox in self.outboxes.iter().filter(|outbox| outbox.input() == Input::Table) {
             let (mut query, mut preview) = self.open(outbox, &publications).await?;
             restrict(&mut query);

@@ -85,7 +85,7 @@ impl SlotWatch {
         // A backfill ends before the stream starts, so it is read first.
         let backfilled_rows = backfill::progress(sql, settings).await?;
         let is_flushed = Instant::now() >= self.flushed_by;
-        let usage = usage(sql, settings.source().slot()).await?;
+        let usage = usage(sql, settings.slot()).await?;
         // A fill records its start before it creates the slot, so this is read second.
         if unfinished::exists(sql, settings).await? {
             let oldest = Some(Unsettled::Unknown("a fill has not finished".to_owned()));
@@ -96,7 +96,7 @@ impl SlotWatch {
             self.end = usage.flushed;
             complete_record(sql, self.end).await?;
         }
-        let report = if own.is_none() { Report::read(sql, settings.source().slot()).await? } else { None };
+        let report = if own.is_none() { Report::read(sql, settings.slot()).await? } else { None };
         let confirmed = usage.slot.as_ref().and_then(|slot| slot.confirmed);
         let settled = confirmed.max(own).unwrap_or(Lsn::INVALID).max(checkpoint);
         let has_moved = self.settled.is_some_and(|(before, _)| settled > before);

@@ -23,8 +23,8 @@ pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<String>, 
     let count = AnyDlqAdmin::open(settings).await?.count(&Filter { states, ..Filter::default() }).await?;
     Ok((count > 0).then(|| {
         format!(
-            "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to the {count} open or dropped \
-             dead letters; to list them, run: walpost dlq list"
+            "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped \
+             dead letters ({count}); to list them, run: walpost dlq list"
         )
     }))
 }

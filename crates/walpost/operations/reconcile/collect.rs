@@ -109,7 +109,7 @@ impl<'a> Collector<'a> {
         let Self { sql, settings, .. } = *self;
         let bar = progress::start("reading rows", None);
         let mut preview = Preview::new(settings.outboxes().clone());
-        let mut reader = RowReader::new(settings.source().connection(), sql.endpoint());
+        let mut reader = RowReader::new(settings.connection(), sql.endpoint());
         for (Table { query, .. }, table) in tables.iter().zip(0..) {
             preview::route(&mut preview, sql, &query.table.relation()).await?;
             let mut query = query.clone();

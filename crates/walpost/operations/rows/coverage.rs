@@ -68,7 +68,7 @@ fn setup_of(settings: &Settings, publications: &[Publication], outbox: &Outbox) 
     // Dead letters name their rows by the ID column.
     let id = outbox.router.source(&outbox.router.options().table_field_event_id);
     let filter = tables::configured_filter(outbox).map(|filter| format!(" {filter}")).unwrap_or_default();
-    format!("{} {} {id} {entries}{filter}", settings.source().slot(), settings.sink_type())
+    format!("{} {} {id} {entries}{filter}", settings.slot(), settings.sink_type())
 }
 
 /// Returns whether nothing that could make the relay skip rows has changed since the outbox's period began.
@@ -89,7 +89,7 @@ pub(crate) fn slot_of(period: &Period) -> Option<SlotName> {
 
 /// Returns the sink type of a period, if it was begun with the configured slot.
 pub(crate) fn sink_of<'a>(period: &'a Period, settings: &Settings) -> Option<&'a str> {
-    period.setup.split(' ').nth(1).filter(|_| slot_of(period).as_ref() == Some(settings.source().slot()))
+    period.setup.split(' ').nth(1).filter(|_| slot_of(period).as_ref() == Some(settings.slot()))
 }
 
 /// Describes an outbox for its ranges. Returns `None` unless it is published.
@@ -113,7 +113,7 @@ pub(crate) async fn subject(
 pub(crate) async fn attachments_at_slot(sql: &sql::Session, settings: &Settings) -> Result<Attachments, PostgresError> {
     let mut attachments = Attachments::of_any_stream(sql).await?;
     if !attachments.is_complete()
-        && let Some(backlog) = horizon::backlog(sql, settings.source().slot()).await?
+        && let Some(backlog) = horizon::backlog(sql, settings.slot()).await?
     {
         attachments.add_before(backlog.oldest_xid);
     }
@@ -187,7 +187,7 @@ async fn is_covered_by_deferral(
     if !settings.dead_letter().defers || !settings.checkpoint().is_beside_the_slot() {
         return Ok(false);
     }
-    let records = OutboxRecords { session: sql, slot: settings.source().slot() };
+    let records = OutboxRecords { session: sql, slot: settings.slot() };
     Ok(records.load().await?.iter().any(|record| record.covers(period)))
 }
 

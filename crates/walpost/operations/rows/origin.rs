@@ -100,7 +100,7 @@ pub(crate) async fn store_horizon(
     }
     let horizon = Horizon { xid: sample.point.xid, files: files.keys().copied().collect(), is_released };
     horizon::store(sql, settings.name(), server, &horizon).await?;
-    publisher::observe(sql, &publisher::slot_source(settings.source().slot()), FILES, &files).await?;
+    publisher::observe(sql, &publisher::slot_source(settings.slot()), FILES, &files).await?;
     changes::observe(sql, settings).await
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn removed_tables(
     expanded: &Settings,
     horizon: &Horizon,
 ) -> Result<Option<String>, PostgresError> {
-    let source = publisher::slot_source(configured.source().slot());
+    let source = publisher::slot_source(configured.slot());
     let mut names: Files = publisher::observed(sql, &source, FILES).await?.unwrap_or_default();
     let files = all_files(sql, configured).await?;
     let mut removed = BTreeSet::new();
@@ -168,7 +168,7 @@ pub(crate) async fn sequence_findings(sql: &sql::Session) -> Result<Vec<Finding>
 
 /// Ends the relay's periods before a command moves its checkpoint, so that no skipped row counts as published.
 pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError> {
-    let connection = settings.source().connection();
+    let connection = settings.connection();
     let sql = sql::Session::connect(connection, connection.connect_timeout()).await?;
     let server = inspect::server_state(&sql, connection).await?;
     // A checkpoint that cannot be read may be replaced too.

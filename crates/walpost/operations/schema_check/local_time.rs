@@ -61,7 +61,7 @@ pub(crate) async fn of_table(
     if columns.is_empty() {
         return Ok(None);
     }
-    let Some(zone) = default_zone(settings.source().connection(), &outbox.table).await? else { return Ok(None) };
+    let Some(zone) = default_zone(settings.connection(), &outbox.table).await? else { return Ok(None) };
     let message = format!(
         "[time_zone_unset] the database or a writing role has the time zone {zone}, but walpost reads {} as UTC, \
          because the type has no zone",

@@ -23,7 +23,7 @@ pub(crate) struct RepairLock {
 impl RepairLock {
     /// Fails with [`Exit::SlotBusy`] if another session has the lock.
     pub(crate) async fn take(settings: &Settings) -> Result<Self, CommandError> {
-        let slot = settings.source().slot();
+        let slot = settings.slot();
         let sql = Rc::new(settings.connect(STATEMENT_TIMEOUT).await?);
         if let Err(pid) = repair::lock(&sql, slot).await? {
             let process = pid.map(|pid| format!(" (server process {pid})")).unwrap_or_default();

@@ -38,7 +38,7 @@ impl Unrepaired {
 
     /// Reads the entry, which another instance may have written or an operator may have deleted.
     pub(super) async fn load(&mut self, settings: &Settings) -> Result<(), PostgresError> {
-        let sql = connect(settings.source().connection()).await?;
+        let sql = connect(settings.connection()).await?;
         if !SupportTable::History.is_usable(&sql).await? {
             return Ok(());
         }
@@ -64,7 +64,7 @@ impl Unrepaired {
             not_found.iter().chain(unverifiable).chain(report.ids(Kind::Missing)).take(MAX_IDS).cloned().collect();
         let is_repaired = self.ids.is_empty();
         self.since = (!is_repaired).then(|| since.postgres_micros());
-        let sql = connect(settings.source().connection()).await?;
+        let sql = connect(settings.connection()).await?;
         if self.entry.is_none() && !is_repaired && SupportTable::History.is_usable(&sql).await? {
             let subject = format!(
                 "{}, found by a scheduled reconciliation since {}",

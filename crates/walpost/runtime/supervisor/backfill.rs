@@ -110,7 +110,7 @@ impl Supervisor {
         let opened = async {
             let estimate = estimated_rows(sql, table, selection).await?;
             let unerased = without_discarded(sql, &self.settings, pending).await?;
-            let connection = self.settings.source().connection();
+            let connection = self.settings.connection();
             let read = Ordered::open(connection, sql.endpoint(), &unerased, selection, cursor).await?;
             let claim = backfill::claim(sql, (self.settings.name(), &table.name), selection, started_at).await?;
             let inserts =
@@ -315,6 +315,6 @@ async fn interrupted(sql: &sql::Session, settings: &Settings, walsender: Option<
         error = table_session::server_gone(sql, settings) => {
             Interruption::Lost(PostgresError::Connection { phase: Phase::Query, source: Box::new(error) })
         }
-        conflict = synchronous::watch(sql, settings.source().connection(), walsender) => Interruption::Synchronous(conflict),
+        conflict = synchronous::watch(sql, settings.connection(), walsender) => Interruption::Synchronous(conflict),
     }
 }

@@ -140,8 +140,7 @@ impl Supervisor {
         if let Some(conflict) = synchronous::check(&sql, walsender).await? {
             return Err(self.pause_for(conflict));
         }
-        let (connection, is_transactional) =
-            (self.settings.source().connection().clone(), self.sink.is_transactional());
+        let (connection, is_transactional) = (self.settings.connection().clone(), self.sink.is_transactional());
         let taken = {
             let mut take = std::pin::pin!(async {
                 self.record_start(&observed, &attachments).await?;
@@ -282,7 +281,7 @@ impl Supervisor {
         slot: Option<&SlotState>,
     ) -> Result<Compared, AttemptEnd> {
         let stored = store.load().await.map_err(|error| self.classify_store_error(error))?;
-        let connection = self.settings.source().connection();
+        let connection = self.settings.connection();
         let server = inspect::server_state(sql, connection).await?;
         let last_session =
             self.last_session.filter(|last_session| last_session.applies_to(stored.as_ref(), &server, store));

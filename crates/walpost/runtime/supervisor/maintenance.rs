@@ -35,7 +35,7 @@ impl Maintenance {
         sleep(FIRST_DELAY).await;
         loop {
             // A reload can fence the server without ending any session.
-            if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.source().connection()).await {
+            if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.connection()).await {
                 sql.give_up(fenced);
             }
             if let Err(error) = add_partitions(sql, settings).await {

@@ -109,7 +109,7 @@ impl Supervisor {
     /// Waits briefly until the closed connection has released the slot.
     pub(super) async fn await_release(&self, sql: &sql::Session) {
         let released = async {
-            while let Ok(Some(slot)) = inspect::slot_state(sql, self.settings.source().slot()).await
+            while let Ok(Some(slot)) = inspect::slot_state(sql, self.settings.slot()).await
                 && slot.active_pid == self.walsender_pid
             {
                 sleep(RELEASE_INTERVAL).await;

@@ -50,7 +50,7 @@ pub(super) async fn watch_for_gap(
         sleep(CHECK_INTERVAL).await;
         // No lock can block a ping, so a live server responds to it within the connect timeout.
         let read = async {
-            sql.ping(settings.source().connection().connect_timeout()).await?;
+            sql.ping(settings.connection().connect_timeout()).await?;
             read_catalog(sql, &subject).await
         };
         match read.await {

@@ -59,7 +59,7 @@ impl Supervisor {
 
     async fn has_same_holder(&self, sql: Option<&sql::Session>) -> bool {
         let Some((sql, (holder, _))) = sql.zip(self.slot_watch.holder) else { return false };
-        let slot = timeout(ANSWER_LIMIT, inspect::slot_state(sql, self.settings.source().slot())).await;
+        let slot = timeout(ANSWER_LIMIT, inspect::slot_state(sql, self.settings.slot())).await;
         matches!(slot, Ok(Ok(Some(slot))) if slot.active_pid == Some(holder))
     }
 }

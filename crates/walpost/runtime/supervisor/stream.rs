@@ -73,7 +73,7 @@ impl Supervisor {
         self.finish_session(&session, start, &driven.end);
         let is_refusal = |error: &PostgresError| matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable);
         if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
-            events::not_retraced(self.settings.source().slot().as_str(), start);
+            events::not_retraced(self.settings.slot().as_str(), start);
         }
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
@@ -124,7 +124,7 @@ impl Supervisor {
         tracing::info!(code = "streaming",
             position = %beginning.position,
             timeline = server.timeline.0,
-            slot = %self.settings.source().slot(),
+            slot = %self.settings.slot(),
             checkpoint = store.place(),
             "streaming"
         );

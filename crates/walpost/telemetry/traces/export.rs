@@ -73,7 +73,7 @@ fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, o
             .chain(options.resource.clone())
             .collect(),
         operation: router.options().tracing_operation_name.clone(),
-        database: settings.source().connection().database().to_owned(),
+        database: settings.connection().database().to_owned(),
     };
     let (queue, attempts) = mpsc::channel(attempts_for(options.queue_spans));
     let (sampler, ids) = (options.sampler, (RandomState::new(), 0));

@@ -54,7 +54,7 @@ impl StartState {
             ),
             Self::SlotOnly { start } => format!(
                 "[starting_without_checkpoint] the slot has no checkpoint: starting at its confirmed position {start} \
-                 and assuming that all earlier rows are settled"
+                 and assuming that all earlier rows are settled. If the relay was renamed, a prune keeps those rows"
             ),
             Self::CheckpointMissing { slot, confirmed } => format!(
                 "[checkpoint_missing] slot \"{slot}\" has no checkpoint: either the checkpoint was lost or is in another \
@@ -188,9 +188,7 @@ impl StartState {
             Self::OtherCheckpoint { .. } => "correct source.url, source.slot or the checkpoint's location; if the \
                  configuration is right, run: walpost checkpoint adopt-slot"
                 .to_owned(),
-            Self::InRecovery => {
-                "point source.url at the primary, or promote this server with: SELECT pg_promote()".to_owned()
-            }
+            Self::InRecovery => "point source.url at the primary".to_owned(),
         })
     }
 

@@ -98,7 +98,7 @@ fn missing(inspected: &InspectedTable) -> Finding {
         .nearest
         .as_ref()
         .map(|name| format!("if you meant {name}, correct outbox.table; otherwise, "))
-        .unwrap_or_default();
+        .unwrap_or("if it was renamed or moved, correct outbox.table; otherwise, ".into());
     let remedy = format!("{hint}to create the reference table, run: walpost init --with-outbox");
     Finding::error(subject_of(table), "[outbox_table_missing] the table does not exist", remedy)
 }
