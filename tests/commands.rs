@@ -221,7 +221,7 @@ fn use_minimal_role(rig: &mut Rig) -> String {
 fn runs_with_minimal_privileges() {
     let mut rig = Rig::ready("humble", &["public.outbox"]);
     let role = use_minimal_role(&mut rig);
-    rig.call(&["run"]).assert_said(4, &["permission denied", "walpost check"]);
+    rig.call(&["run"]).assert_said(4, &["permission denied", "--grant-to"]);
     rig.call(&["check"]).assert_said(
         5,
         &["walpost.checkpoint", "walpost.dead_letter", &format!("GRANT USAGE ON SCHEMA walpost TO \"{role}\"")],

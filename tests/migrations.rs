@@ -204,7 +204,7 @@ fn administrator_sets_up_as_a_member_of_the_owner() {
     hosted.rig.sql(&format!("SET ROLE app; {} RESET ROLE", include_str!("../migrations/0002_outbox.sql")));
     hosted.log_in("admin");
     let init = ["init", "--grant-to", "relay"];
-    hosted.rig.call(&init).assert_said(4, &["[role_not_table_owner] … GRANT"]);
+    hosted.rig.call(&init).assert_said(4, &["[role_not_table_owner]", "config sql --grant-to"]);
     hosted.rig.sql("GRANT app TO admin");
     hosted.rig.call(&init).assert_success();
     hosted.log_in("relay");

@@ -277,7 +277,7 @@ fn role_without_replication_is_refused_and_check_prints_fix() {
     rig.sql(&format!("ALTER ROLE {role} NOREPLICATION"));
     let url = rig.database.endpoint().url_for(&role, Some(PASSWORD), rig.database.name());
     set_source_url(&mut rig, &url);
-    rig.call(&["run"]).assert_said(4, &["walpost check"]);
+    rig.call(&["run"]).assert_said(4, &["REPLICATION"]);
     rig.call(&["check"]).assert_said(5, &[&format!("ALTER ROLE \"{role}\" REPLICATION")]);
 }
 

@@ -68,7 +68,7 @@ fn a_second_run_finishes_an_interrupted_removal_but_a_lost_slot_needs_the_flag()
 
     call(&shop, "init").assert_success();
     shop.sql(Role::Relay, "SELECT pg_drop_replication_slot('walpost')").unwrap();
-    call(&shop, "remove --yes").assert_said(4, &["no slot"]);
+    call(&shop, "remove --yes").assert_said(4, &["slot is missing"]);
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn command_that_waits_for_one_row_releases_the_others() {
     rig.write(1, 2, 2);
     rig.sql("UPDATE outbox SET status = 'dead'");
     let replay = while_locked(&rig.database, "SELECT FROM outbox WHERE id = 2 FOR UPDATE", || {
-        let replay = rig.walpost.begin(&["dlq", "replay", "--all", "--yes"]).unwrap();
+        let replay = rig.walpost.begin(&["dlq", "replay", "--all", "--changed", "--yes"]).unwrap();
         wait_for_waiting(&rig, "SET LOCAL lock_timeout");
         without_waiting(&rig, "UPDATE outbox SET event_type = 'Corrected' WHERE id = 1");
         replay

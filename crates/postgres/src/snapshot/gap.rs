@@ -206,7 +206,7 @@ impl GapTable {
         };
         format!(
             "{}{} UNION ALL
-             (SELECT greatest({corrected}, {EARLIEST}), statement::text{cells} FROM selected
+             (SELECT greatest({corrected}, {EARLIEST}), statement::text AS statement_text{cells} FROM selected
               WHERE is_{time}_in_gap AND (is_dropped OR is_erased) IS NOT TRUE ORDER BY 1, {order})",
             self.summary(&self.source(&values)),
             ", NULL".repeat(self.table.columns.len()),

@@ -105,7 +105,10 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         }
         // walpost's own SQL raises it, with a hint.
         "WP001" => Class::NeedsOperator("then run this command again"),
-        "42501" => Class::NeedsOperator("as the owner, GRANT the role that privilege; docs/security.md lists them"),
+        "42501" if phase == Phase::Connecting => {
+            Class::NeedsOperator("give the role CONNECT, and in WAL mode REPLICATION")
+        }
+        "42501" => Class::NeedsOperator("as the owner, grant that privilege, or repeat walpost init with --grant-to"),
         "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
         "58P01" => Class::NeedsOperator("the WAL that the slot needs is gone; to recover, run: walpost repair"),
