@@ -1,6 +1,6 @@
 //! Compatibility with released versions: their names still exist, and the data that they stored still opens.
 //!
-//! Each release has a directory of fixtures under `tests/compat`. `docs/testing.md` explains how to record one.
+//! Each release has a directory of fixtures under `tests/compat`. Its README explains how to record one.
 
 mod archives;
 mod interface;

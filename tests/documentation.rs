@@ -348,16 +348,6 @@ fn links_resolve() {
 }
 
 #[test]
-fn index_lists_every_page() {
-    let index = read("docs/README.md");
-    for entry in fs::read_dir(root().join("docs")).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        let is_page = name.ends_with(".md") && !["README.md", "SUMMARY.md"].contains(&name.as_str());
-        assert!(!is_page || index.contains(&format!("]({name})")), "add {name} to docs/README.md");
-    }
-}
-
-#[test]
 fn documented_paths_exist() {
     let directories = ["crates/", "docs/", "tests/", "xtask/", "migrations/", ".ci/", "benches/", "fuzz/"];
     let mut count = 0;

@@ -1,6 +1,12 @@
 //! The release archive, the Debian package, the container image and the systemd unit work outside the checkout.
 //!
 //! The tests package the binary under test, unless `WALPOST_DIST` names the output directory of `cargo xtask dist`.
+//!
+//! These tests do not check the SBOM against the CycloneDX schema, the relay under a running systemd and its sandbox,
+//! the official base images, the Rust build in the `Dockerfile`, or running as PID 1.
+//!
+//! The containers need root and Debian's package mirror. buildah runs them in a chroot, and pulls no image: a minimal
+//! Debian 12 from debootstrap stands in for both base images.
 
 mod archive;
 mod debian;

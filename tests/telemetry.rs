@@ -293,7 +293,7 @@ fn manual_lists_exactly_the_existing_metrics() {
     let [opening, closing] = reference::MARKS;
     let generated = format!("{opening}{}{closing}", reference::render());
     assert!(table.contains(&generated), "docs/metrics.md is stale; the text between its markers must be:\n{generated}");
-    let pages = [table, include_str!("../docs/monitoring.md"), include_str!("../docs/telemetry.md")].join("\n");
+    let pages = [table, include_str!("../docs/monitoring.md"), include_str!("../docs/protection.md")].join("\n");
     let is_part_of_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let named = pages.split(|c| !is_part_of_name(c)).filter(|word| word.starts_with("walpost_"));
     let is_listed = |word: &str| generated.contains(&format!("\n| `{}` |", word.trim_end_matches("_bucket")));

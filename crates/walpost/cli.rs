@@ -237,7 +237,7 @@ struct Status {
     /// Show the running relay's status page until Ctrl-C
     ///
     /// Queries the relay at http.listen every two seconds, and does not connect to the database. Shows the relay's
-    /// state, open dead letters, throughput, lag and topics. See docs/status-page.md.
+    /// state, open dead letters, throughput, lag and topics. See docs/monitoring.md#status-page.
     #[arg(long, conflicts_with = "json")]
     watch: bool,
 }

@@ -1,4 +1,4 @@
-//! Takes each command through every state of a row, and compares what it does with the tables of `docs/fill-reference.md`.
+//! Takes each command through every state of a row, and compares what it does with the tables of `docs/explain.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{call, stop};
 use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
-const PAGE: &str = include_str!("../../docs/fill-reference.md");
+const PAGE: &str = include_str!("../../docs/explain.md");
 
 /// A rig with one row in each state. The row's event ID is the name of its state.
 pub(super) struct Staged {

@@ -123,22 +123,24 @@ fn broken_links(pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> bool)
 mod tests {
     use super::*;
 
-    /// The most words of the parts that a reader works through.
-    const MAX_TASK_WORDS: usize = 30_000;
+    /// The most words of all pages that are not generated.
+    const MAX_WORDS: usize = 54_000;
+    const GENERATED: [&str; 5] = ["benchmarks.md", "cli.md", "codes.md", "configuration.md", "debezium.md"];
 
     #[test]
-    fn summary_lists_every_page_and_the_task_pages_stay_short() {
-        let mut pages = files_ending(&workspace().join("docs"), ".md").unwrap();
-        let summary = pages.remove("SUMMARY.md").unwrap();
+    fn summary_lists_every_page_by_its_title_and_the_manual_stays_short() {
+        let pages = files_ending(&workspace().join("docs"), ".md").unwrap();
         let mut words = 0;
         for (name, page) in &pages {
-            let (before, _) = summary.split_once(&format!("]({name})")).unwrap_or_else(|| panic!("{name} is missing"));
-            let part = before.lines().rev().find_map(|line| line.strip_prefix("# "));
-            if matches!(part, Some("Guides" | "Operations")) {
+            if name != "SUMMARY.md" && !page.starts_with("Moved to ") {
+                let title = page.lines().next().unwrap().trim_start_matches("# ");
+                assert!(pages["SUMMARY.md"].contains(&format!("[{title}]({name})")), "SUMMARY.md lacks {title}");
+            }
+            if !GENERATED.contains(&name.as_str()) {
                 words += page.split_whitespace().count();
             }
         }
-        assert!((1..=MAX_TASK_WORDS).contains(&words), "the guides and operations have {words} words");
+        assert!((1..=MAX_WORDS).contains(&words), "the manual has {words} words");
     }
 
     #[test]

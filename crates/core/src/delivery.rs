@@ -13,6 +13,36 @@
 //! | `resender` | sends the records of `walpost replay`, which need no DLQ and no checkpoint |
 //! | `dlq_tracker` | tracks parked keys, DLQ writes and replays |
 //! | `transaction` | tracks the open Kafka transaction in exactly-once mode |
+//!
+//! # Design decisions
+//!
+//! - **Store a deferred row as a dead letter with a special reason, and probe it without a mark.** An earlier release
+//!   keeps its key parked, and a closed route causes no writes.
+//!
+//! # Failed deliveries
+//!
+//! After a failure, the dispatcher stops publishing, resets the sink, and collects all outstanding reports. It then
+//! resends the unacknowledged records in WAL order. The sink assigns each failure a class:
+//!
+//! | Class | Example | Default reaction |
+//! |---|---|---|
+//! | `Row` | The record is too large. | Bisect the batch, and dead-letter the row that fails alone. |
+//! | `Route` | The topic is missing. | Hold the stream, and retry with backoff. With `"defer"`, write the row to the DLQ, and probe the route from there. |
+//! | `Sink` | The broker is unreachable, or the error is unknown. | Retry with backoff. |
+//! | `Withdrawn` | An earlier record failed. | Resend in order. |
+//! | `Configuration` | No broker has ever accepted the password. | Exit. |
+//!
+//! That path suits Kafka, which fails whole batches. `KeyOrdered` *isolates keys* instead: it fails one record,
+//! withdraws that key's later ones, and delays the retry itself. The dispatcher and the poller then skip the reset and
+//! the bisection, and their simulations run with both kinds of sink.
+//!
+//! # Rows that are read again
+//!
+//! After a crash, a row that precedes its key's first dead letter is published again, not parked, unless the server's
+//! clock was set back between the two rows.
+//!
+//! If the checkpoint moves back, a row whose ended dead letter is still stored does not go to the DLQ again. If that
+//! row is still bad, later rows with its key may be parked briefly; they replay automatically.
 
 pub(crate) mod attempts;
 pub(crate) mod bisection;

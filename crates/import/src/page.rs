@@ -111,7 +111,7 @@ The versions column shows which Debezium versions have the option, starting from
     | an old configuration keeps its meaning |
 | producer \
     | not idempotent, one request in flight \
-    | idempotent, five requests in flight, in order \
+    | idempotent, one request in flight for each partition \
     | it is faster, and retries create no duplicates |
 | database restart or failover \
     | the task hangs, or fails and needs a manual restart \

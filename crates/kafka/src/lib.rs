@@ -10,6 +10,14 @@
 //!
 //! One module maps Kafka errors to a [`walpost_core::diagnostics::failure::Class`]. No Kafka error type leaves this
 //! crate.
+//!
+//! # Design decisions
+//!
+//! - **Validate topic names before the client sees them.** An illegal name can break the metadata request for other
+//!   topics.
+//! - **Allow 100 requests in flight per connection, by changing librdkafka's limit after it has created the client.**
+//!   librdkafka sends one partition per request, and idempotence needs the limit of five only per partition. The change
+//!   is not a documented use of its API, so a test checks it.
 
 mod bearer;
 mod check;

@@ -17,6 +17,27 @@
 //! If the table has its own boolean or time for published rows, that column alone says whether a row is sent.
 //!
 //! The sessions must be [stateless](crate::ConnectionSettings::stateless).
+//!
+//! # Design decisions
+//!
+//! - **Select rows by status, and keep no cursor.** IDs are not in commit order, so a cursor skips late commits.
+//! - **Lease buckets instead of claiming rows.** Each row is written once, and `SKIP LOCKED` on rows would let a key's
+//!   successor overtake.
+//! - **Compute the bucket in an index expression.** An existing table needs no rewrite for it.
+//! - **Let each read find the blocked keys.** No instance holds state that a takeover or an operator's `UPDATE` could
+//!   invalidate.
+//! - **Send each transaction as one simple query, and behind a pooler with its settings.** A pooler may switch
+//!   connections, and a frozen client holds no lock.
+//! - **Keep plans with `PREPARE`, not in functions.** It needs no setup, and follows the configuration.
+//! - **Index the time with a B-tree, although that slows each mark.** A BRIN range keeps the times of pruned rows, so
+//!   it soon matches every page.
+//! - **Read a bucket again while a slow key is unanswered, and leave out that key's rows.** The other keys go on, and
+//!   each key stays in one batch. It applies only to sinks that isolate keys.
+//! - **Use no `NOTIFY`.** It serializes the commits of all writers in the cluster.
+//!
+//! The relay marks, fails, parks or deletes a row only if it is still the row that was read. It compares the ID,
+//! `xmin`, the table's file, and the server's start and recovery. A new row that reuses an ID after a failover, a
+//! `TRUNCATE` or a recreated table is therefore published too.
 
 mod admin;
 pub(crate) mod arrivals;

@@ -9,6 +9,11 @@
 //! - The row matches the publication's row filter, has no open dead letter, and no other relay needs it.
 //!
 //! The time column decides when a row expires. It also keeps old rows where there were too many to list.
+//!
+//! The prune adds a trigger to a daily partition before it checks and archives the rows, and drops the partition only
+//! if that trigger has not fired. So it reads nothing under a lock. Creating or dropping a partition can block writers
+//! for about a second, and is retried in the next round if the table is busy. The relay need not own the table, because
+//! it calls functions in the schema `walpost` that run as the owner.
 
 pub(crate) mod attachments;
 pub mod coverage;

@@ -23,6 +23,9 @@
 //!
 //! A run reports what went wrong, but not why. It prints its seed, which reproduces the schedule and the writers'
 //! requests. The exact moment at which a fault hits a process depends on the machine.
+//!
+//! Odd seeds use the table checkpoint store, and even seeds use the file. Disk faults need root. PostgreSQL runs
+//! without fsync, so no run covers a power loss.
 
 pub mod destination;
 mod disk;

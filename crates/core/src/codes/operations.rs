@@ -36,7 +36,7 @@ section! {
     FILL_ROWS_LEFT_OUT = "fill_rows_left_out":
         "Nothing proves that the rows before the start time were published. Add `--since`.";
     FILL_ROWS_UPDATED = "fill_rows_updated":
-        "Outbox rows were updated, which affects their order. See [Updated rows](fill-reference.md#updated-rows).";
+        "Outbox rows were updated, which affects their order. See [Updated rows](repair.md#updated-rows).";
     FILL_ROWS_DELETED = "fill_rows_deleted":
         "Outbox rows were deleted, so the gap may be incomplete. If none was in the gap, add `--rows-are-kept`.";
     FILL_DELETIONS_UNKNOWN = "fill_deletions_unknown":

@@ -54,7 +54,7 @@ section! {
     OUTBOX_ADDED_WHILE_STREAMING = "outbox_added_while_streaming":
         "An instance whose file lacks this outbox would skip its events. Follow the message.";
     OUTBOX_ROWS_SKIPPED = "outbox_rows_skipped":
-        "Rows have missed the stream. [Send them, or accept the gap](outbox-reference.md#skipped-rows).";
+        "Rows have missed the stream. [Send them, or accept the gap](outboxes.md#skipped-rows).";
     OUTBOX_PUBLISHED_AS_ANCESTOR = "outbox_published_as_ancestor":
         "The outbox is a partition of a published table. Set `outbox.table` to the root.";
     OUTBOX_UNLOGGED = "outbox_unlogged": "The outbox is unlogged or temporary. Make it logged.";

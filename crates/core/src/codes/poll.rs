@@ -16,7 +16,7 @@ section! {
         "The role cannot read and change all rows of the outbox. Run the printed statement.";
     POLL_NOT_SET_UP = "poll_not_set_up": "Columns, indexes or lease tables are missing. Run `walpost init`.";
     POLL_STATE_LOST = "poll_state_lost":
-        "A migration has dropped or renamed a state column. [Restore it](poll-reference.md#dropped-columns).";
+        "A migration has dropped or renamed a state column. [Restore it](polling.md#dropped-columns).";
     POLL_COLUMN_TYPE = "poll_column_type": "A state column has the wrong type. Name another under `[poll.columns]`.";
     POLL_STATUS_INVALID = "poll_status_invalid": "The status column rejects a value. Set it under `[poll.statuses]`.";
     POLL_STATUS_DEFAULT = "poll_status_default":

@@ -12,6 +12,9 @@
 //!    room for the others.
 //!
 //! A batch must reach the broker as one request; [`queue`] explains why.
+//!
+//! A broker that has forgotten the producer can accept a request after rejecting an earlier one, so a batch is sized to
+//! fit in one request. librdkafka can still split it if a thread is suspended at that moment.
 
 mod pacing;
 mod queue;

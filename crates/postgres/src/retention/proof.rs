@@ -1,4 +1,22 @@
 //! Builds the SQL condition that a row was inserted while the relay followed its table.
+//!
+//! The time column only decides when a row expires. The proof that it was published rests on its transaction ID
+//! (`xmin`).
+//!
+//! - **A stored transaction ID** counts only on the timeline on which the relay recorded it, or on a descendant that
+//!   forked later. After `pg_upgrade`, a dump or a move by logical replication, the older rows are unproven. A polled
+//!   row's status is proof on any server.
+//! - **PostgreSQL's statistics** show updates and deletes only for a period in which the relay has seen no reset. A
+//!   crash and a promotion reset them. Older rows of a filtered table are then unproven, and a replay does not trust
+//!   their commit times.
+//! - **A drop** is recorded in `walpost.dropped`. The record survives a rename of the table and the expiry of the dead
+//!   letter. A prune without an archive removes it with its row. The record has the row's ID and time, so it does not
+//!   apply to a later row with that ID, nor to the dropped row once its time is updated.
+//!
+//! An update could make an excluded row pass a filter, and PostgreSQL does not show which column changed. So the rows
+//! from before an update, or before a reset of the server's statistics, are unproven. Later rows are pruned as usual. A
+//! session reports its updates late, so a prune of such a table first waits for the open transactions of the database,
+//! and then for up to 11 seconds.
 
 use std::collections::BTreeMap;
 use std::ops;

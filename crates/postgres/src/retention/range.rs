@@ -1,4 +1,28 @@
 //! A range of transaction IDs in which a relay has published the inserts into one table or partition.
+//!
+//! For each table and partition, `walpost.coverage_range` stores the ranges of transaction IDs in which the relay has
+//! followed it. These events close a range, and the relay begins a new one:
+//!
+//! - The publication entry, a filter, the ID column, the slot name or the sink type changes.
+//! - The checkpoint is repaired or changed by hand. A fill without `--skip-bad` normally keeps the range open.
+//! - The partition is attached, or the table moves to another schema and no publication lists it by name.
+//! - `ALTER TABLE` rewrites such a table or a partition, for example to change a column's type. The catalog does not
+//!   show whether the table was unlogged until then, so the rewritten rows are not proven. Prune before such a
+//!   migration.
+//!
+//! A closed range still proves its rows, except those of its last few seconds, for the same sink type, ID column and
+//! filters. The relay logs `rows_unproven` if a new range finds rows that no earlier one proves. A backfill without
+//! `where` proves all older rows. With more than 16 tables and partitions, the relay extends only the ranges whose
+//! statistics show new rows, so the last minute can stay unproven.
+//!
+//! # Old rows that look new
+//!
+//! An update, a table rewrite or a wraparound of the transaction counter can move an old row's `xmin` into a range. A
+//! range therefore lists the event IDs of the rows that were unproven when it began, and those rows stay.
+//!
+//! There is no complete list if the table had 200,000 or more such rows, reading it took over a second, or a writer's
+//! transaction stayed open. A row then also needs a time after the start of the range. Without a time column, the
+//! server's statistics must rule out any update or rewrite since then, and the counter must never have wrapped around.
 
 use tokio_postgres::Row;
 use walpost_core::time::Timestamp;

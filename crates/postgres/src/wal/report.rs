@@ -2,6 +2,11 @@
 //!
 //! Every role can read that name, setting it writes no WAL, and it ends with the session. Version 1 of the format is
 //! `walpost:1 WALSENDER POSITION ROW OLDEST TIME`. The numbers are hexadecimal, and the times are seconds since 2000.
+//!
+//! The report changes at most twice a second. It counts for five seconds, and only if it names
+//! the slot's `active_pid`, and comes from that process's role and database. If that session alone reconnects as a new
+//! user, the reports pause until the stream reconnects too. When an open transaction has left a WAL record half
+//! flushed, the commands commit an empty transaction, so that the relay can pass it.
 
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;

@@ -3,6 +3,9 @@
 //! Two shops publish to it through proxies: one in WAL mode with a standby, and one in poll mode with two relays.
 //! After each fault, every committed event must arrive, in the order of its key. Nobody replays a dead letter unless
 //! the fault was meant to cause it, so any other one fails the run.
+//!
+//! RabbitMQ and NATS run with three nodes, and the leader of a queue or stream is killed. Redis has a replica, which is
+//! promoted. The stand-ins for SQS and SNS keep no data on disk, so only a gateway in front of them is killed.
 
 mod shop;
 

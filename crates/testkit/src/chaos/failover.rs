@@ -2,6 +2,16 @@
 //!
 //! Writers record each event in a ledger, in the same transaction, while the relays prune the outbox. The ledger of the
 //! last primary therefore lists the events that survived. Each must be in Kafka, in the order of its key.
+//!
+//! This run starts Patroni with three nodes, on PostgreSQL 15 without failover slots or commit times, and on 18 with
+//! both. It needs `micromamba`. On each version, it makes 20 switchovers and kills of the primary, while four writers
+//! commit and two relays publish and prune. Nothing restarts a relay. A killed node stays down until events flow again,
+//! and rejoins before the next fault. Every fourth fault does not wait for the standbys to synchronize the slot.
+//!
+//! The run fails if a relay exits, if pruning stops, or if an event that survived the failovers is missing or out of
+//! order for its key. Half of the kills first stall replication, so the failover rolls back published events; the run
+//! only counts those. For each fault, it reports the time from the promotion until Kafka has the new primary's first
+//! event. The suite `chaos` runs one switchover and one kill on each version.
 
 mod outcome;
 

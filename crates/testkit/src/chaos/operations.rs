@@ -7,7 +7,20 @@
 //!
 //! Some rounds make [`routine`] changes instead, which must need no operator.
 //!
-//! A command may refuse to work, so a run also counts what succeeded. It is inconclusive if too little did.
+//! In a plan, `&` marks a command that runs in the background, and `!` one that is killed. Most rounds also have a
+//! move: a crash, a restore, `pg_upgrade`, logical replication to another server, a copy on the same server, or a
+//! switch of mode. The operator takes the manual's steps for it.
+//!
+//! Rows that the operator dropped, erased or sent to stdout after confirming it are exempt, and so are commits that a
+//! failover or a restore lost. A `BAD` round prints its findings, a timeline of its actions and commands, and the path
+//! of its logs. Its seed repeats the plan, but not the timing, so a finding can need several attempts.
+//!
+//! A command may refuse to work, so the summary counts the outcomes of each action. The run is `INCONCLUSIVE` if an
+//! action was tried four times without success, if no prune removed a row, or if over a tenth of the rounds are
+//! `UNFINISHED`. A round is unfinished if a relay still refuses to run at its end, or if the harness itself fails.
+//!
+//! The default tests run two seeds, and the suite `chaos` a third. The rounds do not cover broker faults, exactly-once
+//! delivery, compacted topics, failover slots, the guard, or transaction ID wraparound.
 
 mod action;
 mod administrator;

@@ -7,6 +7,8 @@
 //!
 //! At the end, the writers stop, the relays drain the table, and an independent consumer's records are compared with
 //! the recorded events. [`Findings`] lists the checks. Duplicates are counted, and must equal their originals.
+//!
+//! The run covers only `ordering = "key"` and `after_publish = "mark"`, and injects no network faults.
 
 mod audit;
 mod fault;

@@ -1,6 +1,22 @@
 //! A round of routine changes: a team deploys to the [ordinary set-up](crate::ordinary) while its application writes.
 //!
 //! Nobody orders the steps, and nobody repairs, replays or restarts anything to make events flow.
+//!
+//! Seeds that end in 0, 4 or 7 make routine changes under two writers. `--routine` runs only those. Each round has a
+//! rolling update and its rollback, and some of these changes: a new outbox (in WAL mode), a new topic, a recreated
+//! topic, a new header column, and a new password or user. Their steps come in random order. An old instance stays if
+//! its replacement refuses to start, and nobody repairs or replays anything.
+//!
+//! - Between the steps, each event of an unrelated topic must arrive within 20 seconds. Other events get a minute, once
+//!   their topic exists and every instance has their outbox.
+//! - `status` must fail if the slot has passed an event that Kafka lacks, or after a minute of waiting for one. It runs
+//!   beside each instance, and with only the database.
+//! - No running instance may exit, and no write may fail.
+//! - At the end, `wait` must succeed. Kafka must then have every event in the order of its key, except those from
+//!   before their topic was deleted, and `status` must become healthy.
+//!
+//! The first two checks pause while the relay's credentials are invalid. The new outbox is created and published in one
+//! step. With one broker, a recreated topic keeps its leader. The suite `chaos` runs one round in each mode.
 
 mod changes;
 mod checks;
