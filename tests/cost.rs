@@ -97,8 +97,7 @@ fn only_partitions_with_new_rows_get_their_ranges_extended() {
     shop.call_as(Role::Administrator, &init).unwrap().assert_success();
     for year in 1990..2020 {
         let bounds = format!("FROM ('{year}-01-01') TO ('{year}-12-31')");
-        shop.sql(Role::Administrator, &format!("CREATE TABLE y{year} PARTITION OF outbox FOR VALUES {bounds}"))
-            .unwrap();
+        shop.sql(Role::Owner, &format!("CREATE TABLE y{year} PARTITION OF outbox FOR VALUES {bounds}")).unwrap();
     }
     let relay = shop.start_instance().unwrap();
     let newest = "SELECT string_agg(leaf::regclass::text, ' ') FROM walpost.coverage_range

@@ -7,7 +7,9 @@ use super::tracking;
 use crate::rig::{LIMIT, Rig, eventually};
 use crate::telemetry::metrics;
 
-pub(super) const ADD_INSERT_TIME: &str = "ALTER TABLE outbox ADD created_at timestamptz DEFAULT clock_timestamp()";
+/// Adding the column with its final default would rewrite the table.
+pub(super) const ADD_INSERT_TIME: &str =
+    "ALTER TABLE outbox ADD created_at timestamptz DEFAULT now(), ALTER created_at SET DEFAULT clock_timestamp()";
 
 #[test]
 fn names_the_causes_of_lost_and_reordered_events_without_failing() {

@@ -222,8 +222,7 @@ async fn check_settings(settings: &Settings, topic: &str, spec: &TopicSpec, repl
     let subject = format!("topic \"{topic}\"");
     let Some(config) = found else {
         let remedy = "grant the user DescribeConfigs on the topic with kafka-acls.sh";
-        return vec![Finding::new(
-            Severity::Note,
+        return vec![Finding::note(
             subject,
             "[topic_settings_unreadable] cannot read the topic's settings, so they were not checked",
             remedy,
@@ -272,19 +271,19 @@ fn settings_findings(
         );
         let min_insync = alter("min.insync.replicas=2");
         let remedy = if replicas < 2 { add_replicas_remedy(servers, topic, &min_insync) } else { min_insync };
-        findings.push(Finding::new(Severity::Warning, subject, message, remedy));
+        findings.push(Finding::warning(subject, message, remedy));
     } else if replicas < 2 {
         let message =
             format!("[topic_single_replica] the topic has only one replica: {item} is lost if that broker fails");
         let remedy = add_replicas_remedy(servers, topic, &alter("min.insync.replicas=2"));
-        findings.push(Finding::new(Severity::Warning, subject, message, remedy));
+        findings.push(Finding::warning(subject, message, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
         let message = format!(
             "[topic_unclean_election] unclean leader election is enabled: an out-of-sync replica can become the \
              leader and lose {contents}"
         );
-        findings.push(Finding::new(Severity::Warning, subject, message, alter("unclean.leader.election.enable=false")));
+        findings.push(Finding::warning(subject, message, alter("unclean.leader.election.enable=false")));
     }
     let largest = value("max.message.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
     if let (Some(largest), Some(required)) = (largest, *max_record_bytes)

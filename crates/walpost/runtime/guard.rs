@@ -11,7 +11,6 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::guard::{GRACE_PERIOD, Growth, Overflow};
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
-use walpost_postgres::client::sql;
 
 use crate::config::Settings;
 use crate::operations::backfill;
@@ -50,10 +49,13 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         if let Some((usage, at)) = usage
             && let Some(retained) = usage.retained()
             && let Some(unconfirmed) = usage.unconfirmed()
-            && overflow.must_drop(at, retained, unconfirmed, max)
-            && !is_backfilling(&settings, &status).await
         {
-            drop_slot(&settings, max, usage.oldest_writer_s).await;
+            if retained >= max && is_backfilling(&settings, &status).await {
+                // The stream needs its own grace period after the backfill.
+                overflow = Overflow::default();
+            } else if overflow.must_drop(at, retained, unconfirmed, max) {
+                drop_slot(&settings, max, usage.oldest_writer_s).await;
+            }
         }
     }
 }
@@ -105,7 +107,7 @@ fn log(assessment: &Assessment, now: Moment, logged: &mut Option<(Moment, bool)>
 
 /// Drops the slot. The relay then finds it missing when it reconnects, and exits.
 async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<f64>) {
-    let (source, slot) = (settings.source(), settings.slot().as_str());
+    let slot = settings.slot().as_str();
     // This comes first, because the relay may exit before the statement has returned.
     tracing::error!(
         code = "guard_dropping_slot",
@@ -116,8 +118,8 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
         HumanBytes(max)
     );
     let dropped = async {
-        let session = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
-        drop_slot_if_retaining(&session, source.slot(), max).await
+        let session = settings.connect(STATEMENT_TIMEOUT).await?;
+        drop_slot_if_retaining(&session, settings.slot(), max).await
     };
     let reason = match dropped.await {
         Ok(true) => return,

@@ -170,7 +170,7 @@ pub(super) fn on_version(major: u32, tests: &BTreeSet<String>) -> Result<BTreeSe
             let mut selected = matching(VERSION_DEPENDENT, tests)?;
             selected.remove(VERSION_INDEPENDENT);
             // Each version starts at another test, so that together they cover more.
-            let first = major as usize % POLLING_INTERVAL;
+            let first = major as usize / 2 % POLLING_INTERVAL;
             let others = &matching(&["polling::"], tests)? - &selected;
             selected.extend(others.into_iter().skip(first).step_by(POLLING_INTERVAL));
             Ok(selected)
@@ -226,7 +226,7 @@ mod tests {
         let mut tests: BTreeSet<String> = VERSION_DEPENDENT.iter().map(|pattern| format!("{pattern}a")).collect();
         tests.extend((0..20).map(|number| format!("polling::other{number}")));
         let polling = |major| matching(&["polling::other"], &on_version(major, &tests).unwrap()).unwrap();
-        assert_eq!((polling(14).len(), polling(18).len()), (4, 4));
-        assert!(polling(14).is_disjoint(&polling(18)));
+        assert_eq!((polling(14).len(), polling(19).len()), (4, 4));
+        assert!(polling(14).is_disjoint(&polling(19)));
     }
 }

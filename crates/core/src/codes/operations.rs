@@ -149,7 +149,7 @@ section! {
     REPLAY_BAD_ROWS = "replay_bad_rows":
         "The current configuration or the sink rejects some published rows. Fix it, or add `--skip-bad`.";
     REPLAY_ORDER_UNPROVEN = "replay_order_unproven":
-        "The commit order is unknown, and a time column may differ from it. See [Order](replay.md#order).";
+        "The commit order is unknown, and a time column may differ from it. See [Order](replay.md#which-events-go-first).";
     REPLAY_REPEATED_HOUR = "replay_repeated_hour":
         "The time column holds local time, and the period touches the hour in which summer time ended.";
     REPLAY_INCOMPLETE = "replay_incomplete": "Some events of the period have no row here, so they are not resent.";

@@ -18,7 +18,7 @@ use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 
-use super::row::{COLUMNS, field};
+use super::row::{COLUMNS, field, outbox};
 use super::statements::IS_DEFERRED;
 use super::text::{self, Charset};
 use super::{Error, row};
@@ -211,10 +211,6 @@ fn sql(statement: &str) -> String {
         sql = sql.replace(&format!("{{utc({column})}}"), &text);
     }
     sql
-}
-
-fn outbox(row: &Row) -> Result<TableName, Error> {
-    Ok(TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? })
 }
 
 fn listed(row: &Row) -> Result<Listed, Error> {

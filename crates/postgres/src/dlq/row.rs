@@ -299,7 +299,7 @@ pub(super) fn read(row: &SqlRow) -> Result<(DeadLetterId, DeadLetter), Error> {
     let entry = DeadLetter {
         identity,
         commit_time: field::<ServerTime>(row, "commit_time")?.0,
-        table: TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? },
+        table: outbox(row)?,
         parking_key: parking_key(row, id)?,
         event_id: columns.string("event_id")?,
         cause: columns.cause()?,
@@ -317,7 +317,7 @@ pub(super) fn read_damaged(row: &SqlRow) -> Result<DeadLetter, Error> {
     Ok(DeadLetter {
         identity: identity(row).unwrap_or_else(|_| unknown()),
         commit_time: field::<ServerTime>(row, "commit_time")?.0,
-        table: TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? },
+        table: outbox(row)?,
         parking_key: parking_key(row, id).ok().flatten(),
         event_id: None,
         cause: columns.cause().unwrap_or_else(|_| Cause::Row(String::new())),
@@ -333,7 +333,7 @@ pub(super) fn read_damaged(row: &SqlRow) -> Result<DeadLetter, Error> {
 /// Reads the parking key of an entry and checks it against the stored hash.
 pub(super) fn parking_key(row: &SqlRow, id: i64) -> Result<Option<ParkingKey>, Error> {
     let columns = Columns { row, id };
-    let table = TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? };
+    let table = outbox(row)?;
     let route = columns.text("route")?;
     let parking = columns.text("key")?.map(|key| ParkingKey { table, route, key });
     let hash = parking.as_ref().map(|parking| Sha256::digest(queue(parking)));
@@ -427,6 +427,10 @@ impl Columns<'_> {
         });
         value.map(Some).ok_or_else(|| self.invalid("payload_column"))
     }
+}
+
+pub(super) fn outbox(row: &SqlRow) -> Result<TableName, Error> {
+    Ok(TableName { schema: field(row, "outbox_schema")?, table: field(row, "outbox_table")? })
 }
 
 /// Reads a column of a row.

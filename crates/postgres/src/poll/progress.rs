@@ -78,7 +78,8 @@ impl Committed {
 }
 
 /// Watches the first ready and the first due row of each bucket. Returns the ID of one that is still there, unchanged,
-/// after `patience`. That is normal while the relay is still working through the other rows that were waiting.
+/// after `patience`. That is normal while the relay is still working through the other rows that were waiting,
+/// unless a transaction has locked the row, or has failed to update it.
 ///
 /// # Errors
 /// A statement failed.
@@ -87,13 +88,18 @@ pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duratio
     let id = &columns.id;
     let query = format!(
         "SELECT first.* FROM {}, LATERAL (
-             (SELECT {id}, {version} {} LIMIT 1) UNION ALL (SELECT {id}, {version} {} LIMIT 1)) AS first",
+             (SELECT {id}, {version}, xmax {} LIMIT 1) UNION ALL (SELECT {id}, {version}, xmax {} LIMIT 1)) AS first",
         buckets(0..BUCKETS),
         sql.ready_rows(),
         sql.due_rows()
     );
-    let first_rows = async || -> Result<Vec<(i64, i64)>, Error> {
-        session.text_rows(&query).await?.iter().map(|row| Ok((row.number(0)?, row.number(1)?))).collect()
+    let first_rows = async || -> Result<Vec<(i64, i64, i64)>, Error> {
+        session
+            .text_rows(&query)
+            .await?
+            .iter()
+            .map(|row| Ok((row.number(0)?, row.number(1)?, row.number(2)?)))
+            .collect()
     };
     let deadline = Instant::now() + patience;
     let committed = Committed::now(session, table).await?;
@@ -102,10 +108,12 @@ pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duratio
     let mut is_backlog_moving = false;
     while !watched.is_empty() && Instant::now() < deadline {
         sleep(INTERVAL).await;
-        let current = first_rows().await?;
-        watched.retain(|row| current.contains(row));
+        let mut current = first_rows().await?;
         is_backlog_moving =
-            current.iter().any(|(id, _)| *id <= committed.last_id && first.iter().all(|row| row.0 != *id));
+            current.iter().any(|(id, ..)| *id <= committed.last_id && first.iter().all(|row| row.0 != *id));
+        current.retain(|(id, version, _)| watched.iter().any(|row| row.0 == *id && row.1 == *version));
+        watched = current;
     }
-    Ok(watched.into_iter().map(|(id, _)| id).min().filter(|_| !is_backlog_moving))
+    watched.retain(|(.., locker)| *locker != 0 || !is_backlog_moving);
+    Ok(watched.into_iter().map(|(id, ..)| id).min())
 }

@@ -70,7 +70,7 @@ mod tests {
         let key = Some(Bytes::from("\x1b[2J\n  value   forged\u{202e}"));
         let record = Record { key, value: Some(Bytes::from_static(&[0xff, 0])), ..line::tests::record() };
         let text = readable(&record);
-        let lines: Vec<&str> = text.lines().skip(1).collect();
+        let lines: Vec<&str> = text.trim_end().lines().skip(1).collect();
         assert_eq!(lines, [r"  key     \u{1b}[2J\n  value   forged\u{202e}", "  header  id=e-1", r"  value   \xff00"]);
     }
 }

@@ -21,6 +21,7 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[dead_letter]", "store") => {
             &[("[sink]", "type = \"kafka\""), ("[sink]", "kafka.\"bootstrap.servers\" = \"127.0.0.1:9092\"")]
         }
+        ("[[outbox]]", "id_is_unique") => &[("[sink]", "type = 'webhook'"), ("[sink]", "webhook.url = 'https://h'")],
         ("[guard]", "max_pending_rows") => &[("[source]", "mode = \"poll\"")],
         ("[guard]", "drop_slot") => &[("[guard]", "rows_are_kept = true"), ("[guard]", "max_retained_wal = \"1GiB\"")],
         ("[outbox.contract]", "directory") | ("[outbox.registry]", "url") => &[],

@@ -5,8 +5,10 @@
 
 use bytes::Bytes;
 
-use super::text::{entry_of, fields_of, item_of, java_date, separate};
+use super::text::{Style, fields_of, java_date, separate};
 use crate::connect::{Schema, Value, java_text};
+
+const STYLE: Style = Style { comma: b",", colon: b':', append };
 
 /// Formats a value as text. Returns `None` for null.
 pub(super) fn header_text(schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
@@ -44,32 +46,10 @@ fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
             out.push(b'"');
         }
         Value::Decimal(decimal) => java_text::decimal_text(out, decimal),
-        Value::Array(items) => list(out, schema, items),
-        Value::Map(entries) => map(out, schema, entries),
+        Value::Array(items) => STYLE.list(out, schema, items),
+        Value::Map(entries) => STYLE.map(out, schema, entries),
         Value::Struct(values) => structure(out, schema, values),
     }
-}
-
-fn list(out: &mut Vec<u8>, schema: Option<&Schema>, items: &[Value]) {
-    let item_schema = schema.and_then(item_of);
-    out.push(b'[');
-    for (index, item) in items.iter().enumerate() {
-        separate(out, index, b",");
-        append(out, item_schema, item);
-    }
-    out.push(b']');
-}
-
-fn map(out: &mut Vec<u8>, schema: Option<&Schema>, entries: &[(Value, Value)]) {
-    let (key_schema, value_schema) = schema.and_then(entry_of).unzip();
-    out.push(b'{');
-    for (index, (key, value)) in entries.iter().enumerate() {
-        separate(out, index, b",");
-        append(out, key_schema, key);
-        out.push(b':');
-        append(out, value_schema, value);
-    }
-    out.push(b'}');
 }
 
 fn structure(out: &mut Vec<u8>, schema: Option<&Schema>, values: &[Value]) {

@@ -8,6 +8,8 @@ use bytes::Bytes;
 
 use crate::connect::{Schema, SchemaType, Value, java_text, logical};
 
+const STYLE: Style = Style { comma: b", ", colon: b'=', append };
+
 /// Formats a value as text. Returns `None` for null.
 pub(super) fn text(schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
     match value {
@@ -35,8 +37,8 @@ fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
         Value::Json(text) => out.extend_from_slice(text),
         Value::Bytes(bytes) => java_text::base64(out, bytes),
         Value::Decimal(decimal) => java_text::decimal_text(out, decimal),
-        Value::Array(items) => list(out, schema, items),
-        Value::Map(entries) => map(out, schema, entries),
+        Value::Array(items) => STYLE.list(out, schema, items),
+        Value::Map(entries) => STYLE.map(out, schema, entries),
         Value::Struct(values) => structure(out, schema, values),
     }
 }
@@ -53,26 +55,35 @@ fn string(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(rest);
 }
 
-fn list(out: &mut Vec<u8>, schema: Option<&Schema>, items: &[Value]) {
-    let item_schema = schema.and_then(item_of);
-    out.push(b'[');
-    for (index, item) in items.iter().enumerate() {
-        separate(out, index, b", ");
-        append(out, item_schema, item);
-    }
-    out.push(b']');
+/// How a converter writes lists and maps.
+pub(super) struct Style {
+    pub(super) comma: &'static [u8],
+    pub(super) colon: u8,
+    pub(super) append: fn(&mut Vec<u8>, Option<&Schema>, &Value),
 }
 
-fn map(out: &mut Vec<u8>, schema: Option<&Schema>, entries: &[(Value, Value)]) {
-    let (key_schema, value_schema) = schema.and_then(entry_of).unzip();
-    out.push(b'{');
-    for (index, (key, value)) in entries.iter().enumerate() {
-        separate(out, index, b", ");
-        append(out, key_schema, key);
-        out.push(b'=');
-        append(out, value_schema, value);
+impl Style {
+    pub(super) fn list(&self, out: &mut Vec<u8>, schema: Option<&Schema>, items: &[Value]) {
+        let item_schema = schema.and_then(item_of);
+        out.push(b'[');
+        for (index, item) in items.iter().enumerate() {
+            separate(out, index, self.comma);
+            (self.append)(out, item_schema, item);
+        }
+        out.push(b']');
     }
-    out.push(b'}');
+
+    pub(super) fn map(&self, out: &mut Vec<u8>, schema: Option<&Schema>, entries: &[(Value, Value)]) {
+        let (key_schema, value_schema) = schema.and_then(entry_of).unzip();
+        out.push(b'{');
+        for (index, (key, value)) in entries.iter().enumerate() {
+            separate(out, index, self.comma);
+            (self.append)(out, key_schema, key);
+            out.push(self.colon);
+            (self.append)(out, value_schema, value);
+        }
+        out.push(b'}');
+    }
 }
 
 /// Writes a struct, omitting null fields.

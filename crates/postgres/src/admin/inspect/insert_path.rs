@@ -10,7 +10,7 @@ use walpost_core::table::TableName;
 
 use super::OutboxSubject;
 use crate::client::error::Error;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 
 /// An outbox with every table that can receive its rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,15 +146,11 @@ pub async fn insert_paths(session: &Session, outboxes: &[OutboxSubject]) -> Resu
     }
     if has_ancestors {
         for row in session.query_prepared(ANCESTORS, &[&schemas, &tables]).await? {
-            let ancestor = table_name(&row)?;
+            let ancestor = table_name(&row, "schema", "name")?;
             paths.entry(field(&row, "place")?).and_modify(|path| path.ancestors.push(ancestor));
         }
     }
     Ok(paths.into_values().collect())
-}
-
-fn table_name(row: &Row) -> Result<TableName, Error> {
-    Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })
 }
 
 fn target(row: &Row) -> Result<Target, Error> {
@@ -164,7 +160,7 @@ fn target(row: &Row) -> Result<Target, Error> {
         (false, false) => Link::Child,
     };
     Ok(Target {
-        name: table_name(row)?,
+        name: table_name(row, "schema", "name")?,
         link,
         kind: field::<&str>(row, "kind")?.chars().next().unwrap_or('?'),
         is_unlogged: field(row, "is_unlogged")?,

@@ -9,7 +9,7 @@ use walpost_core::table::TableName;
 use super::names;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, field, table_name};
 
 /// A publication.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -193,7 +193,7 @@ pub async fn late_members(
 ) -> Result<Vec<LateMember>, Error> {
     let statement = with_members(LATE_MEMBERS, "p.oid");
     let rows = session.query(&statement, &[&slot.as_str(), &publications]).await?;
-    let late = |row| Ok(LateMember { table: table_name(row)?, is_added: field(row, "is_added")? });
+    let late = |row| Ok(LateMember { table: table_name(row, "schema", "name")?, is_added: field(row, "is_added")? });
     rows.iter().map(late).collect()
 }
 
@@ -219,7 +219,7 @@ async fn publication(session: &Session, row: &Row, only: Option<&[&str]>) -> Res
         deletes: field(row, "pubdelete")?,
         truncates: field(row, "pubtruncate")?,
         via_root: field(row, "pubviaroot")?,
-        members: members.iter().map(table_name).collect::<Result<_, _>>()?,
+        members: members.iter().map(|row| table_name(row, "schema", "name")).collect::<Result<_, _>>()?,
         tables: published.iter().map(|row| published_table(row, &entry)).collect::<Result<_, _>>()?,
     })
 }
@@ -234,14 +234,10 @@ fn published_table(row: &Row, publication: &Entry) -> Result<PublishedTable, Err
     };
     Ok(PublishedTable {
         entry,
-        name: table_name(row)?,
+        name: table_name(row, "schema", "name")?,
         columns: field(row, "columns")?,
         row_filter: field(row, "row_filter")?,
     })
-}
-
-fn table_name(row: &Row) -> Result<TableName, Error> {
-    Ok(TableName { schema: field(row, "schema")?, table: field(row, "name")? })
 }
 
 /// Returns the names of the publications in this database.

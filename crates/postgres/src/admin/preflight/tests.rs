@@ -138,7 +138,7 @@ fn reports_server_and_role_problems_with_remedies() {
         ),
         (|i| i.server.is_direct = false, Error, "[pooler_detected]", "PostgreSQL's own port"),
         (|i| i.server.encoding = "SQL_ASCII".into(), Warning, "is SQL_ASCII", "write UTF-8"),
-        (|i| i.server.encoding = "WIN1252".into(), Note, "is WIN1252", "UTF8"),
+        (|i| i.server.encoding = "WIN1252".into(), Note, "is WIN1252, so text is converted to UTF8", ""),
         (|i| i.server.max_slot_wal_keep_mb = -1, Warning, "unlimited", "limit"),
         (|i| i.server.fsync = false, Warning, "[fsync_off]", "fsync = on"),
         (|i| i.server.synchronous_commit = "off".into(), Note, "synchronous_commit", "on"),
@@ -148,7 +148,7 @@ fn reports_server_and_role_problems_with_remedies() {
             "[synchronous_standby_match]",
             "synchronous_standby_names",
         ),
-        (|i| i.server.wal_sender_timeout_ms = 0, Note, "[wal_sender_timeout_off]", "walpost"),
+        (|i| i.server.wal_sender_timeout_ms = 0, Note, "walpost sets a timeout", ""),
         (|i| i.server.max_slots = 1, Error, "[slots_exhausted]", "max_replication_slots"),
         (|i| i.server.senders = 10, Error, "all 10 walsenders", "raise"),
         (

@@ -105,8 +105,8 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         }
         // walpost's own SQL raises it, with a hint.
         "WP001" => Class::NeedsOperator("then run this command again"),
-        "42501" if phase == Phase::Connecting => {
-            Class::NeedsOperator("give the role CONNECT, and in WAL mode REPLICATION")
+        "42501" if matches!(phase, Phase::Connecting | Phase::Starting) => {
+            Class::NeedsOperator("give the role the attribute REPLICATION")
         }
         "42501" => Class::NeedsOperator("as the owner, grant that privilege, or repeat walpost init with --grant-to"),
         "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
@@ -186,17 +186,13 @@ mod tests {
         for (phase, text, part) in [
             (Phase::Starting, "replication slot \"s\" does not exist (SQLSTATE 42704)", "walpost init"),
             (Phase::Streaming, "publication \"p\" does not exist (SQLSTATE 42704)", "publication"),
-            (
-                Phase::Starting,
-                "cannot read from logical replication slot \"s\" (SQLSTATE 55000)",
-                "pg_drop_replication_slot",
-            ),
+            (Phase::Starting, "cannot read from logical replication slot \"s\" (SQLSTATE 55000)", "walpost repair"),
             (Phase::Starting, "logical decoding requires wal_level >= logical (SQLSTATE 55000)", "wal_level = logical"),
-            (Phase::Streaming, "requested WAL segment has already been removed (SQLSTATE 58P01)", "walpost init"),
+            (Phase::Streaming, "requested WAL segment has already been removed (SQLSTATE 58P01)", "walpost repair"),
             (Phase::Connecting, "password authentication failed (SQLSTATE 28P01)", "password"),
             (Phase::Connecting, "no pg_hba.conf entry (SQLSTATE 28000)", "pg_hba.conf"),
             (Phase::Connecting, "database \"x\" does not exist (SQLSTATE 3D000)", "source.url"),
-            (Phase::Starting, "must be superuser or replication role (SQLSTATE 42501)", "walpost check"),
+            (Phase::Starting, "must be superuser or replication role (SQLSTATE 42501)", "REPLICATION"),
             (Phase::Query, "relation does not exist (SQLSTATE 42P01)", "walpost init"),
             (Phase::Starting, "not supported (SQLSTATE 0A000)", "14"),
             (Phase::Starting, "publication_names (SQLSTATE 22023)", "publication"),

@@ -37,7 +37,7 @@ impl DlqTable {
         );
         let is_configured = self.deferral.is_configured;
         for row in self.execute(&[(&query, vec![&relay, &UNLISTED_PREFIX, &is_configured])]).await? {
-            let table = TableName { schema: field(&row, "outbox_schema")?, table: field(&row, "outbox_table")? };
+            let table = row::outbox(&row)?;
             let Some(outbox) = outbox::of_table(outboxes, &table) else { continue };
             if let Some(ids) = field::<Option<Vec<i64>>>(&row, "ids")? {
                 let mut adoption = self.begin_adoption(outbox, &table).await?;

@@ -99,7 +99,7 @@ fn maps_each_attempt_end_to_its_decision() {
         ("schema mismatches", End::SchemaMismatch(mismatches.into()), "4", "[outbox_unroutable] … 2"),
         ("starting up", End::Postgres(refused("57P03")), "retry", "57P03"),
         ("connection lost", lost(PostgresError::Ended), "retry", "[postgres_stream_ended]"),
-        ("missing privilege", End::Postgres(refused("42501")), "4", "walpost check"),
+        ("missing privilege", End::Postgres(refused("42501")), "4", "--grant-to"),
         ("unknown SQLSTATE", lost(refused("XX000")), "retry", "XX000"),
         (
             "held",
@@ -118,7 +118,7 @@ fn maps_each_attempt_end_to_its_decision() {
             "11",
             "[checkpoint_removed] … topic c … 0/10",
         ),
-        ("no table privilege", End::Checkpoint(row_refused("42501").into()), "4", "walpost check"),
+        ("no table privilege", End::Checkpoint(row_refused("42501").into()), "4", "--grant-to"),
         ("closed by the relay", ended(Cause::SourceLost), "retry", "[postgres_stream_ended]"),
         ("silent", ended(Cause::Silent), "retry", "wal_sender_timeout"),
         ("unreadable", ended(Cause::Broken(SessionError::NotReady)), "retry", "[unexpected]"),

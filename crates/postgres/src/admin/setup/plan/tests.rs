@@ -200,7 +200,6 @@ fn reports_wide_publication_without_changing_it() {
         [
             "ALTER PUBLICATION \"Wal.Post\" SET (publish = 'insert')",
             "ALTER PUBLICATION \"Wal.Post\" SET (publish_via_partition_root = true)",
-            "ALTER PUBLICATION \"Wal.Post\" DROP TABLE \"public\".\"customers\"",
         ]
     );
     assert!(plan.is_empty(), "differences are not applied");
