@@ -1,10 +1,10 @@
 //! What `walpost status` says about delivery if it cannot reach the relay.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::destinations::Reply;
+use walpost_testkit::destinations::{HttpServer, Reply};
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{shop_and_receiver, start};
@@ -107,4 +107,18 @@ fn a_replay_that_does_not_move_is_not_idle() {
     receiver.fail_keys(&[("bad", Reply::Status(503))]);
     shop.call("dlq replay --all --yes").assert_success();
     shop.call("status").assert_said(0, &["delivery: … unknown … waiting to be replayed"]);
+}
+
+#[test]
+#[ignore = "slow: watches a backlog"]
+fn a_polled_backlog_that_moves_is_not_stuck() {
+    let (mut shop, _receiver) = shop_and_receiver("poll");
+    let slow = HttpServer::start(|_| Reply::At(Instant::now() + Duration::from_millis(500))).unwrap();
+    shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}'", slow.port()));
+    shop.write(15_000, "n");
+    let _relay = start(&shop);
+    eventually("the full rate", || shop.rig.value("SELECT count(*) > 1000 FROM outbox WHERE status = 'sent'") == "t");
+    for _ in 0..2 {
+        shop.call("status").assert_success();
+    }
 }

@@ -96,7 +96,7 @@ fn commands_find_the_packaged_configuration() {
         let output = system.shell(&format!("cd /root; set +e; {command} 2>&1; echo exit $?")).unwrap();
         assert!(output.says(pattern) && output.ends_with(&format!("exit {exit}")), "{arguments}: {output}");
     };
-    assert_says("init", 0, rig.database.name());
+    assert_says("init", 0, "Creating the slot");
     assert_says("check", 0, "[kafka_reachable]");
     assert_says("dlq list", 0, wording::DLQ_NO_MATCH);
     assert_says("status -c walpost.toml", 3, "walpost.toml");

@@ -42,7 +42,7 @@ const REVOCATIONS: &[Revocation] = &[
         is_retried: false,
         revoke: |rig, role| alter(rig, role, "NOREPLICATION"),
         restore: |rig, role| alter(rig, role, "REPLICATION"),
-        patterns: &["42501 … walpost check"],
+        patterns: &["42501 … REPLICATION"],
         finding: "[role_lacks_replication] … ALTER ROLE",
     },
     Revocation {

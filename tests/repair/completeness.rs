@@ -52,6 +52,7 @@ fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminat
     let filling = rig.walpost.begin(&["repair", "--fill", "--yes"]).unwrap();
     let topic = rig.outboxes[0].route().replace("${routedByValue}", "late");
     filling.wait_for_log(&topic, LIMIT).unwrap();
+    rig.call(&["status"]).assert_said(10, &["delivery: … a running fill"]);
     let open = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() \
                 AND (xact_start IS NOT NULL OR backend_xmin IS NOT NULL)";
     eventually("all transactions to end", || rig.value(open) == "0");

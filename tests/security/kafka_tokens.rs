@@ -123,7 +123,11 @@ fn token_file_and_command_are_read_again_before_the_token_expires() {
         let mut rig = rig(label);
         let file = rig.walpost.folder().join("token");
         use_tokens(&mut rig, &[(property, &format!("{prefix}{}", file.display()))]);
-        rig.start().wait(LIMIT).unwrap().assert_said(6, &["[kafka_login_failed]", property, "No such file"]);
+        if label == "token_command" {
+            rig.start().wait_for_log("[kafka_token_unavailable] … No such file", LIMIT).unwrap();
+        } else {
+            rig.start().wait(LIMIT).unwrap().assert_said(6, &["[kafka_login_failed]", property, "No such file"]);
+        }
         fs::write(&file, unsigned_token("walpost", 2 * SHORT) + "\r\n").unwrap();
         let relay = rig.start_streaming();
         rig.insert("key", 0, 10);

@@ -10,7 +10,7 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::topic_name;
 
 use crate::client::create_topic::{NewTopic, Refusal};
@@ -311,6 +311,8 @@ pub(crate) const PARTITION: i32 = 0;
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::diagnostics::finding::Severity;
+
     use super::*;
 
     const TOPIC_SPEC: TopicSpec = TopicSpec {

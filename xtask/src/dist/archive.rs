@@ -26,6 +26,7 @@ pub(super) const DOCUMENTS: &[&str] = &[
     "docs",
     "examples",
     "migrations",
+    "tests/compat/README.md",
     "tests/conformance/README.md",
 ];
 

@@ -16,7 +16,6 @@ use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection};
 use walpost_core::protocol::lsn::Lsn;
-use walpost_core::table::TableName;
 
 use super::row::{COLUMNS, field, outbox};
 use super::statements::IS_DEFERRED;
