@@ -49,7 +49,7 @@ pub async fn check(settings: Settings) -> Outcome {
     match (count(Severity::Error), count(Severity::Warning)) {
         (0, 0) => report!("check passed: relay {name:?} is ready to run"),
         (0, warnings) => {
-            report!("check passed: relay {name:?} is ready to run, but has {}", counted(warnings, "warning"))
+            report!("check passed: relay {name:?} is ready to run, but has {}", counted(warnings, "warning"));
         }
         (errors, _) => {
             report!("check failed: {} found", counted(errors, "error"));
