@@ -163,7 +163,7 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context = key.name == "drop_slot" || section.header.contains('.');
+            let has_context = ["drop_slot", "id_is_unique"].contains(&key.name) || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;
