@@ -62,11 +62,16 @@ impl Cluster {
         });
     }
 
-    fn helm(&mut self, line: &str) -> String {
+    fn try_helm(&mut self, line: &str) -> Process {
         let mut command = self.kubelet.server.command(Tool::HELM).unwrap();
         command.args(line.split(' ')).current_dir(repository(""));
         let mut helm = Process::start(command);
         self.run_until(line, |_| helm.has_exited());
+        helm
+    }
+
+    fn helm(&mut self, line: &str) -> String {
+        let mut helm = self.try_helm(line);
         assert!(helm.succeeds(), "{:?}", self.kubelet.exited.last());
         helm.log()
     }
@@ -144,6 +149,13 @@ fn wal_mode_survives_a_mistake_and_an_added_outbox_and_says_that_its_slot_remain
 fn poll_mode_survives_a_mistake_and_rolls_out_another_key() {
     let mut cluster = Cluster::install(Mode::Poll);
     cluster.make_a_mistake_and_roll_back();
+    // A mistake in a shared setting must not stop the old pods either.
+    for (has_hook, refusal) in [(false, "strategy.type=Recreate"), (true, "pre-upgrade")] {
+        let values = format!("--reuse-values --set config.sink.type=kafak,init.enabled={has_hook}");
+        let log = cluster.try_helm(&format!("upgrade orders {CHART} {values}")).log();
+        assert!(log.contains(refusal), "{log}");
+        cluster.assert_delivered();
+    }
     // Both columns have the same value, so the order stays visible.
     cluster.values["config"]["outbox"][0]["key_column"] = json!("event_type");
     cluster.deploy("upgrade --wait");

@@ -34,7 +34,7 @@ config:
 image: { tag: 20261231, digest: "sha256:0123" }
 fullnameOverride: relay
 init: { enabled: true, args: [--with-outbox], extraEnv: [{ name: PGAPPNAME, value: job }], secretName: owner,
-        annotations: { helm.sh/hook-weight: "5" }, activeDeadlineSeconds: 90 }
+        annotations: { helm.sh/hook-weight: 5 }, activeDeadlineSeconds: 90 }
 job: { args: [dlq, show, 17] }
 topologySpreadConstraints: [{ maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule }]
 imagePullSecrets: [{ name: registry }]
@@ -185,6 +185,7 @@ fn values_that_cannot_work_are_rejected() {
         ("config.http.listen=off", "the probes cannot reach"),
         ("secret.env.PGPASSWORD=password", "secret.env needs secret.name"),
         ("config.checkpoint.store=file,config.checkpoint.path=/var/lib/walpost/checkpoint", "needs a volume"),
+        ("serviceAccount.annotations.role=relay", "needs serviceAccount.create"),
         ("replicas=3", "replicas"),
     ] {
         let output = helm(&["template", CHART, "--set", setting]).output().unwrap();

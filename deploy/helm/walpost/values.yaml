@@ -1,7 +1,7 @@
 image:
   # The chart of a release names the published image. In a clone, name one that you built from the Dockerfile.
   repository: walpost
-  # Defaults to the chart's appVersion.
+  # Defaults to the chart's appVersion. Quote it, because YAML reads 0123456 and 1234e56 as other numbers.
   tag: ""
   # Pins the image, as in sha256:….
   digest: ""
@@ -68,11 +68,12 @@ extraVolumeMounts: []
 extraVolumes: []
 # Secrets or ConfigMaps whose keys become environment variables.
 envFrom: []
-# Containers beside the relay and each Job, such as a Cloud SQL proxy. Give each a startupProbe. Needs Kubernetes 1.29.
+# Containers beside the relay and each Job, such as a Cloud SQL proxy. Needs Kubernetes 1.29. Give each a
+# startupProbe, and its own securityContext.
 sidecars: []
 
 # The Deployment's strategy. By default, each old pod stays until a new one is ready. If Helm sees that a setting has
-# changed which all polling instances must share, it uses Recreate.
+# changed which all polling instances must share, it uses Recreate. Without init.enabled, it refuses instead.
 strategy: {}
 
 # Raise the memory limit together with config.limits.

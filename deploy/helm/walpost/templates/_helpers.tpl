@@ -28,7 +28,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "walpost.sharedSettings" -}}
 {{- $config := .Values.config -}}
 {{- $poll := $config.poll | default dict -}}
-{{- $settings := list ($config.sink).type $poll.ordering ($poll.columns).id ($poll.columns).status -}}
+{{- $settings := list ($config.sink).type ($poll.ordering | default "key") -}}
+{{- $settings = append $settings (($poll.columns).id | default "id") -}}
+{{- $settings = append $settings (($poll.columns).status | default "status") -}}
 {{- range $config.outbox -}}
   {{- $key := .key_column | default (get (.router | default dict) "table.field.event.key") -}}
   {{- $settings = append $settings (list $key .has_key (get (.json_fields | default dict) $key)) -}}

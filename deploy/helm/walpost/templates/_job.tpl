@@ -5,6 +5,8 @@
 {{- /* With another name, the Deployment, the disruption budget and the PodMonitor do not select the Job's pod. */ -}}
 {{- $labels := set (include "walpost.labels" $root | fromYaml) "app.kubernetes.io/name" "walpost-job" -}}
 {{- $annotations := dict "walpost/config" (include "walpost.config" $root) -}}
+{{- $jobAnnotations := dict "helm.sh/hook" .hook -}}
+{{- range $key, $value := $job.annotations }}{{ $_ := set $jobAnnotations $key (toString $value) }}{{ end -}}
 {{- $env := list -}}
 {{- $overridden := list -}}
 {{- range $job.extraEnv }}{{ $overridden = append $overridden .name }}{{ end -}}
@@ -17,7 +19,7 @@ metadata:
   name: {{ include "walpost.name" $root | trunc 57 | trimSuffix "-" }}-{{ .suffix }}
   namespace: {{ $root.Release.Namespace | quote }}
   labels: {{- toYaml $labels | nindent 4 }}
-  annotations: {{ merge dict ($job.annotations | default dict) (dict "helm.sh/hook" .hook) | toJson }}
+  annotations: {{ toJson $jobAnnotations }}
 spec:
   backoffLimit: 0
   {{- with $job.activeDeadlineSeconds }}

@@ -5,6 +5,7 @@ enableServiceLinks: false
 terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.sidecars }}
+{{- if semverCompare "<1.29-0" $.Capabilities.KubeVersion.Version }}{{ fail "sidecars need Kubernetes 1.29" }}{{ end }}
 # Kubernetes starts these before walpost, and stops them after it, so that a Job can finish.
 initContainers:
   {{- range . }}

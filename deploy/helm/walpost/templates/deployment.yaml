@@ -20,6 +20,9 @@ spec:
     {{- if .Values.strategy }}
     {{- toYaml .Values.strategy | nindent 4 }}
     {{- else if and $isPolling (ne $shared (dig "metadata" "annotations" "walpost/shared-settings" $shared $running)) }}
+    {{- if not .Values.init.enabled }}
+    {{- fail "a setting has changed that all polling instances must share, so the old pods must stop first. Set init.enabled, whose Job rejects a bad configuration before that, or set strategy.type=Recreate" }}
+    {{- end }}
     # A new instance refuses to poll beside the old ones.
     type: Recreate
     {{- else }}

@@ -16,4 +16,6 @@ metadata:
   labels: {{- include "walpost.labels" $ | nindent 4 }}
   annotations: {{ merge $annotations ($.Values.serviceAccount.annotations | default dict) | toJson }}
 {{- end }}
+{{- else if (.Values.serviceAccount).annotations }}
+{{- fail "serviceAccount.annotations needs serviceAccount.create" }}
 {{- end }}
