@@ -23,7 +23,9 @@ class Order(Base):
 
 
 def add_item(session: Session, order_id: int, price: int) -> None:
-    order = session.get_one(Order, order_id, with_for_update=True)
+    order = session.get_one(Order, order_id)
+    session.flush()
+    session.refresh(order, with_for_update=True)
     order.total += price
     payload = cast({"total": order.total}, JSONB)
     event = func.walpost.enqueue("order", str(order.id), "ItemAdded", payload)

@@ -8,4 +8,4 @@ down_revision = None
 
 def upgrade() -> None:
     sql = Path(__file__).with_name("walpost.sql").read_text()
-    op.get_bind().exec_driver_sql(sql, execution_options={"no_parameters": True})
+    op.execute(sql.replace(":", r"\:"))

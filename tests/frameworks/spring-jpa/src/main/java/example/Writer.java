@@ -17,7 +17,9 @@ public class Writer {
   /** Changes an order, and writes its event. */
   @Transactional
   public void addItem(int orderId, int price) {
-    Order order = entities.find(Order.class, orderId, LockModeType.PESSIMISTIC_WRITE);
+    Order order = entities.find(Order.class, orderId);
+    entities.flush();
+    entities.refresh(order, LockModeType.PESSIMISTIC_WRITE);
     order.total += price;
     entities
         .createNativeQuery("SELECT walpost.enqueue('order', ?1, 'ItemAdded', CAST(?2 AS jsonb))")
