@@ -31,7 +31,7 @@ fn postgres_19_decodes_at_the_default_wal_level_and_an_excepted_outbox_is_refuse
     shop.configure(|config| config.set("source", "publication", "'most'")).unwrap();
     shop.call(&["init"]).unwrap().assert_success();
     shop.sql(Role::Administrator, "ALTER PUBLICATION most SET ALL TABLES EXCEPT (TABLE outbox)").unwrap();
-    for (command, code) in [("check", 5), ("run", 4)] {
+    for (command, code) in [("check", 5), ("run", 4), ("init", 4)] {
         shop.call(&[command]).unwrap().assert_said(code, &["[outbox_not_published]"]);
     }
 }

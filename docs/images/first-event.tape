@@ -2,7 +2,7 @@
 Set Shell bash
 Set FontSize 15
 Set Width 1000
-Set Height 480
+Set Height 660
 Set Padding 16
 Set Framerate 10
 Set TypingSpeed 25ms
@@ -10,7 +10,7 @@ Set TypingSpeed 25ms
 Type "walpost config new --url $DATABASE_URL --sink stdout > walpost.toml"
 Enter
 Wait
-Type "walpost init --with-outbox | tail -1"
+Type "walpost init --with-outbox"
 Enter
 Wait
 Type "walpost run 2> walpost.log &"
@@ -21,7 +21,7 @@ Enter
 Wait+Screen /outbox.event.order/
 Sleep 3s
 Enter
-Type "walpost status | tail -1; kill %1"
+Type "walpost status; kill %1"
 Enter
 Wait+Screen /healthy/
 Sleep 4s

@@ -72,13 +72,21 @@ fn config_new_trusts_only_a_unique_uuid() {
 }
 
 #[test]
-fn a_sequence_is_no_unique_id() {
+fn a_sequence_or_a_repeated_value_is_no_unique_id() {
     let receiver = Webhook::start().unwrap();
     let mut shop = Shop::open("poll", &receiver, receiver.port());
     shop.rig.configure(|config| config.outbox_key("id_is_unique", "true"));
     assert!(!shop.call("check").output.says("[event_ids_may_repeat]"));
     shop.rig.configure(|config| config.outbox_key("id_column", "'id'"));
     shop.call("check").assert_said(0, &["warning: [event_ids_may_repeat] … outbox_id_seq"]);
+
+    shop.rig.configure(|config| config.outbox_key("id_column", "'aggregate_id'"));
+    for is_repeated in [false, true] {
+        shop.rig.sql(
+            "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', 7, 'T', '1')",
+        );
+        assert_eq!(shop.call("check").output.says("warning: [event_ids_may_repeat]"), is_repeated);
+    }
 }
 
 #[test]

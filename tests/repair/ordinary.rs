@@ -51,6 +51,23 @@ fn the_runbooks_command_recovers_the_events_in_order() {
     call(&shop, "check").assert_said(0, &["[failover_unsafe] … reorder"]);
     drop_slot(&shop);
     write_in_turns(&shop);
+    assert!(call(&shop, "repair").output.says("[fill_order_unproven] … 1 key"));
+    // A new default does nothing for the rows of the gap.
+    shop.sql(Role::Owner, "ALTER TABLE outbox ALTER created_at SET DEFAULT clock_timestamp()").unwrap();
+    call(&shop, "repair --fill --yes").assert_said(0, &["warning: [fill_order_unproven] … 1 key"]);
+}
+
+#[test]
+fn a_fill_warns_if_a_writer_overrides_the_time() {
+    let shop = Ordinary::prepare(&*WALPOST, Mode::Wal).unwrap();
+    publish_one_row(&shop);
+    drop_slot(&shop);
+    let insert = "INSERT INTO outbox (aggregatetype, aggregateid, type, payload, created_at)";
+    let both = format!(
+        "BEGIN; {insert} VALUES ('order', 7, 'T', '1', DEFAULT); {insert} VALUES ('order', 7, 'T', '2', now()); COMMIT"
+    );
+    shop.sql(Role::Application, &both).unwrap();
+    assert!(!call(&shop, "check").output.says("[rows_before_slot]"));
     call(&shop, "repair --fill --yes").assert_said(0, &["warning: [fill_order_unproven] … 1 key"]);
 }
 

@@ -107,6 +107,10 @@ pub async fn from_command(name: &str, command: &str) -> Result<Token, TokenError
     let describe = |what: String| format!("{name} {what}; test the command in a shell");
     // A secrets agent may not be up yet when the machine boots.
     let output = walpost_shell::read_secret(command).await.map_err(|what| TokenError::Unavailable(describe(what)))?;
+    // A pipeline succeeds even if its first command fails.
+    if output.trim_ascii().is_empty() {
+        return Err(TokenError::Unavailable(describe("printed nothing".to_owned())));
+    }
     Token::parse(&String::from_utf8_lossy(&output))
         .map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
 }
@@ -162,12 +166,12 @@ mod tests {
         let error =
             from_command("c", "echo hunter2; echo expired hunter2 >&2; exit 7").await.err().unwrap().to_string();
         assert!(error.contains('7') && error.contains("expired") && !error.contains("hunter2"), "{error}");
-        for (command, has_succeeded) in
-            [("true", true), ("echo hunter2; echo hunter2", true), ("yes hunter2", false), ("a\0b", false)]
+        for (command, is_final) in
+            [("false | cat", false), ("echo hunter2; echo hunter2", true), ("yes hunter2", false), ("a\0b", false)]
         {
             let error = from_command("c", command).await.err().unwrap();
             assert!(!error.to_string().contains("hunter2"), "{command}: {error}");
-            assert_eq!(matches!(error, TokenError::Refused(_)), has_succeeded, "{command}");
+            assert_eq!(matches!(error, TokenError::Refused(_)), is_final, "{command}");
         }
     }
 }

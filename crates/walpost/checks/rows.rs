@@ -90,7 +90,8 @@ pub(super) async fn filters(context: &Context) -> Checked {
                     codes::ROWS_UNCLAIMED,
                     shown_values(&unclaimed)
                 );
-                let remedy = "add the value to one relay's list and replay those rows, or delete them";
+                let remedy =
+                    "add the value to one relay's list and replay those rows with --include-unproven, or delete them";
                 findings.push(Finding::warning(&subject, message, remedy));
             }
         }

@@ -151,8 +151,11 @@ pub(super) async fn backfills(context: &Context) -> Checked {
 /// Suggests a backfill for existing rows, until the relay has published an event.
 pub(super) async fn backfill_suggestions(context: &Context) -> Checked {
     let position = context.position().await?;
-    let is_unused = matches!(&position.stored, Ok(Some(stored)) if stored.commit_time.is_none());
-    if position.usage.slot.is_some() && !is_unused {
+    let is_unused = match &position.stored {
+        Ok(Some(stored)) => stored.commit_time.is_none(),
+        _ => position.usage.slot.is_none(),
+    };
+    if !is_unused {
         return Ok(Vec::new());
     }
     Ok(backfill::suggestions(context.sql().await?, &context.configured).await)

@@ -23,7 +23,7 @@ use crate::config::settings::Backfill;
 use crate::operations::history;
 use crate::operations::long_reads;
 use crate::operations::rows::coverage;
-use crate::operations::rows::tables::{Readable, kind_of};
+use crate::operations::rows::tables::Readable;
 
 /// The next step for a table whose existing rows would not be published.
 pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with order_by = \"COLUMN\" below that \
@@ -127,7 +127,7 @@ impl Pending {
             let is_exact = |kind: Kind| {
                 kind.is_integer() || matches!(kind, Kind::Timestamp | Kind::Timestamptz | Kind::Uuid | Kind::Text)
             };
-            if !kind_of(shape, name).is_some_and(is_exact) {
+            if !shape.kind_of(name).is_some_and(is_exact) {
                 let cause = format!("the table has no integer, timestamp, uuid or text column \"{name}\"");
                 return invalid(cause, "correct order_by under [outbox.backfill]");
             }

@@ -68,6 +68,7 @@ impl Trial {
             match table.sample(sql, &publications).await? {
                 Ok(Some(sample)) => {
                     trial.findings.extend(table.large_object_in_text(sql, &sample).await?);
+                    trial.findings.extend(table.repeated_id(&sample));
                     table.try_rows(&sample, deadline, &mut trial).await;
                 }
                 Ok(None) => {}
@@ -106,14 +107,22 @@ impl TableTrial<'_> {
         sample: &Sample<'_>,
     ) -> Result<Option<Finding>, PostgresError> {
         let name = &self.outbox.router.options().table_field_event_payload;
-        let Some(index) = sample.columns.iter().position(|column| column == name) else { return Ok(None) };
-        let numbers: Vec<u32> = sample.rows.iter().filter_map(|row| row.get(index)?.as_deref()?.parse().ok()).collect();
+        let numbers: Vec<u32> = sample.values(name).filter_map(|value| value.parse().ok()).collect();
         if self.large_object().is_some() || !has_large_object(sql, &numbers).await? {
             return Ok(None);
         }
         let message =
             format!("[payload_large_object] column \"{name}\" holds the numbers of large objects, not their content");
         Ok(Some(Finding::error(&self.subject, message, "store the payload in the column; in Hibernate, remove @Lob")))
+    }
+
+    fn repeated_id(&self, sample: &Sample<'_>) -> Option<Finding> {
+        let router = &self.outbox.router;
+        let mut seen = BTreeSet::new();
+        let are_unique = sample.values(&router.options().table_field_event_id).all(|id| seen.insert(id));
+        let message = "[event_ids_may_repeat] several rows have the same event ID";
+        let remedy = "remove id_is_unique, or the destination discards such events";
+        (router.extensions().id_is_unique && !are_unique).then(|| Finding::warning(&self.subject, message, remedy))
     }
 
     /// Reads the rows. Returns `None` if a column is missing or unusable, which other checks report.

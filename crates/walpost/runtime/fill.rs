@@ -49,7 +49,7 @@ use crate::operations::rows::origin;
 use crate::operations::{added_outboxes, orphaned_dlq, patterns};
 use crate::output::counted;
 use crate::runtime::driver::{DlqWriter, Workers};
-use crate::runtime::signals::Stop;
+use crate::runtime::signals::{Stop, within_deadline};
 use crate::runtime::table_session::{self, Context, describe_cause, seed};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
@@ -124,10 +124,11 @@ pub(crate) async fn run(
     let Filling { entry, sink, count, skipped, dead_lettered, analysis, stop, .. } = filling;
     if let Some(id) = entry.id.filter(|_| result.is_err() && stop.is_asked()) {
         // Without the mark, the stop merely counts as a failure.
-        let _ = timeout(CLOSE_TIMEOUT, history::mark_stopped(lock.session(), id)).await;
+        let _ = timeout(within_deadline(CLOSE_TIMEOUT), history::mark_stopped(lock.session(), id)).await;
     }
-    entry.end(count, result.is_ok()).await;
-    sink.close(CLOSE_TIMEOUT).await;
+    // This has timeouts of its own, which only a stop shortens.
+    let _ = timeout(within_deadline(Duration::MAX), entry.end(count, result.is_ok())).await;
+    sink.close(within_deadline(CLOSE_TIMEOUT)).await;
     let (position, last) = result?;
     Ok(Filled {
         published: count,

@@ -101,7 +101,7 @@ impl Concern {
                 .cause("checkpoint.store = \"slot\" cannot distinguish an interrupted fill from a completed one")
                 .hint("set checkpoint.store to postgres or file, then run walpost repair --fill with --since TIME"),
             Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED)
-                .cause(format!("track_commit_timestamp is off, and {name} has no known time column")),
+                .cause(format!("track_commit_timestamp is off, and {name} has no timestamp with the expected name")),
             Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN)
                 .cause(format!("track_commit_timestamp was off when some rows of {name} were committed")),
             Self::OrderUndecided => cannot_order(codes::FILL_ROWS_UPDATED)

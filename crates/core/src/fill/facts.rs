@@ -133,7 +133,8 @@ pub struct Counts {
     pub contradicted: i64,
     /// The keys with several rows.
     pub shared_keys: i64,
-    /// The keys with rows of the same time in different transactions or pages.
+    /// The keys whose times show no order: rows in different transactions or pages have the same time, a transaction's
+    /// times run backwards, or a row is older than the column's default.
     pub tied_keys: i64,
     /// The keys with rows of one statement on different pages. A later row may have found room on an earlier page.
     pub split_keys: i64,

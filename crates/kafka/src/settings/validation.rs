@@ -245,7 +245,13 @@ pub(super) fn warnings(properties: &BTreeMap<String, String>) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if is_set("partitioner", |value| !value.starts_with("murmur2")) {
+    if is_set("partitioner", |value| value == "random") {
+        warnings.push(
+            "[kafka_partitioner_differs] the partitioner random ignores keys, so consumers get a key's events out of \
+             order; remove the property"
+                .to_owned(),
+        );
+    } else if is_set("partitioner", |value| !value.starts_with("murmur2")) {
         warnings.push(
             "[kafka_partitioner_differs] partitioner hashes keys differently from Kafka's Java client: a key may go to \
              a different partition than it did with Debezium or other producers; use the default, murmur2_random, \
@@ -431,5 +437,6 @@ mod tests {
             assert_eq!(warnings.len(), 1, "{name}");
             assert!(warnings[0].contains(name), "{}", warnings[0]);
         }
+        assert!(settings(&[("partitioner", "random")]).warnings()[0].contains("out of order"));
     }
 }

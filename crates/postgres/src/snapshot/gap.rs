@@ -313,6 +313,7 @@ impl GapTable {
                  SELECT id, key, xid, committed, written, statement, serial, clock, leaf, place, is_dropped,
                         may_be_unpublished AND is_backfilled IS NOT TRUE AS is_outside_backfill,
                         split_part(place::text, ',', 1) AS page,
+                        written < lag(written) OVER (PARTITION BY key, xid ORDER BY statement, written) AS is_backdated,
                         reference < lag(reference) OVER (PARTITION BY key ORDER BY {compared}) AS is_contradicted
                  FROM selected WHERE is_{time}_in_gap
              )
@@ -326,6 +327,10 @@ impl GapTable {
                  (SELECT count(key) FROM (SELECT key FROM gap GROUP BY key HAVING count(*) > 1) AS keys) AS shared_keys,
                  (SELECT count(DISTINCT key) FROM (
                      SELECT key FROM gap GROUP BY key, written HAVING min(xid) < max(xid) OR min(page) < max(page)
+                     UNION ALL
+                     SELECT key FROM gap GROUP BY key HAVING bool_or(is_backdated) OR count(*) > 1 AND min(xid) <= (
+                         SELECT {default_xid} FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+                         WHERE adrelid = {table_id} AND attname = {time_column})
                  ) AS keys) AS tied_keys,
                  (SELECT count(DISTINCT key) FROM (
                      SELECT key FROM gap GROUP BY key, committed, statement, clock HAVING min(page) < max(page)
@@ -342,6 +347,9 @@ impl GapTable {
             compared = if self.start.tracks_commits { BY_COMMIT } else { order },
             since = self.start.since.postgres_micros(),
             tracks_commits = self.start.tracks_commits,
+            default_xid = xid::widened("pg_attrdef.xmin"),
+            table_id = self.table.id,
+            time_column = quote_literal(self.columns.time.as_deref().unwrap_or_default()),
             last_rewrite = last_rewrite(&self.table),
         )
     }

@@ -64,7 +64,7 @@ section! {
         username: Option<Text> = None, "\"walpost\"" | "\"other\"";
         /// The password for basic authentication. Keep it out of this file with `${file:/path}` or `${VARIABLE}`.
         password: Option<Text> = None, "\"${file:/run/secrets/registry}\"" | "\"other\"";
-        /// A bearer token, instead of `username` and `password`. A new token needs a restart.
+        /// A bearer token, instead of `username` and `password`.
         token: Option<Text> = None, "\"${file:/run/secrets/registry}\"" | "\"other\"";
         /// A PEM file with the CA certificates that verify an `https` registry.
         ca_file: Option<Text> = None, "\"/etc/walpost/ca.pem\"" | "\"/etc/walpost/other-ca.pem\"";

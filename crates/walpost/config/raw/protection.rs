@@ -43,7 +43,7 @@ section! {
         /// needs `rows_are_kept`.
         drop_slot: bool = false, "true" | "false";
         /// Your assertion that nothing deletes an outbox row before it is published. `[retention]` removes only
-        /// published rows. It implies `--rows-are-kept` for `walpost repair --fill`.
+        /// published rows. It implies `--rows-are-kept` for `walpost repair --fill`, except after a `TRUNCATE`.
         rows_are_kept: bool = false, "true" | "false";
     }
 }

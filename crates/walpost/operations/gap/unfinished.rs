@@ -25,7 +25,7 @@ pub(crate) const OPERATION: &str = "fill";
 
 /// The next step in a state from which the relay recovers.
 pub(crate) const RELAY_FILLS: &str =
-    "a running relay fills the gap by itself (source.on_slot_lost), so start one or wait for it";
+    "a running relay fills the gap by itself (source.on_slot_lost), or says why it cannot, so start one or wait for it";
 
 /// The position of the checkpoint during a fill whose gap is known only by a time.
 pub(crate) const START_OF_WAL: Lsn = Lsn::new(1);

@@ -163,7 +163,7 @@ pub(crate) fn summary(tables: &[impl std::fmt::Display]) -> Option<String> {
 /// Returns the configured time zone, if the table's time is a column without one.
 pub(crate) fn zone_of(settings: &Settings, table: &Table, shape: &inspect::Table) -> Option<String> {
     let Time::Column(column) = &table.time else { return None };
-    let is_local = kind_of(shape, column) == Some(Kind::Timestamp);
+    let is_local = shape.kind_of(column) == Some(Kind::Timestamp);
     settings.time_zone(&table.name).filter(|_| is_local).map(str::to_owned)
 }
 
@@ -178,13 +178,8 @@ pub(crate) fn key_path(outbox: &Outbox, shape: &inspect::Table) -> Option<String
     shape.description.column(outbox.router.source(name).column()?).map(|_| column_path(&outbox.router, name))
 }
 
-/// Returns the type of a column, if it exists.
-pub(crate) fn kind_of(shape: &inspect::Table, column: &str) -> Option<Kind> {
-    shape.kind_of(column)
-}
-
 pub(crate) fn is_timestamp(shape: &inspect::Table, column: &str) -> bool {
-    matches!(kind_of(shape, column), Some(Kind::Timestamp | Kind::Timestamptz))
+    matches!(shape.kind_of(column), Some(Kind::Timestamp | Kind::Timestamptz))
 }
 
 /// Returns whether a column's default shows the order of the inserts. A lower precision gives rows the same time, and a

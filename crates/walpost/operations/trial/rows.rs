@@ -68,8 +68,13 @@ impl Sample<'_> {
 
     /// Returns the number of rows that have a value.
     pub(super) fn count_values(&self, source: Source<'_>) -> usize {
-        let Some(index) = self.columns.iter().position(|name| source.column() == Some(name)) else { return 0 };
-        self.rows.iter().filter_map(|row| source.value(row.get(index)?.as_ref()?.as_bytes())).count()
+        self.values(source.column().unwrap_or_default()).filter_map(|text| source.value(text.as_bytes())).count()
+    }
+
+    /// Returns the values of a column, without NULLs.
+    pub(super) fn values(&self, column: &str) -> impl Iterator<Item = &str> {
+        let index = self.columns.iter().position(|name| *name == column);
+        self.rows.iter().filter_map(move |row| row.get(index?)?.as_deref())
     }
 }
 

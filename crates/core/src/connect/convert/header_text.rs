@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::text::{Style, fields_of, java_date, separate};
+use super::text::{self, Style, fields_of, java_date, separate};
 use crate::connect::{Schema, Value, java_text};
 
 const STYLE: Style = Style { comma: b",", colon: b':', append };
@@ -30,25 +30,21 @@ pub(super) fn header_text(schema: Option<&Schema>, value: &Value) -> Option<Byte
 
 fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
     match value {
-        Value::Null => out.extend_from_slice(b"null"),
-        Value::Boolean(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
         Value::Integer(value) => match schema.and_then(|schema| java_date(schema, *value)) {
             Some(millis) => java_text::iso_text(out, millis),
             None => java_text::integer(out, *value),
         },
-        Value::Float32(value) => java_text::float_text(out, *value),
-        Value::Float64(value) => java_text::double_text(out, *value),
         Value::String(text) => quoted(out, text),
-        Value::Json(text) => out.extend_from_slice(text),
         Value::Bytes(bytes) => {
             out.push(b'"');
             java_text::base64(out, bytes);
             out.push(b'"');
         }
-        Value::Decimal(decimal) => java_text::decimal_text(out, decimal),
         Value::Array(items) => STYLE.list(out, schema, items),
         Value::Map(entries) => STYLE.map(out, schema, entries),
         Value::Struct(values) => structure(out, schema, values),
+        // Connect calls `toString` for all other values.
+        _ => text::append(out, schema, value),
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn text(schema: Option<&Schema>, value: &Value) -> Option<Bytes> {
     }
 }
 
-fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
+pub(super) fn append(out: &mut Vec<u8>, schema: Option<&Schema>, value: &Value) {
     match value {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Boolean(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),

@@ -122,8 +122,12 @@ fn publications(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
                 slot = settings.slot
             )),
             None => create_publication(name, tables, plan),
-            Some(publication) if !publication.all_tables && !tables.is_empty() => add_tables(name, tables, plan),
-            Some(_) => {}
+            Some(_) if tables.is_empty() => {}
+            Some(publication) if publication.all_tables => plan.obstacles.push(format!(
+                "[outbox_not_published] the publication \"{name}\" excludes an outbox; remove that table from its \
+                 EXCEPT clause"
+            )),
+            Some(_) => add_tables(name, tables, plan),
         }
     }
 }
