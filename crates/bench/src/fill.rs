@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fmt;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 use walpost_testkit::cost::PAYLOAD;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
@@ -90,7 +90,8 @@ fn first_event(shop: &Ordinary, arguments: &[&str]) -> Result<f64> {
     let before = consumer.read_to_end(TIMEOUT)?.len();
     let started_at = Instant::now();
     let command = shop.walpost.begin(arguments)?;
-    consumer.read_count(before + 1, TIMEOUT)?;
+    // The baseline reads the table many times.
+    consumer.read_count(before + 1, TIMEOUT * 5).with_context(|| command.log())?;
     let seconds = started_at.elapsed().as_secs_f64();
     let ended = command.wait(TIMEOUT)?;
     ensure!(ended.status.success(), "{}", ended.log);

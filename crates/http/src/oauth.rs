@@ -107,10 +107,6 @@ pub async fn from_command(name: &str, command: &str) -> Result<Token, TokenError
     let describe = |what: String| format!("{name} {what}; test the command in a shell");
     // A secrets agent may not be up yet when the machine boots.
     let output = walpost_shell::read_secret(command).await.map_err(|what| TokenError::Unavailable(describe(what)))?;
-    // A pipeline succeeds even if its first command fails.
-    if output.trim_ascii().is_empty() {
-        return Err(TokenError::Unavailable(describe("printed nothing".to_owned())));
-    }
     Token::parse(&String::from_utf8_lossy(&output))
         .map_err(|what| TokenError::Refused(describe(format!("printed {what}"))))
 }

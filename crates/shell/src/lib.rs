@@ -25,10 +25,14 @@ const FINAL_READ: Duration = Duration::from_millis(100);
 /// Returns the command's standard output. Dropping the future kills the command and its children.
 ///
 /// # Errors
-/// Returns a phrase that starts with "failed", which the caller puts after the name of its setting. It never contains
+/// Returns a phrase such as "printed nothing", which the caller puts after the name of its setting. It never contains
 /// the standard output.
 pub async fn read_secret(command: &str) -> Result<Vec<u8>, String> {
     let finished = run(command).await.map_err(|error| format!("failed: {error}"))?;
+    // A pipeline succeeds even if its first command fails.
+    if finished.status.success() && finished.output.trim_ascii().is_empty() {
+        return Err("printed nothing".to_owned());
+    }
     if finished.status.success() {
         return Ok(finished.output);
     }

@@ -162,8 +162,8 @@ async fn try_rows(sql: &sql::Session, text: &str) {
             return;
         }
     };
-    match trial::of_database(sql, &settings).await {
-        Ok(findings) => {
+    match trial::Trial::run(sql, &settings).await {
+        Ok(trial::Trial { findings, .. }) => {
             for finding in findings {
                 // The command has still succeeded, because the file is written.
                 let label = if finding.severity == Severity::Note { "note" } else { "warning" };

@@ -43,12 +43,8 @@ pub(crate) struct Trial {
     pub(crate) topics: BTreeSet<String>,
 }
 
-/// Tries the rows of each outbox that names a table, and returns the findings.
-pub(crate) async fn of_database(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
-    Ok(Trial::run(sql, settings).await?.findings)
-}
-
 impl Trial {
+    /// Tries the rows of each outbox that names a table.
     pub(crate) async fn run(sql: &sql::Session, settings: &Settings) -> Result<Self, PostgresError> {
         let publications =
             if settings.is_polling() { Vec::new() } else { coverage::publications(sql, settings).await? };

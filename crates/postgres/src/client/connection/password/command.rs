@@ -9,11 +9,10 @@ pub(super) async fn run(command: &str, limit: Duration) -> Result<String, String
     let output = tokio::time::timeout(limit, walpost_shell::read_secret(command)).await.map_err(timed_out)??;
     let output = String::from_utf8(output).map_err(|_| "printed bytes that are not UTF-8")?;
     let password = output.trim_end_matches(['\r', '\n']);
-    match password {
-        "" => Err("printed nothing".to_owned()),
-        _ if password.contains(['\n', '\0']) => Err("printed more than one line, or a NUL character".to_owned()),
-        _ => Ok(password.to_owned()),
+    if password.contains(['\n', '\0']) {
+        return Err("printed more than one line, or a NUL character".to_owned());
     }
+    Ok(password.to_owned())
 }
 
 #[cfg(test)]
