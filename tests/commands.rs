@@ -391,7 +391,7 @@ fn relay_resumes_with_slot_store() {
     publish_and_stop(&rig, 0);
     rig.insert("key", 10, 10);
     publish_and_stop(&rig, 20);
-    rig.call(&["checkpoint", "show"]).assert_said(0, &[&rig.slot("confirmed_flush_lsn")]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &[&rig.confirmed_lsn()]);
     for action in ["forget", "adopt-slot"] {
         rig.call(&["checkpoint", action]).assert_said(3, &["[checkpoint_store_is_slot]", "postgres … file"]);
     }
@@ -428,7 +428,7 @@ fn checkpoint_commands_report_missing_slot_and_checkpoint() {
     rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[slot_missing]", "walpost init"]);
     rig.init();
     let name = rig.database.name();
-    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: ", name, &rig.slot("confirmed_flush_lsn")]);
+    rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: ", name, &rig.confirmed_lsn()]);
     rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_FORGOTTEN]);
     rig.call(&["checkpoint", "forget"]).assert_said(0, &[wording::CHECKPOINT_WAS_ABSENT]);
     rig.call(&["checkpoint", "show"]).assert_said(0, &["checkpoint: none", "[starting_without_checkpoint]"]);

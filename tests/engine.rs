@@ -70,5 +70,5 @@ fn last_confirmation_arrives_when_stream_ends_inside_large_transaction() {
         stream.confirm(StatusUpdate { confirmed: between, reply_requested: false }).unwrap();
         stream.finish_within(LIMIT / 4).await.unwrap();
     });
-    assert_eq!(rig.slot("confirmed_flush_lsn"), between.to_string());
+    assert_eq!(rig.confirmed_lsn(), between.to_string());
 }

@@ -10,6 +10,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
+use walpost_core::protocol::lsn::Lsn;
 use walpost_testkit::checker::{Repeats, Truth, Verdict, check};
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::proxy::Proxy;
@@ -357,6 +358,12 @@ impl Rig {
     pub(crate) fn slot(&self, column: &str) -> String {
         let name = self.database.name();
         self.value(&format!("SELECT {column} FROM pg_replication_slots WHERE slot_name = '{name}'"))
+    }
+
+    /// Returns the slot's confirmed LSN as walpost prints it. PostgreSQL 19 pads an LSN with zeros.
+    #[track_caller]
+    pub(crate) fn confirmed_lsn(&self) -> String {
+        self.slot("confirmed_flush_lsn").parse::<Lsn>().unwrap().to_string()
     }
 
     /// Drops this test's slot, once the server has released it.

@@ -109,7 +109,7 @@ fn refuses_advanced_slot_until_adopted() {
     let name = rig.database.name();
     rig.insert("lost", 0, 10);
     rig.sql(&format!("SELECT pg_replication_slot_advance('{name}', pg_current_wal_flush_lsn())"));
-    let confirmed = rig.slot("confirmed_flush_lsn");
+    let confirmed = rig.confirmed_lsn();
     assert_refused(&rig, 24, &[name, &confirmed, "walpost checkpoint adopt-slot"]);
     rig.call(&["checkpoint", "adopt-slot"]).assert_success();
     rig.assert_resumes_after_the_gap();

@@ -26,8 +26,8 @@ fn replay_changed_sends_corrected_rows_and_status_counts_open_entries() {
     wait_for_count(&rig, "state = 'waiting'", 201);
     let status = rig.call(&["status"]);
     status.assert_said(10, &["[rows_would_fail]"]);
-    let last = status.output.lines().last().unwrap();
-    assert!(last.contains("201") && last.contains("walpost dlq list"), "{}", status.output);
+    let first = status.output.lines().next().unwrap();
+    assert!(first.contains("201") && first.contains("walpost dlq list"), "{}", status.output);
 
     rig.sql("UPDATE outbox SET aggregatetype = 'order', payload = 'new'; DELETE FROM outbox WHERE id = 201");
     rig.call(&["dlq", "replay", "--all", "--changed", "--yes"]).assert_success();
