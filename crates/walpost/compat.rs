@@ -87,6 +87,7 @@ pub(crate) mod in_backends {
 
     #[deprecated(note = "only the walpost binary needs this")]
     pub mod setup {
+        pub use crate::operations::error::SetupError;
         pub use crate::operations::setup::*;
     }
 }
@@ -130,8 +131,7 @@ pub(crate) mod in_exit {
 }
 
 mod backends_checkpoint_methods {
-    use crate::backends::checkpoint::AnyStore;
-    use crate::backends::checkpoint::Error;
+    use crate::backends::checkpoint::{AnyStore, Error};
     use std::time::Duration;
     use walpost_core::position::Checkpoint;
 
