@@ -248,6 +248,8 @@ impl Workload {
 
     fn rounds(self) -> RangeInclusive<usize> {
         match self {
+            // Its contestants are close, and their rates vary widely between rounds.
+            Self::PollDrain => 7..=7,
             Self::Singles | Self::Fifties => 3..=5,
             Self::Shards
             | Self::VeryLarge
@@ -255,7 +257,6 @@ impl Workload {
             | Self::Latency
             | Self::Contracts
             | Self::Deferral
-            | Self::PollDrain
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
             Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill => 1..=1,
