@@ -135,7 +135,9 @@ fn wal_mode_warns_about_the_zone_of_a_writing_role() {
 #[test]
 fn config_new_writes_the_zone_and_the_due_column() {
     let rig = streaming_rig("new_local");
-    set_database_zone(&rig, "CET");
+    // Debian 13 has the old name only in the package `tzdata-legacy`.
+    let zone = rig.value("SELECT min(name) FROM pg_timezone_names WHERE name IN ('CET', 'Europe/Brussels')");
+    set_database_zone(&rig, &zone);
     let generate = || {
         let arguments = ["config", "new", "--poll", "--url", &rig.database.url()];
         let output = std::process::Command::new(rig.walpost.program()).args(arguments).output().unwrap();

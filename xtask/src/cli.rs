@@ -104,7 +104,7 @@ pub(crate) enum Command {
         /// Run the default tests, and then every suite
         #[arg(long, conflicts_with_all = ["filters", "suites", "all_versions", "postgres"])]
         full: bool,
-        /// Run the integration tests on PostgreSQL 14, 16, 17 and 18 in turn
+        /// Run the integration tests on PostgreSQL 14 and 16 to 19 in turn
         #[arg(long)]
         all_versions: bool,
         /// Run the integration tests on this major version of PostgreSQL; can be repeated

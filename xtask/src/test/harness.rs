@@ -40,6 +40,7 @@ pub(super) const NEEDS: &[Need] = &[
     Need::Python,
     Need::Luacheck,
     Need::Procps,
+    Need::Git,
 ];
 
 /// Installs the build tools, the servers and the given PostgreSQL versions.

@@ -29,7 +29,7 @@ pub(crate) enum Suite {
     Records,
     /// The release binary against the memory bounds in the manual
     Memory,
-    /// The version-dependent tests on PostgreSQL 14, 16, 17 and 18, failovers and pg_upgrade
+    /// The version-dependent tests on PostgreSQL 14 and 16 to 19, failovers and pg_upgrade
     Versions,
     /// The packages, the Helm chart, alerts, the status page and the benchmark's workloads; needs root
     Packages,

@@ -52,6 +52,8 @@ pub enum Need {
     Luacheck,
     /// The program `kill`.
     Procps,
+    /// Git, which lists the files that the packages include.
+    Git,
     /// The PgBouncer connection pooler.
     PgBouncer,
     /// namastack outbox, and a JDK to compile an application for it.
@@ -230,6 +232,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
             Need::Chromium => require(is_program("chromium"), "chromium"),
             Need::Luacheck => require(is_program("luacheck"), "lua-check"),
             Need::Procps => require(is_program("kill"), "procps"),
+            Need::Git => require(is_program("git"), "git"),
             Need::Wrk => require(is_program("wrk"), "wrk"),
             Need::Valgrind => require(is_program("valgrind"), "valgrind"),
             Need::PgBouncer => {
