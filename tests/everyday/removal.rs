@@ -55,15 +55,32 @@ fn an_accepted_loss_makes_drops_and_spares_the_other_relay() {
     assert_eq!(values(&shop, ROUTE), ["1", "1", "3"]);
 }
 
-#[test]
-fn a_second_run_finishes_an_interrupted_removal_but_a_lost_slot_needs_the_flag() {
-    let shop = prepare(Mode::Wal);
+/// Makes a removal fail after it has dropped the slot.
+fn interrupt_removal(shop: &Ordinary) {
     let obstacle = "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
                     CREATE TRIGGER fail BEFORE DELETE ON walpost.checkpoint EXECUTE FUNCTION fail()";
     shop.sql(Role::Owner, obstacle).unwrap();
-    assert!(!call(&shop, "remove --yes").status.success());
+    assert!(!call(shop, "remove --yes").status.success());
     assert_eq!(shop.value(SLOTS).unwrap(), "0");
     shop.sql(Role::Owner, "DROP FUNCTION fail CASCADE").unwrap();
+}
+
+#[test]
+fn an_interrupted_removal_does_not_excuse_a_slot_that_is_lost_later() {
+    let shop = prepare(Mode::Wal);
+    interrupt_removal(&shop);
+    shop.sql(Role::Owner, "DELETE FROM walpost.checkpoint").unwrap();
+    call(&shop, "init").assert_success();
+    call(&shop, "run --drain").assert_success();
+    shop.insert(ROUTE, "1", "1").unwrap();
+    shop.sql(Role::Relay, "SELECT pg_drop_replication_slot('walpost')").unwrap();
+    call(&shop, "remove --yes").assert_said(4, &["slot is missing"]);
+}
+
+#[test]
+fn a_second_run_finishes_an_interrupted_removal_but_a_lost_slot_needs_the_flag() {
+    let shop = prepare(Mode::Wal);
+    interrupt_removal(&shop);
     call(&shop, "remove --yes").assert_said(0, &["Done."]);
 
     call(&shop, "init").assert_success();
@@ -145,4 +162,32 @@ fn other_writes_are_no_loss() {
     let shop = prepare(Mode::Wal);
     shop.sql(Role::Owner, "CREATE TABLE other AS SELECT repeat('x', 1000) FROM generate_series(1, 9000)").unwrap();
     call(&shop, "remove --yes").assert_success();
+}
+
+#[test]
+fn a_role_that_the_application_may_use_is_spared() {
+    let grants = [
+        "CREATE ROLE writers; GRANT writers TO walpost",
+        "GRANT INSERT (payload) ON outbox TO walpost",
+        "GRANT INSERT ON outbox TO PUBLIC",
+    ];
+    let shop = prepare(Mode::Poll);
+    let offers_role = || call(&shop, "remove --yes").output.contains("DROP ROLE walpost");
+    shop.sql(Role::Administrator, "GRANT pg_read_all_stats TO walpost").unwrap();
+    for grant in grants {
+        assert!(offers_role(), "{grant}");
+        shop.sql(Role::Administrator, grant).unwrap();
+        assert!(!offers_role(), "{grant}");
+        shop.sql(Role::Administrator, "DROP ROLE IF EXISTS writers; REVOKE INSERT ON outbox FROM walpost, PUBLIC")
+            .unwrap();
+    }
+}
+
+#[test]
+fn rows_with_an_unlisted_status_are_unpublished() {
+    let shop = prepare(Mode::Poll);
+    shop.insert(ROUTE, "1", "1").unwrap();
+    shop.sql(Role::Owner, "ALTER TABLE outbox DROP CONSTRAINT outbox_status_check; UPDATE outbox SET status = 'NEW'")
+        .unwrap();
+    call(&shop, "remove --yes").assert_said(4, &["[remove_loses_events] … NEW"]);
 }

@@ -9,8 +9,8 @@ use walpost_core::dlq::admin::State;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::Removal;
 use walpost_postgres::internal::retention::has_live_pollers;
-use walpost_postgres::internal::{Removal, history};
 
 use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -24,9 +24,6 @@ use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::rows::discarded;
 use crate::operations::{added_outboxes, publisher, slot_copy};
-
-/// The operation's name in the audit trail.
-const OPERATION: &str = "remove";
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -58,7 +55,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let slot = if has_slot { format!("the {} and ", removal.source) } else { String::new() };
     let database = settings.connection().database();
     report!("This removes {slot}the progress of the relay {:?} in {database} at {}", settings.name(), sql.endpoint());
-    let loss = match losses(sql, settings, has_slot).await {
+    let loss = match losses(settings, &removal, has_slot).await {
         _ if has_slot && deletes.is_empty() => {
             "the slot may belong to another program, because walpost has no record of it".to_owned()
         }
@@ -82,7 +79,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
         return Ok(Exit::Success);
     }
     let entry = Audit::new(settings, options.accept_loss.then_some("--accept-loss"), &[])
-        .begin(OPERATION, &removal.source)
+        .begin("remove", &removal.source)
         .await;
     if has_slot {
         repair::drop_slot(sql, settings.slot()).await?;
@@ -116,20 +113,18 @@ async fn has_idle_slot(sql: &sql::Session, settings: &Settings) -> Result<bool, 
 }
 
 /// Says what the relay has not published. An error means that this is unknown.
-async fn losses(sql: &sql::Session, settings: &Settings, has_slot: bool) -> Result<Vec<String>, SetupError> {
+async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> Result<Vec<String>, SetupError> {
+    if !has_slot && !settings.is_polling() {
+        let loss = "the slot is missing, and only `walpost repair` can find them".to_owned();
+        return Ok(if removal.was_interrupted().await? { Vec::new() } else { vec![loss] });
+    }
+    checks::refuse_skipped_events(settings, User::Wait).await?;
+    let sql = removal.session;
     if let Some(polled) = Polled::of(settings) {
         let rows = polled.open(sql, None).await?.summary(sql).await?;
         let unsent = rows.pending + rows.scheduled + rows.retrying + rows.parked + rows.dead;
         return Ok(Vec::from_iter((unsent > 0).then(|| format!("the table has {}", counted(unsent, "unsent row")))));
     }
-    if !has_slot {
-        let last = history::latest(sql, settings.name(), OPERATION, "").await?;
-        let was_interrupted = last.is_some_and(|last| last.finished_at.is_none());
-        return Ok(Vec::from_iter(
-            (!was_interrupted).then(|| "the slot is missing, and only `walpost repair` can find them".to_owned()),
-        ));
-    }
-    checks::refuse_skipped_events(settings, User::Wait).await?;
     let mut watch = Watch::new(settings);
     watch.skip_to(slot_copy::start_state(sql, settings).await?.0.start().unwrap_or_default());
     // The first look is inconclusive while some WAL is unflushed, or the backlog is large.

@@ -9,17 +9,27 @@ use crate::client::sql::Session;
 /// The tables in which WAL mode stores its progress under the relay's name.
 const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon", "origin", "statistics", "checkpoint"];
 
-/// The roles that can only be a relay's: they own nothing, have no members, and can only read and clean outboxes.
+/// The roles that can only be a relay's: they own nothing, have no members, belong to no group except those for
+/// monitoring, and can only read and clean outboxes. A privilege to insert can also be a column's, or that of `PUBLIC`.
 const ROLES: &str = "
 SELECT DISTINCT grantee::regrole::text FROM pg_class own, aclexplode(own.relacl) JOIN pg_roles r ON r.oid = grantee
 WHERE own.oid = to_regclass('walpost.publisher') AND privilege_type = 'INSERT' AND NOT rolsuper
   AND NOT EXISTS (SELECT FROM pg_shdepend LEFT JOIN pg_database ON pg_database.oid = dbid
                   WHERE refobjid = grantee AND (deptype = 'o' OR datname <> current_database()))
   AND NOT EXISTS (SELECT FROM pg_auth_members WHERE roleid = grantee AND NOT admin_option)
+  AND NOT EXISTS (SELECT FROM pg_auth_members WHERE member = grantee AND NOT pg_has_role('pg_monitor', roleid, 'MEMBER'))
+  AND NOT EXISTS (SELECT FROM pg_class c WHERE relnamespace <> own.relnamespace AND relkind IN ('r', 'p', 'v')
+                    AND has_any_column_privilege(r.oid, c.oid, 'INSERT'))
   AND NOT EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) AS other
                   WHERE other.grantee = r.oid AND relnamespace <> own.relnamespace
-                    AND (other.privilege_type = 'INSERT'
-                         OR format('%s.%I', relnamespace::regnamespace, relname) <> ALL (string_to_array($1, ', '))))";
+                    AND format('%s.%I', relnamespace::regnamespace, relname) <> ALL (string_to_array($1, ', ')))";
+
+/// Whether the relay's last operation is an unfinished removal, and the relay has not started since.
+const WAS_INTERRUPTED: &str = "
+SELECT EXISTS (
+    SELECT FROM walpost.history AS removal WHERE (relay, operation) = ($1, 'remove') AND finished_at IS NULL
+      AND NOT EXISTS (SELECT FROM walpost.history WHERE relay = $1 AND started_at > removal.started_at)
+      AND NOT EXISTS (SELECT FROM walpost.publisher WHERE relay = $1 AND started_at > removal.started_at))";
 
 const SLOTS: &str = "
 SELECT 'slot ' || slot_name FROM pg_replication_slots WHERE database = current_database() AND NOT temporary";
@@ -54,6 +64,11 @@ impl Removal<'_> {
             }
         }
         Ok(statements)
+    }
+
+    /// Returns whether an interrupted removal explains a missing slot.
+    pub async fn was_interrupted(&self) -> Result<bool, Error> {
+        self.session.query_value(WAS_INTERRUPTED, &[&self.relay]).await
     }
 
     /// Marks its open entries in `walpost.dead_letter` as dropped.
