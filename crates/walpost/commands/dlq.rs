@@ -163,7 +163,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         }
     }
     let limit = filter.limit.unwrap_or(u32::MAX);
-    let (mut remaining, mut after_id, mut table) = (limit, -1, table::EntryTable::new(std::io::stdout().is_terminal()));
+    let (mut remaining, mut after_id, mut table) = (limit, -1, table::EntryTable::new());
     while remaining > 0 {
         let page = Filter { limit: Some(remaining.min(PAGE)), ..filter.clone() };
         let listed = admin.list(&page, after_id).await?;
@@ -361,7 +361,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
     let hints = hints(admin, &affected, mark, keeps_order).await?;
     if !is_meant {
-        say!("would {}, in {}:", describe_action(mark, count), keys(&affected));
+        say!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
         table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(&affected)).iter().for_each(|line| say!("{line}"));
         if affected.len() > PREVIEW_KEYS {
             say!("… and {} more", affected.len() - PREVIEW_KEYS);
@@ -463,12 +463,5 @@ fn describe_action(mark: Mark, count: i64) -> String {
 }
 
 fn counted(count: i64) -> String {
-    if count == 1 { "1 dead letter".to_owned() } else { format!("{count} dead letters") }
-}
-
-fn keys(affected: &[Affected]) -> String {
-    match affected.len() {
-        1 => "1 key".to_owned(),
-        count => format!("{count} keys"),
-    }
+    super::counted(count.unsigned_abs(), "dead letter")
 }

@@ -234,7 +234,7 @@ impl Admin<'_> {
             reason: row.reason.as_deref(),
         });
         if !rows.is_empty() {
-            EntryTable::new(std::io::stdout().is_terminal()).lines_of(lines).iter().for_each(|line| say!("{line}"));
+            EntryTable::new().lines_of(lines).iter().for_each(|line| say!("{line}"));
         }
     }
 

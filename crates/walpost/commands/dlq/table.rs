@@ -1,14 +1,15 @@
-//! Formats dead letters as a table for a 120-column terminal.
+//! Formats dead letters as a table.
 
 use std::time::Duration;
 
+use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
 use walpost_core::table::TableName;
 
 use crate::output::is_terminal_control;
 
-/// The maximum width of a line.
+/// The maximum width of a line in a preview.
 const WIDTH: usize = 120;
 
 /// The maximum width of an outbox name or a key.
@@ -18,6 +19,7 @@ const NAME_WIDTH: usize = 24;
 const KEY_END_WIDTH: usize = 7;
 
 const GAP: &str = "  ";
+const INDENT: &str = "    ";
 
 /// The values in one row of the table.
 pub(super) struct Line<'a> {
@@ -35,14 +37,15 @@ pub(super) struct Line<'a> {
 #[derive(Debug)]
 pub(super) struct EntryTable {
     widths: Vec<usize>,
-    is_terminal: bool,
+    /// The rows and columns of the terminal, if the output is one.
+    terminal: Option<(u16, u16)>,
 }
 
 impl EntryTable {
     /// Creates an empty table. On a terminal, a long reason wraps onto its own lines. In a pipe, each dead letter is
     /// one line with its whole reason.
-    pub(super) fn new(is_terminal: bool) -> Self {
-        Self { widths: Vec::new(), is_terminal }
+    pub(super) fn new() -> Self {
+        Self { widths: Vec::new(), terminal: Term::stdout().size_checked() }
     }
 
     /// Returns the lines of the next page. The first page starts with the headings.
@@ -69,29 +72,20 @@ impl EntryTable {
     fn layout(&mut self, rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
         let mut lines = Vec::new();
         for (start, reason) in padded(rows, &mut self.widths) {
-            if !self.is_terminal || width(&start) + width(&reason) <= WIDTH {
-                lines.push(start + &reason);
-            } else {
-                lines.push(start.trim_end().to_owned());
-                // The next step follows the first semicolon; `dlq show` prints it.
-                lines.extend(wrapped(reason.split_once("; ").map_or(&reason, |(cause, _)| cause)));
+            match self.terminal {
+                Some((_, columns)) if width(&start) + width(&reason) > columns.into() => {
+                    lines.push(start.trim_end().to_owned());
+                    // The next step follows the first semicolon; `dlq show` prints it.
+                    let cause = reason.split_once("; ").map_or(reason.as_str(), |(cause, _)| cause);
+                    let options =
+                        textwrap::Options::new(columns.into()).initial_indent(INDENT).subsequent_indent(INDENT);
+                    lines.push(textwrap::fill(cause, options));
+                }
+                _ => lines.push(start + &reason),
             }
         }
         lines
     }
-}
-
-/// Breaks a text at spaces into indented lines. A word that is longer than a line is cut.
-fn wrapped(text: &str) -> Vec<String> {
-    const INDENT: &str = "    ";
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if width(line) + 1 + width(word) <= WIDTH => line.extend([" ", word]),
-            _ => lines.push(cut(&format!("{INDENT}{word}"), WIDTH)),
-        }
-    }
-    lines
 }
 
 /// Explains an entry without a reason. In poll mode, a previous relay may have marked the row as failed.
@@ -256,12 +250,17 @@ mod tests {
     #[test]
     fn long_reason_is_whole_in_a_pipe_and_wrapped_on_a_terminal() {
         let reason = format!("{}the cause; the next step", "word ".repeat(40));
-        let lines =
-            |is_terminal| EntryTable::new(is_terminal).layout([vec!["1".to_owned(), reason.clone()]].into_iter());
-        assert_eq!(lines(false), [format!("1  {reason}")]);
-        let terminal = lines(true);
-        assert!(terminal.iter().all(|line| width(line) <= WIDTH), "{terminal:?}");
-        assert!(terminal.last().unwrap().ends_with("word the cause"), "{terminal:?}");
+        let text = |terminal| {
+            let mut table = EntryTable { widths: Vec::new(), terminal };
+            table.layout([vec!["1".to_owned(), reason.clone()]].into_iter()).join("\n")
+        };
+        assert_eq!(text(None), format!("1  {reason}"));
+        for columns in [80, 120] {
+            let shown = text(Some((24, columns)));
+            assert!(shown.lines().all(|line| width(line) <= columns.into()), "{shown}");
+            assert_eq!(shown.matches("word").count(), 40, "{shown}");
+            assert!(shown.ends_with("word the cause"), "{shown}");
+        }
     }
 
     #[test]
