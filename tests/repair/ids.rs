@@ -86,6 +86,7 @@ fn a_sequence_or_a_repeated_value_is_no_unique_id() {
             "INSERT INTO outbox (aggregate_type, aggregate_id, event_type, payload) VALUES ('order', 7, 'T', '1')",
         );
         assert_eq!(shop.call("check").output.says("warning: [event_ids_may_repeat]"), is_repeated);
+        assert_eq!(shop.call("status").output.says("warning: … [event_ids_may_repeat]"), is_repeated);
     }
 }
 

@@ -31,7 +31,10 @@ pub(super) async fn trial(context: &Context) -> Checked {
         }
     } else if context.user == User::Status {
         let have_failed = !context.configured.is_polling() && context.dlq().await?.open() > 1;
-        findings.retain(|finding| is_error(finding) && (have_failed || !would_fail(finding)));
+        findings.retain(|finding| match would_fail(finding) {
+            true => is_error(finding) && have_failed,
+            false => is_error(finding) || codes::EVENT_IDS_MAY_REPEAT.is_code_of(&finding.sentence),
+        });
     }
     Ok(findings)
 }
