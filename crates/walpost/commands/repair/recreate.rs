@@ -98,8 +98,7 @@ pub(super) async fn recreate(
     let slot = inspect::slot_state(&diagnosis.sql, name).await?;
     if let Some(slot) = slot.filter(|_| diagnosis.store.keeps_a_checkpoint()) {
         let wanted = factory::wanted(settings);
-        let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted);
-        let adopted = adopted.await?;
+        let adopted = diagnosis.store.adopt_slot(&server, &slot, &wanted).await?;
         report!(
             "recreated the slot {name}, and the checkpoint of relay {:?} is now at {}",
             adopted.relay,

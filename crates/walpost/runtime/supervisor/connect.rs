@@ -194,10 +194,8 @@ impl Supervisor {
         let sql = &observed.sql;
         added_outboxes::keep_skipped(sql, &self.settings).await?;
         destination::adopt(sql, &self.configured, self.walsender_pid).await?;
-        let recorded = observed::store_publications(sql, &self.settings, self.coverage.as_ref());
-        recorded.await?;
-        let claimed = origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref());
-        claimed.await?;
+        observed::store_publications(sql, &self.settings, self.coverage.as_ref()).await?;
+        origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
         for finding in
             reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
         {
