@@ -243,7 +243,7 @@ fn init_lists_all_missing_privileges_and_creates_nothing() {
     let replicate = format!("ALTER ROLE \"{role}\" REPLICATION");
     let patterns = [
         "error: … [role_lacks_create]",
-        "GRANT CREATE",
+        "config sql --grant-to",
         "[role_not_table_owner] … public.outbox",
         "config sql",
         &replicate,

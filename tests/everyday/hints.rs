@@ -8,6 +8,12 @@ use crate::rig::eventually;
 /// A command, the code that it reports, and the SQL that stages it.
 type Staged = (&'static str, &'static str, &'static str);
 
+const UNPUBLISH: &str =
+    "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; DROP PUBLICATION walpost";
+
+const EMPTY_DATABASE: &str = "SELECT pg_drop_replication_slot('walpost'); DROP PUBLICATION walpost;
+                              DROP TABLE outbox; DROP SCHEMA walpost CASCADE";
+
 const IN_BOTH_MODES: &[Staged] = &[
     ("check", "function_denied", "REVOKE ALL ON FUNCTION pg_blocking_pids FROM PUBLIC"),
     ("check", "support_table_missing", "DROP TABLE walpost.history"),
@@ -38,17 +44,10 @@ const IN_WAL_MODE: &[Staged] = &[
         "not_initialized",
         "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; GRANT ALL ON walpost.checkpoint TO walpost",
     ),
-    (
-        "check",
-        "publication_missing",
-        "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; DROP PUBLICATION walpost",
-    ),
-    (
-        "init",
-        "role_lacks_create",
-        "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; DROP PUBLICATION walpost",
-    ),
-    ("init", "role_not_table_owner", "SELECT"),
+    ("check", "publication_missing", UNPUBLISH),
+    ("init", "role_lacks_create", UNPUBLISH),
+    ("init", "role_not_table_owner", UNPUBLISH),
+    ("init --with-outbox", "role_lacks_create", EMPTY_DATABASE),
 ];
 
 const IN_POLL_MODE: &[Staged] = &[
@@ -67,25 +66,32 @@ const IN_POLL_MODE: &[Staged] = &[
     ),
 ];
 
-/// Returns the first command or statement that follows a code.
+/// Returns the first command or statement that follows a code, and on a second line one that must run separately.
 fn hint_of(shop: &Ordinary, command: &str, code: &str) -> Option<String> {
     let ended = call(shop, command);
     let report = ended.output + &ended.log;
     let (_, finding) = report.split_once(&format!("[{code}]"))?;
     let pasted = r"(?m)(?:(?:run|from|with|up to): |(?=kafka-topics))(.*?)(?:[;,] [a-z]+ |\. [A-Z]| \(with|$)";
     let finding = finding.split(": [").next().unwrap();
-    Some(fancy_regex::Regex::new(pasted).unwrap().captures(finding).unwrap().expect(&report)[1].to_owned())
+    let mut hint = fancy_regex::Regex::new(pasted).unwrap().captures(finding).unwrap().expect(&report)[1].to_owned();
+    if let Some((_, rest)) = finding.split_once("then separately run: ") {
+        hint = format!("{hint}\n{}", rest.lines().next().unwrap());
+    }
+    Some(hint)
 }
 
 /// Pastes the hint of a finding into an administrator's shell or psql.
 fn paste_hint(shop: &Ordinary, command: &str, code: &str) {
     let hint = hint_of(shop, command, code).unwrap_or_else(|| panic!("no {code} in {:?}", call(shop, command)));
     println!("{code}: {hint}");
+    let mut shell = shell(shop);
     if hint.starts_with(char::is_uppercase) {
-        shop.sql(Role::Administrator, &hint).unwrap();
+        // Like most clients, `psql -c` runs all statements of its argument in one transaction.
+        for statements in hint.lines() {
+            shell.run(&format!("psql $ADMIN_URL -c '{}'", statements.replace('\'', "'\\''")));
+        }
         return;
     }
-    let mut shell = shell(shop);
     shell.add_kafka_scripts();
     let printed = shell.run(&format!("WALPOST_SOURCE__URL=$ADMIN_URL {hint}"));
     if hint.contains("config sql") {
@@ -116,4 +122,15 @@ fn hints_of_wal_mode_work() {
 #[test]
 fn hints_of_poll_mode_work() {
     follow_all(&prepare(Mode::Poll), IN_POLL_MODE);
+}
+
+#[test]
+fn the_first_hint_on_an_empty_database_solves_every_error() {
+    let shop = prepare(Mode::Wal);
+    shop.sql(Role::Administrator, EMPTY_DATABASE).unwrap();
+    let report = call(&shop, "check").output;
+    let (_, first_error) = report.split_once("error: [").unwrap();
+    let (code, _) = first_error.split_once(']').unwrap();
+    paste_hint(&shop, "check", code);
+    shop.call_as(Role::Administrator, &["check"]).unwrap().assert_success();
 }

@@ -315,7 +315,9 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
     if value("min.insync.replicas").as_deref() == Some("1") {
         let message = "[topic_min_insync_one] min.insync.replicas is 1: a record can be acknowledged while only one \
                        broker has it, and is lost if that broker fails";
-        findings.push(Finding::warning(&subject, message, alter("min.insync.replicas=2")));
+        // Before Kafka 4, a topic rejects all writes while it has fewer replicas than that.
+        let remedy = format!("once the topic has three replicas, run: {}", alter("min.insync.replicas=2"));
+        findings.push(Finding::warning(&subject, message, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
         let message = "[topic_unclean_election] unclean leader election is on: an out-of-sync replica may become the \

@@ -40,7 +40,9 @@ pub async fn check(settings: Settings) -> Outcome {
             }
         }
     }
-    findings.sort_by_key(|finding| Reverse(finding.severity));
+    // On a new database, the hint for a missing outbox also creates everything else that is missing.
+    findings
+        .sort_by_key(|finding| Reverse((finding.severity, codes::OUTBOX_TABLE_MISSING.is_code_of(&finding.sentence))));
     for finding in &findings {
         output::report(&output::finding(severity_name(finding.severity), finding));
     }

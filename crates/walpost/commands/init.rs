@@ -81,6 +81,9 @@ async fn prepare(settings: &Settings, options: Init, extras: Extras, handover: &
         return Ok(Exit::Success);
     }
     preparation.check_privileges()?;
+    if preparation.plan.is_empty() && !with_enqueue {
+        say!("the database is already set up");
+    }
     print_summary(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
         say!("{created}");
@@ -121,9 +124,6 @@ async fn finish(settings: &Settings) {
 
 /// Prints one line for each step before it runs, because creating the slot can wait for a long time.
 fn print_summary(plan: &Plan) {
-    if plan.is_empty() {
-        say!("the database is already set up");
-    }
     for step in &plan.steps {
         print_step(&step.sql, &step.reason);
     }

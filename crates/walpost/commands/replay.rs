@@ -63,7 +63,8 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
         plan::warn_about_missing_rows(settings, request, &plans);
     } else if tally.events() < ids {
         complain!(
-            "warning: [replay_incomplete] some IDs have no row that can be resent; `walpost explain` shows their state and their exact spelling"
+            "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
+             spelling, pass the same --id options to `walpost explain`"
         );
     }
     reject_bad_rows(&tally, request)?;

@@ -215,7 +215,7 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
         ),
         (Class::Route, _) => format!(
             "{summary}; to create the topic, run: kafka-topics.sh --bootstrap-server <broker> --create --topic {topic} \
-             --partitions <n>"
+             --partitions 3"
         ),
         (Class::Row, _) => format!("{summary}; correct the row or the routing settings"),
         (Class::Withdrawn, _) => format!("{summary}; the record was withdrawn and will be sent again"),

@@ -12,10 +12,11 @@ pub use bypass::{Bypass, bypasses};
 pub use coverage::{Change, Coverage};
 pub use tables::{filters, heirs, unreferable};
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes::{self, Code};
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
-use crate::admin::inspect::{Inspection, OutboxSubject, Publication, PublishedTable, Role, Server, Subject};
+use crate::admin::inspect::{Inspection, OutboxSubject, OwnTable, Publication, PublishedTable, Role, Server, Subject};
 use crate::admin::publication_sql;
 use crate::client::identifier::{quote_identifier, quote_table};
 
@@ -54,12 +55,13 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
         let message =
             "[wal_retention_unlimited] WAL retention is unlimited, so the disk fills up if walpost stays down";
         let remedy = "a slot that exceeds a limit is lost, so choose a size that covers your longest outage, and run: \
-                      ALTER SYSTEM SET max_slot_wal_keep_size = '20GB'; SELECT pg_reload_conf()";
+                      ALTER SYSTEM SET max_slot_wal_keep_size = '20GB', then separately run: SELECT pg_reload_conf()";
         found.push(Finding::warning("max_slot_wal_keep_size", message, remedy));
     }
     if !server.fsync {
         let message = "[fsync_off] fsync is off, so an operating system crash can lose committed rows";
-        found.push(Finding::warning("fsync", message, "run: ALTER SYSTEM SET fsync = on; SELECT pg_reload_conf()"));
+        let remedy = "run: ALTER SYSTEM SET fsync = on, then separately run: SELECT pg_reload_conf()";
+        found.push(Finding::warning("fsync", message, remedy));
     }
     if server.synchronous_commit == "off" {
         let message = "[synchronous_commit_off] synchronous_commit is off by default, so a crash can lose the \
@@ -164,17 +166,7 @@ fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
 /// Checks the privileges on the checkpoint table. The startup comparison reports a missing table.
 fn checkpoint_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
     let Some(table) = inspection.checkpoint_table.as_ref().filter(|_| subject.with_checkpoint_table) else { return };
-    if !table.is_reachable || !table.is_writable {
-        let role = &inspection.role.name;
-        let message =
-            format!("[checkpoint_table_denied] the role \"{role}\" cannot read and write the checkpoint table");
-        let role = quote_identifier(role);
-        let remedy = format!(
-            "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON \
-             walpost.checkpoint TO {role}"
-        );
-        found.push(Finding::error("walpost.checkpoint", message, remedy));
-    }
+    found.extend(denied(codes::CHECKPOINT_TABLE_DENIED, "walpost.checkpoint", table, &inspection.role));
 }
 
 fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
@@ -188,15 +180,20 @@ fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec
         found.push(Finding::error(NAME, message, remedy));
         return;
     };
-    if !table.is_reachable || !table.is_writable {
-        let role = &inspection.role.name;
-        let message = format!("[dlq_table_denied] the role \"{role}\" cannot read and write the DLQ table");
-        let role = quote_identifier(role);
-        let remedy = format!(
-            "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON {NAME} TO {role}"
-        );
-        found.push(Finding::error(NAME, message, remedy));
+    found.extend(denied(codes::DLQ_TABLE_DENIED, NAME, table, &inspection.role));
+}
+
+/// Reports one of walpost's own tables that the role cannot use.
+fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Finding> {
+    if table.is_reachable && table.is_writable {
+        return None;
     }
+    let message = format!("{code} the role \"{}\" cannot read and write the table", role.name);
+    let role = quote_identifier(&role.name);
+    let remedy = format!(
+        "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO {role}"
+    );
+    Some(Finding::error(name, message, remedy))
 }
 
 /// Reports an outbox whose rows the stream would silently skip. The relay must then refuse to start, or its position

@@ -27,7 +27,7 @@ pub fn plan(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpo
     build(settings, facts, checkpoint, None)
 }
 
-/// Like [`plan`], but the suggested `GRANT` names the database, which [`Facts`] does not include.
+/// Like [`plan`], but also refuses the slot of another database. [`Facts`] does not include the database's name.
 #[must_use]
 pub fn plan_for_database(
     settings: &SetupSettings,
@@ -61,7 +61,7 @@ fn build(settings: &SetupSettings, facts: &Facts, checkpoint: Option<&Checkpoint
     dead_letter_table(settings, facts, &mut plan);
     lock_out_writers(settings, facts, &mut plan);
     slot(settings, facts, checkpoint, &mut plan);
-    privileges(settings, facts, database, &mut plan);
+    privileges(settings, facts, &mut plan);
     plan
 }
 
@@ -322,17 +322,18 @@ fn enable_failover(name: &SlotName, slot: &SlotState, plan: &mut Plan) {
 }
 
 /// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
-fn privileges(settings: &SetupSettings, facts: &Facts, database: Option<&str>, plan: &mut Plan) {
+fn privileges(settings: &SetupSettings, facts: &Facts, plan: &mut Plan) {
     let Facts { role, .. } = facts;
     let (name, quoted) = (&role.name, quote_identifier(&role.name));
     let alters = |step: &Step| step.sql.starts_with("ALTER") || step.sql == SETTLED_ROWS;
     let creates = |step: &Step| step.kind == StepKind::Schema && !alters(step) && !step.is_lock();
     if !role.may_create && plan.steps.iter().any(creates) {
-        let database = database.map_or_else(|| "…".to_owned(), quote_identifier);
+        let lacks_outbox = facts.tables.iter().any(|inspected| inspected.found.is_none());
+        let option = if lacks_outbox { " --with-outbox" } else { "" };
         plan.lacks.push(format!(
-            "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; run: GRANT CREATE \
-             ON DATABASE {database} TO {quoted}, or use a role with that privilege to run walpost init or the SQL from \
-             walpost config sql"
+            "[role_lacks_create] the role \"{name}\" lacks the CREATE privilege on this database; let the owner run \
+             the SQL from: walpost config sql{option} --grant-to {quoted}, with any other options that you gave \
+             init, then run: walpost init"
         ));
     }
     for table in unpublished(settings, facts).filter(|table| has_other_owner(facts, table)) {

@@ -291,7 +291,7 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
     };
     let lacks = plan(&settings(), &unprivileged(only_outboxes()), None).lacks;
     let parts = [
-        "GRANT CREATE ON DATABASE",
+        "config sql --grant-to \"relay\"",
         "does not own public.\"Order.Outbox\"",
         "does not own public.outbox",
         "REPLICATION",
@@ -304,12 +304,13 @@ fn reports_only_missing_privileges_that_the_plan_needs() {
 }
 
 #[test]
-fn grant_hint_quotes_the_database() {
+fn hint_for_the_owner_creates_a_missing_outbox() {
     let mut facts = only_outboxes();
     facts.role.may_create = false;
-    let lacks = plan_for_database(&settings(), &facts, None, "My App").lacks;
+    facts.tables[0].found = None;
+    let lacks = plan_for_database(&settings(), &facts, None, "shop").lacks;
     let [message] = lacks.as_slice() else { panic!("{lacks:?}") };
-    assert!(message.contains("GRANT CREATE ON DATABASE \"My App\" TO \"relay\""), "{message}");
+    assert!(message.contains("config sql --with-outbox --grant-to \"relay\""), "{message}");
 }
 
 #[test]
