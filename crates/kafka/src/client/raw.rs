@@ -140,26 +140,28 @@ impl Handle {
         unsafe { c::rd_kafka_brokers_add(self.native(), servers.as_ptr()) };
     }
 
-    /// Whether this broker answers a metadata request that names no topic. Blocks for at most `limit`.
-    pub(crate) fn ping(&self, broker: i32, limit: Duration) -> bool {
-        let mut text = [0; 128];
-        // SAFETY: the setters write at most `text.len()` bytes. The request copies the options and holds its own
-        // reference to the queue, so both may be destroyed while it runs. Each pointer is destroyed once.
+    /// Whether this broker answers a metadata request, which never creates the topic. Blocks for at most `limit`.
+    ///
+    /// The request must name a topic, because a fenced broker may list no brokers. librdkafka aborts the process if an
+    /// admin request gets neither brokers nor topics (`rd_kafka_admin_response_parse`).
+    pub(crate) fn ping(&self, broker: i32, topic: &str, limit: Duration) -> bool {
+        let Ok(topic) = CString::new(topic) else { return false };
+        // SAFETY: the setters get no room for a message, and write none. The request copies the name and the options,
+        // and holds its own reference to the queue, so all may be destroyed while it runs. Each is destroyed once.
         unsafe {
-            let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECLUSTER;
+            let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
             let options = c::rd_kafka_AdminOptions_new(self.native(), operation);
             // The setters fail only for values out of range; the request then uses the defaults.
-            c::rd_kafka_AdminOptions_set_broker(options, broker, text.as_mut_ptr(), text.len());
-            c::rd_kafka_AdminOptions_set_request_timeout(options, millis(limit), text.as_mut_ptr(), text.len());
+            c::rd_kafka_AdminOptions_set_broker(options, broker, ptr::null_mut(), 0);
+            c::rd_kafka_AdminOptions_set_request_timeout(options, millis(limit), ptr::null_mut(), 0);
             let queue = c::rd_kafka_queue_new(self.native());
-            c::rd_kafka_DescribeCluster(self.native(), options, queue);
+            let topics = c::rd_kafka_TopicCollection_of_topic_names(&mut topic.as_ptr(), 1);
+            c::rd_kafka_DescribeTopics(self.native(), topics, options, queue);
+            c::rd_kafka_TopicCollection_destroy(topics);
             c::rd_kafka_AdminOptions_destroy(options);
-            let event = NonNull::new(c::rd_kafka_queue_poll(queue, millis(limit)));
-            let is_answered = event.is_some_and(|event| {
-                let error = c::rd_kafka_event_error(event.as_ptr());
-                c::rd_kafka_event_destroy(event.as_ptr());
-                outcome(error).is_ok()
-            });
+            let event = c::rd_kafka_queue_poll(queue, millis(limit));
+            let is_answered = !event.is_null() && outcome(c::rd_kafka_event_error(event)).is_ok();
+            c::rd_kafka_event_destroy(event);
             c::rd_kafka_queue_destroy(queue);
             is_answered
         }
@@ -209,8 +211,10 @@ impl Topic {
     pub(crate) fn produce(&self, record: &Message, partition: Option<i32>, number: usize) -> Result<(), Code> {
         let retained = record.value.as_ref().filter(|value| value.len() >= ZERO_COPY_MIN_BYTES).cloned();
         let flags = if retained.is_some() { 0 } else { c::RD_KAFKA_MSG_F_COPY };
-        let (value, key) = (parts(retained.as_ref().or(record.value.as_ref())), parts(record.key.as_ref()));
-        let (headers, token) = (headers(&record.headers), Token { number, retained }.into_ptr());
+        let value = parts(retained.as_ref().or(record.value.as_ref()));
+        let key = parts(record.key.as_ref());
+        let headers = headers(&record.headers);
+        let token = Token { number, retained }.into_ptr();
         // SAFETY: each argument has the type that its `RD_KAFKA_V_*` macro in rdkafka.h gives it. The key is copied.
         // The value is either copied or kept alive by the token until the delivery report.
         #[rustfmt::skip]
@@ -284,7 +288,26 @@ mod tests {
     use rdkafka::producer::BaseRecord;
 
     use super::*;
+    use crate::client::Client;
     use crate::{Limits, Settings};
+
+    #[test]
+    fn ping_survives_a_response_without_brokers() {
+        let host: BaseProducer = rdkafka::ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
+        // SAFETY: the cluster and its list of servers live as long as `host`.
+        let cluster = unsafe { c::rd_kafka_handle_mock_cluster(host.client().native_ptr()) };
+        let servers = unsafe { CStr::from_ptr(c::rd_kafka_mock_cluster_bootstraps(cluster)) }.to_str().unwrap();
+        let limits = Limits { records: 10, bytes: 16 << 20 };
+        let settings = Settings::from_properties([("bootstrap.servers", servers)], limits).unwrap();
+        let client = Client::new(&settings, Context::new(&settings)).unwrap();
+        let limit = Duration::from_secs(60);
+        client.client().fetch_metadata(None, limit).unwrap();
+        assert!(client.raw().ping(1, "orders", limit));
+
+        // SAFETY: as above.
+        outcome(unsafe { c::rd_kafka_mock_broker_remove_from_metadata(cluster, 1) }).unwrap();
+        assert!(client.raw().ping(1, "orders", limit));
+    }
 
     #[test]
     fn single_record_is_sent_without_a_flush() {

@@ -4,9 +4,9 @@
 //! that drops everything. librdkafka's connection errors are not enough, because a healthy broker closes idle
 //! connections too.
 //!
-//! With `allow.auto.create.topics`, a metadata request creates every topic that it names. So an idle producer names no
-//! topic: it asks one broker for the list of brokers. It lists all topics only to choose that broker, which happens at
-//! the start and when the broker stops answering. A producer with pending records names the topic of a recent one,
+//! With `allow.auto.create.topics`, an ordinary metadata request creates every topic that it names. So an idle producer
+//! uses the admin API, and asks one broker about one topic. It lists all topics only to choose those two, which happens
+//! at the start and when the broker stops answering. A producer with pending records names the topic of a recent one,
 //! which librdkafka requests anyway.
 
 use std::convert::Infallible;
@@ -33,8 +33,11 @@ const CHOSEN_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after a failed probe.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The id of the broker to probe next, if the response lists one.
-type Answer = Result<Option<i32>, KafkaError>;
+/// A broker's id, and a topic that the client may describe. Any other topic would fill the broker's log with denials.
+type Target = (i32, String);
+
+/// What to probe next, if the response lists a broker and a topic.
+type Answer = Result<Option<Target>, KafkaError>;
 
 /// The probe's schedule and its last result.
 #[derive(Debug)]
@@ -44,7 +47,7 @@ pub(crate) struct Probe {
     request: Option<JoinHandle<Answer>>,
     /// The topic of a recent record of the current client.
     topic: Option<Arc<str>>,
-    broker: Option<i32>,
+    target: Option<Target>,
     outage: Option<String>,
     bootstrap: Bootstrap,
 }
@@ -56,7 +59,7 @@ impl Probe {
             next_at: Instant::now() + QUIET,
             request: None,
             topic: None,
-            broker: None,
+            target: None,
             outage: None,
             bootstrap: Bootstrap::new(servers),
         }
@@ -105,16 +108,17 @@ impl Probe {
         loop {
             let Some(request) = &mut self.request else {
                 sleep_until(self.next_at).await;
-                let (client, broker) = (client.clone(), self.broker);
+                let client = client.clone();
+                let target = self.target.clone();
                 let topic = self.topic.clone().filter(|_| awaits_answer);
-                self.request = Some(tokio::task::spawn_blocking(move || send_probe(&client, topic.as_deref(), broker)));
+                self.request = Some(tokio::task::spawn_blocking(move || send_probe(&client, topic.as_deref(), target)));
                 continue;
             };
             let answer = request.await;
             self.request = None;
             match answer {
-                Ok(Ok(broker)) => {
-                    self.broker = broker;
+                Ok(Ok(target)) => {
+                    self.target = target;
                     self.on_answer();
                     if !awaits_answer {
                         client.context().on_answer();
@@ -136,7 +140,7 @@ impl Probe {
     /// Records a failed probe and returns its cause.
     fn on_failure(&mut self, error: &KafkaError, client: &Client) -> String {
         self.next_at = Instant::now() + RETRY_DELAY;
-        self.broker = None;
+        self.target = None;
         let timed_out = || format!("no broker has answered within {} s ({error})", TIMEOUT.as_secs());
         let cause = client.context().last_error().unwrap_or_else(timed_out);
         let unreachable = || format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers);
@@ -146,12 +150,17 @@ impl Probe {
     }
 }
 
-fn send_probe(client: &Client, pending_topic: Option<&str>, broker: Option<i32>) -> Answer {
-    if pending_topic.is_none() && broker.is_some_and(|id| client.raw().ping(id, CHOSEN_BROKER_TIMEOUT)) {
-        return Ok(broker);
+fn send_probe(client: &Client, pending_topic: Option<&str>, target: Option<Target>) -> Answer {
+    if pending_topic.is_none()
+        && let Some((broker, topic)) = &target
+        && client.raw().ping(*broker, topic, CHOSEN_BROKER_TIMEOUT)
+    {
+        return Ok(target);
     }
     let metadata = client.client().fetch_metadata(pending_topic, TIMEOUT)?;
     // The response may come from a bootstrap connection, which has no broker id.
     let ids = || metadata.brokers().iter().map(|broker| broker.id());
-    Ok(ids().find(|id| *id == metadata.orig_broker_id()).or_else(|| ids().next()))
+    let broker = ids().find(|id| *id == metadata.orig_broker_id()).or_else(|| ids().next());
+    let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
+    Ok(broker.zip(topic.map(|topic| topic.name().to_owned())))
 }

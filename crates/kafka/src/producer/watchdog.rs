@@ -78,8 +78,10 @@ async fn watch(client: Client, topic: Arc<str>, partition: i32) {
 /// A broker answers a connection's requests in order, so a leader that answers is not still working on the batch.
 fn is_healthy(client: &Client, topic: &str, partition: i32) -> bool {
     let Ok(metadata) = client.client().fetch_metadata(Some(topic), INTERVAL) else { return false };
-    let Some(topic) = metadata.topics().first().filter(|topic| topic.error().is_none()) else { return false };
+    let Some(listed) = metadata.topics().first().filter(|topic| topic.error().is_none()) else { return false };
     // A recreated topic may have fewer partitions.
-    let Some(found) = topic.partitions().iter().find(|found| found.id() == partition) else { return true };
-    found.leader() >= 0 && 2 * found.isr().len() > found.replicas().len() && client.raw().ping(found.leader(), INTERVAL)
+    let Some(found) = listed.partitions().iter().find(|found| found.id() == partition) else { return true };
+    found.leader() >= 0
+        && 2 * found.isr().len() > found.replicas().len()
+        && client.raw().ping(found.leader(), topic, INTERVAL)
 }
