@@ -19,13 +19,13 @@ const SMALLEST_PART: usize = Window::SMALLEST.records / 2;
 /// The waiting records for each partition in use. Queues are half full on average, so a batch holds twice as many.
 const RECORDS_PER_PARTITION: usize = 60;
 
-/// The largest size of the waiting part, which keeps a relay with thousands of partitions below 100 MB.
-const LARGEST_WAITING_PART: usize = 30_000;
+/// The largest size of the waiting part, which keeps a relay with many partitions within the bound in `limits.md`.
+const LARGEST_WAITING_PART: usize = 27_000;
 
 /// The records in flight for each millisecond of round trip, which allows 200,000 a second. There is a cap,
-/// because an overloaded broker looks like a distant one.
+/// because an overloaded broker looks like a distant one, and the bounds in `limits.md` must hold for it.
 const RECORDS_PER_MILLISECOND: usize = 200;
-const MAX_ROUND_TRIP_MILLIS: usize = 50;
+const MAX_ROUND_TRIP_MILLIS: usize = 40;
 
 /// The round trip is unknown until this many batches were acknowledged. The first ones include connecting.
 const ROUND_TRIP_SAMPLES: u32 = 10;
@@ -111,7 +111,8 @@ impl Pacing {
 
     /// Returns how much may wait before the oldest records are due, however briefly they have lingered.
     pub(super) fn waiting_limit(&self) -> Window {
-        let (window, waiting) = (self.window(), self.waiting_part());
+        let window = self.window();
+        let waiting = self.waiting_part();
         let percent = waiting * 100 / (waiting + self.sent_part());
         let share = |limit: usize| limit.saturating_mul(percent) / 100;
         Window { records: share(window.records), bytes: share(window.bytes) }
