@@ -202,7 +202,8 @@ impl CheckpointTopic {
     }
 
     async fn read(&self, key: String) -> Result<Option<Vec<u8>>, CheckpointError> {
-        let (settings, topic) = (self.settings.clone(), self.topic.clone());
+        let settings = self.settings.clone();
+        let topic = self.topic.clone();
         let read = tokio::task::spawn_blocking(move || read_last(&settings, &topic, PARTITION, key.as_bytes())).await;
         let task_failed =
             |_| ReadError::Kafka { topic: self.topic.clone(), reason: "the reader task exited".to_owned() };
@@ -265,7 +266,8 @@ impl port::Checkpoints for CheckpointTopic {
         if last.position > checkpoint.position {
             return Err(CheckpointError::Backwards { stored: last.position, offered: checkpoint.position });
         }
-        let (epoch, commit_time) = (last.epoch, checkpoint.commit_time.or(last.commit_time));
+        let epoch = last.epoch;
+        let commit_time = checkpoint.commit_time.or(last.commit_time);
         self.write(Some(&Checkpoint { epoch, commit_time, ..checkpoint.clone() })).await
     }
 }

@@ -61,7 +61,8 @@ impl Client {
         }
         let is_stopping = Arc::<AtomicBool>::default();
         let thread = thread::Builder::new().name("kafka-events".to_owned()).spawn({
-            let (handle, is_stopping) = (Arc::clone(&handle), Arc::clone(&is_stopping));
+            let handle = Arc::clone(&handle);
+            let is_stopping = Arc::clone(&is_stopping);
             move || poll_events(&handle, &wakeups, &is_stopping)
         });
         let thread =

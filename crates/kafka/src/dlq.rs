@@ -322,9 +322,11 @@ impl DeadLetters for DlqTopic {
     /// increases. Rewriting it would change its place in the queue.
     async fn set_aside(&mut self, dead_letters: &[DeadLetter]) -> Result<Vec<bool>, DlqError> {
         self.catch_up().await?;
-        let (now, failed) = (now(), self.write_error());
+        let now = now();
+        let failed = self.write_error();
         self.writer.begin();
-        let (mut seen, mut is_new) = (BTreeSet::new(), Vec::with_capacity(dead_letters.len()));
+        let mut seen = BTreeSet::new();
+        let mut is_new = Vec::with_capacity(dead_letters.len());
         for dead_letter in dead_letters {
             let row = RowId::of(dead_letter);
             let prior = if seen.insert(row) { self.reader.index().prior_state(&row, now) } else { PriorState::Ended };
@@ -371,7 +373,8 @@ impl DeadLetters for DlqTopic {
             self.catch_up().await?;
         }
         self.concluding.extend(conclusions.iter().map(|(id, _)| *id));
-        let (now, failed) = (now(), self.write_error());
+        let now = now();
+        let failed = self.write_error();
         self.writer.begin();
         for (id, conclusion) in conclusions {
             let concluded = self.reader.index().concluded(*id, conclusion, now);

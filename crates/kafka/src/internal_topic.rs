@@ -56,7 +56,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Looks the topic up first, because a user without the Create ACL gets an authorization error even if the topic
 /// exists.
 pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -> Result<bool, CreateError> {
-    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let owned_settings = settings.clone();
+    let name = topic.to_owned();
     let found = tokio::task::spawn_blocking(move || check_partition(&owned_settings, &name, PARTITION)).await;
     match found {
         Ok(Ok(_) | Err(ReadError::Forbidden { .. })) => return Ok(false),
@@ -66,7 +67,9 @@ pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -
         _ => {}
     }
     let admin = admin(settings).map_err(CreateError::Permanent)?;
-    let (owned_settings, name, config) = (settings.clone(), topic.to_owned(), spec.config);
+    let owned_settings = settings.clone();
+    let name = topic.to_owned();
+    let config = spec.config;
     let created = tokio::task::spawn_blocking(move || create_within_policy(&owned_settings, &name, config)).await;
     let created = created.unwrap_or_else(|error| Err(Refusal { code: Code::Unknown, reason: error.to_string() }));
     let deadline = Instant::now() + ADMIN_TIMEOUT;
@@ -183,7 +186,8 @@ pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) ->
     }
     let TopicSpec { contents, .. } = spec;
     let servers = bootstrap_argument(settings);
-    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let owned_settings = settings.clone();
+    let name = topic.to_owned();
     let checked = tokio::task::spawn_blocking(move || check_partition(&owned_settings, &name, PARTITION)).await;
     match checked {
         Ok(Err(ReadError::Missing { .. })) => {

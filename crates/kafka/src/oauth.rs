@@ -38,7 +38,8 @@ impl<C> Authenticated<C> {
         if source.is_none() {
             return Ok(Self { client, registration: None });
         }
-        let (tokens, receiver) = (settings.tokens().clone(), TokenReceiver::new(native(&client)));
+        let tokens = settings.tokens().clone();
+        let receiver = TokenReceiver::new(native(&client));
         let mut state = lock(&tokens.0);
         if !state.is_started {
             state.extensions = token_source::extensions(settings).unwrap_or_default();

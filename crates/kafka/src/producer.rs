@@ -241,7 +241,9 @@ impl Producer {
             self.probe.on_answer();
         }
         let mut cause = None;
-        let (client, last, size_limit) = (&self.client, self.last, &self.size_limit);
+        let client = &self.client;
+        let last = self.last;
+        let size_limit = &self.size_limit;
         into.extend(self.reports.drain(..).map(|report| {
             let outcome = report.outcome.map_err(|error| {
                 let timestamp_ms = last.filter(|(ticket, _)| *ticket == report.ticket).map(|(_, ms)| ms);
@@ -359,7 +361,8 @@ impl Sink for Producer {
             {
                 return;
             }
-            let (send_at, collect_at) = (self.next_send_at(), self.collect_at);
+            let send_at = self.next_send_at();
+            let collect_at = self.collect_at;
             let inbox = self.client.context().inbox();
             tokio::select! {
                 () = inbox.arrived(), if collect_at.is_none() => match outstanding {
@@ -438,6 +441,8 @@ fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {
 
 fn batcher(settings: &Settings) -> Batcher<Message> {
     let max_batch = settings.max_batch().within(Window { records: Slot::POSITIONS, bytes: usize::MAX });
-    let (capacity, linger, is_transactional) = (settings.capacity(), settings.linger(), settings.is_transactional());
+    let capacity = settings.capacity();
+    let linger = settings.linger();
+    let is_transactional = settings.is_transactional();
     Batcher::new(batching::Options { capacity, max_batch, linger, is_transactional }, Instant::now())
 }

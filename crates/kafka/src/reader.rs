@@ -149,7 +149,8 @@ pub fn read_topic(settings: &Settings, servers: Option<&str>, topic: &str) -> Re
     let consumer = connect(settings, servers, topic)?;
     let partitions = partition_ids(&consumer, topic, |_| true)?;
     let mut last: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
-    let (mut bytes, since) = (0, Instant::now());
+    let mut bytes = 0;
+    let since = Instant::now();
     let mut take = |message: &BorrowedMessage<'_>| {
         if since.elapsed() > READ_TIMEOUT {
             return Err(ReadError::Deadline { topic: topic.to_owned() });
@@ -319,7 +320,7 @@ pub(crate) fn end_offset(consumer: &Client, topic: &str, partition: i32) -> Resu
 pub(crate) fn read_until(
     consumer: &Client,
     topic: &str,
-    (partition, start): (i32, Offset),
+    (partition, mut start): (i32, Offset),
     end: i64,
     mut take: impl FnMut(&BorrowedMessage<'_>) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
@@ -327,7 +328,8 @@ pub(crate) fn read_until(
         return Ok(());
     }
     assign(consumer, topic, partition, start)?;
-    let (mut start, mut eof_check, mut since) = (start, EofCheck::default(), Instant::now());
+    let mut eof_check = EofCheck::default();
+    let mut since = Instant::now();
     loop {
         if since.elapsed() > STALL_TIMEOUT {
             let reason = format!("no record arrived for {} s", STALL_TIMEOUT.as_secs());

@@ -133,7 +133,8 @@ impl Settings {
         add_defaults(&mut properties, limits);
         errors.extend(validation::queue_size_error(&properties));
         if errors.is_empty() {
-            let (secret_files, tokens) = (BTreeMap::new(), Tokens::default());
+            let secret_files = BTreeMap::new();
+            let tokens = Tokens::default();
             let seen_partitions = SeenPartitions::default();
             Ok(Self { properties, secret_files, warnings, linger, tokens, topic_creation: None, seen_partitions })
         } else {

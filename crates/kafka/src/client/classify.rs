@@ -228,7 +228,8 @@ fn reason(class: Class, code: Code, record: &Undelivered<'_>) -> String {
 /// clock caused it.
 pub(crate) fn before_1970(record: &Undelivered<'_>) -> Failure {
     let Undelivered { topic, size, timestamp_ms, is_dated_by_row, .. } = *record;
-    let (time, origin) = (format_timestamp(timestamp_ms.unwrap_or_default()), timestamp_origin(is_dated_by_row));
+    let time = format_timestamp(timestamp_ms.unwrap_or_default());
+    let origin = timestamp_origin(is_dated_by_row);
     let remedy = if is_dated_by_row {
         "correct the row"
     } else {

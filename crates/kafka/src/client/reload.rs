@@ -80,8 +80,10 @@ impl Reload {
         }
         let (sender, receiver) = channel();
         self.running = Some(receiver);
-        let (settings, context) = (settings.clone(), current.context().successor());
-        let (loaded, unusable) = (current.file_versions().clone(), self.unusable.clone());
+        let settings = settings.clone();
+        let context = current.context().successor();
+        let loaded = current.file_versions().clone();
+        let unusable = self.unusable.clone();
         tokio::task::spawn_blocking(move || {
             let versions = FileVersions::read(&settings);
             if versions == loaded || unusable.as_ref() == Some(&versions) {

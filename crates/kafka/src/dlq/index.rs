@@ -314,7 +314,8 @@ impl Index {
     fn unlink(&mut self, row: &RowId) -> Option<QueuePosition> {
         let entry = self.entries.get(row)?;
         let known = entry.document.as_ref()?;
-        let (id, queue) = (known.id(), known.queue.clone());
+        let id = known.id();
+        let queue = known.queue.clone();
         let (root, bytes) = entry.weights();
         let is_open = entry.is_open();
         self.ids.remove(&id);
@@ -344,9 +345,11 @@ impl Index {
             return None;
         }
         let known = entry.document.as_ref()?;
-        let (id, queue) = (known.id(), known.queue.clone());
+        let id = known.id();
+        let queue = known.queue.clone();
         let (root, bytes) = entry.weights();
-        let (is_open, is_marked) = (entry.is_open(), entry.state() != State::Waiting);
+        let is_open = entry.is_open();
+        let is_marked = entry.state() != State::Waiting;
         self.ids.insert(id, *row);
         if !is_open {
             return None;

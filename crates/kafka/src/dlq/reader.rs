@@ -110,7 +110,9 @@ impl IndexReader {
         &mut self,
         work: impl FnOnce(&Client, &str, bool) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let (settings, topic, client) = (self.settings.clone(), Arc::clone(&self.topic), self.client.take());
+        let settings = self.settings.clone();
+        let topic = Arc::clone(&self.topic);
+        let client = self.client.take();
         let task = tokio::task::spawn_blocking(move || {
             let is_new = client.is_none();
             let client = match client {
@@ -242,7 +244,8 @@ fn find<T>(
     target: i64,
     take: impl Fn(&BorrowedMessage<'_>) -> T,
 ) -> Result<Option<T>, ReadError> {
-    let (since, mut passed) = (Instant::now(), 0);
+    let since = Instant::now();
+    let mut passed = 0;
     while since.elapsed() < FETCH_TIMEOUT {
         match reader::next(client, topic)? {
             Next::Nothing => continue,

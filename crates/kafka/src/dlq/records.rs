@@ -41,7 +41,8 @@ impl RecordBuilder {
         let count = u32::try_from(sizes.len()).unwrap_or(u32::MAX);
         // The document may be large, so the parts share one buffer.
         let mut rest = Bytes::from(text);
-        let (row, write_id) = (RowId::of(dead_letter), parts::new_write_id(now));
+        let row = RowId::of(dead_letter);
+        let write_id = parts::new_write_id(now);
         let part = |(number, bytes): (u32, usize)| {
             let headers = [(PART_HEADER, PartHeaders::header(number, count)), (WRITE_ID_HEADER, write_id.clone())];
             let record = self.record(&row, Kind::Part(number, WriteTag::of(&write_id)), rest.split_to(bytes), now);

@@ -63,7 +63,8 @@ impl TransactionalDlq {
     /// Buffers a dead letter and returns whether it is new. If the index already has it, an open one gets another
     /// attempt counted and an ended one stays ended.
     pub(crate) fn set_aside(&mut self, dead_letter: &DeadLetter) -> bool {
-        let (row, now) = (RowId::of(dead_letter), now());
+        let row = RowId::of(dead_letter);
+        let now = now();
         let prior = self.index.lock().prior_state(&row, now);
         let is_new = prior == PriorState::Unknown;
         match prior {

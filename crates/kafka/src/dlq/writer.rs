@@ -85,7 +85,8 @@ impl DlqWriter {
         let producer = self.producer()?;
         producer.next_deliveries(&mut deliveries).await;
         let fatal = producer.verdict();
-        let (first, mut failed) = (self.first, None);
+        let first = self.first;
+        let mut failed = None;
         for Delivery { outcome, .. } in deliveries.drain(..).filter(|delivery| delivery.ticket.0 >= first) {
             self.reported += 1;
             // The first failure is the cause. Later records were only withdrawn.

@@ -258,7 +258,8 @@ impl<T> Batcher<T> {
             true => queue.take(Window { records: 1, bytes: 0 }),
             false => queue.take(self.options.max_batch),
         };
-        let (topic, partition) = (queue.topic(), queue.partition());
+        let topic = queue.topic();
+        let partition = queue.partition();
         self.waiting.records -= entries.len();
         self.waiting.bytes -= bytes;
         self.on_sent(index, entries.iter().map(|entry| entry.ticket), bytes, now);
@@ -371,7 +372,8 @@ impl<T> Batcher<T> {
             self.overdue -= usize::from(position < self.overdue);
         }
         let queue = &mut self.queues[index];
-        let (topic, is_unassigned) = (queue.topic(), queue.partition().is_none());
+        let topic = queue.topic();
+        let is_unassigned = queue.partition().is_none();
         let Some(batch) = queue.finish() else { return };
         self.sent.bytes -= batch.bytes;
         let Some(partition) = written_to else { return };

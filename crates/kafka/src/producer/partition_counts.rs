@@ -154,7 +154,9 @@ impl PartitionCounts {
         self.running += queued.len();
         self.running_for_new = queued.iter().filter(|topic| topic.count.is_none()).count();
         for topics in queued.chunks(queued.len().div_ceil(THREADS)) {
-            let (client, topics, sender) = (client.clone(), topics.to_vec(), self.sender.clone());
+            let client = client.clone();
+            let topics = topics.to_vec();
+            let sender = self.sender.clone();
             let creator = self.creator.clone();
             tokio::task::spawn_blocking(move || look_up(&client, creator.as_deref(), topics, &sender));
         }

@@ -64,7 +64,8 @@ impl Producer {
         }
         let destination = self.partitioner.destination(record);
         let queue = self.batcher.queue_for(topic, destination);
-        let (is_idle, was_idle) = (self.batcher.is_idle(queue), self.batcher.outstanding() == 0);
+        let is_idle = self.batcher.is_idle(queue);
+        let was_idle = self.batcher.outstanding() == 0;
         // The partition that a row names may have been added since the last lookup.
         let is_out_of_range = self.batcher.is_out_of_range(topic, destination);
         if is_out_of_range && !self.counts.confirm(topic) {

@@ -66,7 +66,8 @@ impl TopicReader {
         };
         partition_ids(&self.committed, topic, |_| true)?;
         for partition in partitions {
-            let (key, end) = ((topic.to_owned(), partition), end_offset(&self.uncommitted, topic, partition)?);
+            let key = (topic.to_owned(), partition);
+            let end = end_offset(&self.uncommitted, topic, partition)?;
             let start = match self.positions.get(&key) {
                 Some(position) => *position,
                 None => self.offset_at(topic, partition, since_ms)?.unwrap_or(end),

@@ -30,7 +30,8 @@ pub(crate) async fn await_open_transactions(
     partition: i32,
     limit: Duration,
 ) -> Result<bool, ReadError> {
-    let (owned_settings, name) = (settings.clone(), topic.to_owned());
+    let owned_settings = settings.clone();
+    let name = topic.to_owned();
     let (high_watermark, reader) = run_blocking(topic, move || {
         let reader = reader::connect_uncommitted(&owned_settings, None, &name)?;
         reader::partition_ids(&reader, &name, |id| id == partition)?;
@@ -42,7 +43,8 @@ pub(crate) async fn await_open_transactions(
     })
     .await?;
     let stable_offset = async || {
-        let (client, name) = (reader.client(), topic.to_owned());
+        let client = reader.client();
+        let name = topic.to_owned();
         run_blocking(topic, move || reader::end_offset(&client, &name, partition)).await
     };
     wait_for(topic, high_watermark, limit, stable_offset).await

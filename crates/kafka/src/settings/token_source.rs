@@ -57,7 +57,8 @@ impl Source {
     pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, SettingError> {
         let is_set = |name: &&str| !settings.get(name).is_empty();
         let mut sources = [URL, TOKEN_FILE, TOKEN_COMMAND].into_iter().filter(is_set);
-        let (first, second) = (sources.next(), sources.next());
+        let first = sources.next();
+        let second = sources.next();
         match (settings.sasl_mechanism(), first, second) {
             (Some(MSK_MECHANISM), None, _) => msk(settings).map(Some),
             (Some("OAUTHBEARER"), Some(first), Some(second)) => {

@@ -143,66 +143,58 @@ impl CallError {
         timeout: Duration,
         was_allowed: bool,
     ) -> Failure {
-        match self {
-            Self::Fatal(failure) => failure,
-            Self::TaskFailed => Failure::new(
-                Class::Sink,
-                "[transaction_failed] the Kafka client exited during a transaction call; retrying",
-            ),
-            Self::Kafka(error) => classify_error(&error, call, id, servers, timeout, was_allowed),
+        let error = match self {
+            Self::Fatal(failure) => return failure,
+            Self::TaskFailed => {
+                let reason = "[transaction_failed] the Kafka client exited during a transaction call; retrying";
+                return Failure::new(Class::Sink, reason);
+            }
+            Self::Kafka(error) => error,
+        };
+        let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
+        if is_fence(code) {
+            return fenced(id, timeout);
         }
-    }
-}
-
-fn classify_error(
-    error: &KafkaError,
-    call: Call,
-    id: &str,
-    servers: &str,
-    timeout: Duration,
-    was_allowed: bool,
-) -> Failure {
-    let code = error.rdkafka_error_code().unwrap_or(Code::Unknown);
-    if is_fence(code) {
-        return fenced(id, timeout);
-    }
-    let what = match call {
-        Call::Open => format!("[transaction_begin_failed] cannot begin a transaction with transactional id \"{id}\""),
-        Call::Commit => {
-            "[transaction_commit_failed] the transaction commit failed or its outcome is unknown".to_owned()
+        let what = match call {
+            Call::Open => {
+                format!("[transaction_begin_failed] cannot begin a transaction with transactional id \"{id}\"")
+            }
+            Call::Commit => {
+                "[transaction_commit_failed] the transaction commit failed or its outcome is unknown".to_owned()
+            }
+            Call::Abort => "[transaction_abort_failed] cannot abort the transaction".to_owned(),
+        };
+        let remedy = match code {
+            Code::TransactionalIdAuthorizationFailed => Some(format!(
+                "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
+                 --operation Write --operation Describe --transactional-id {id}"
+            )),
+            Code::ClusterAuthorizationFailed => Some(format!(
+                "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
+                 --operation IdempotentWrite --cluster"
+            )),
+            Code::InvalidTransactionTimeout => Some(format!(
+                "lower transaction.timeout.ms = {} to the brokers' transaction.max.timeout.ms, or raise that limit",
+                timeout.as_millis()
+            )),
+            Code::UnsupportedFeature | Code::UnsupportedVersion => {
+                Some("use another checkpoint store, because the brokers do not support transactions".to_owned())
+            }
+            _ => None,
+        };
+        match remedy {
+            // An operator can restore a revoked ACL without restarting the relay.
+            Some(remedy) if was_allowed && classify::is_non_topic_acl_error(code) => {
+                Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
+            }
+            Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
+            None if matches!(call, Call::Open) => {
+                let needs = "transactions need as many running brokers as transaction.state.log.replication.factor and \
+                             transaction.state.log.min.isr say. On a single broker, set both to 1";
+                Failure::new(Class::Sink, format!("{what}: {error}; {needs}"))
+            }
+            None => Failure::new(Class::Sink, format!("{what}: {error}; retrying")),
         }
-        Call::Abort => "[transaction_abort_failed] cannot abort the transaction".to_owned(),
-    };
-    let remedy = match code {
-        Code::TransactionalIdAuthorizationFailed => Some(format!(
-            "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
-             --operation Write --operation Describe --transactional-id {id}"
-        )),
-        Code::ClusterAuthorizationFailed => Some(format!(
-            "grant access with: kafka-acls.sh --bootstrap-server {servers} --add --allow-principal <principal> \
-             --operation IdempotentWrite --cluster"
-        )),
-        Code::InvalidTransactionTimeout => Some(format!(
-            "lower transaction.timeout.ms = {} to the brokers' transaction.max.timeout.ms, or raise that limit",
-            timeout.as_millis()
-        )),
-        Code::UnsupportedFeature | Code::UnsupportedVersion => {
-            Some("use another checkpoint store, because the brokers do not support transactions".to_owned())
-        }
-        _ => None,
-    };
-    match remedy {
-        // An operator can restore a revoked ACL without restarting the relay.
-        Some(remedy) if was_allowed && classify::is_non_topic_acl_error(code) => {
-            Failure::new(Class::Sink, format!("{what}: {error}; while walpost retries, {remedy}"))
-        }
-        Some(remedy) => Failure::new(Class::Configuration, format!("{what}: {error}; {remedy}")),
-        None if matches!(call, Call::Open) => {
-            let needs = "transactions need as many running brokers as transaction.state.log.replication.factor and \
-                         transaction.state.log.min.isr say. On a single broker, set both to 1";
-            Failure::new(Class::Sink, format!("{what}: {error}; {needs}"))
-        }
-        None => Failure::new(Class::Sink, format!("{what}: {error}; retrying")),
     }
 }
 

@@ -142,7 +142,8 @@ impl<T> Queue<T> {
     /// Removes as many records as fit in `limit`, but at least one, and returns them with their size. An emptied
     /// queue keeps no memory, because there may be thousands.
     pub(super) fn take(&mut self, limit: Window) -> (VecDeque<Entry<T>>, usize) {
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for entry in &self.waiting {
             if records > 0 && (records >= limit.records || bytes + entry.bytes > limit.bytes) {
                 break;
