@@ -31,8 +31,12 @@ fn an_idle_relay_recreates_no_deleted_topic() {
     sleep_for(two_probes);
     assert!(!topics().contains(&"foreign".to_owned()));
 
+    // After a restart, the probe can only choose one of the relay's own topics.
+    relay.stop(LIMIT).unwrap().assert_success();
     rig.insert("key", 0, 1);
+    let relay = rig.start_streaming();
     rig.assert_delivered(Repeats::Forbidden);
+    sleep_for(two_probes);
     for own in topics() {
         endpoint.delete_topic(&own).unwrap();
     }

@@ -140,7 +140,7 @@ impl Producer {
             batcher: Box::new(batcher(&settings)),
             partitioner: Partitioner::of(&settings),
             max_record_bytes: settings.max_record_bytes(),
-            probe: Box::new(Probe::new(settings.servers())),
+            probe: Box::new(Probe::new(&settings)),
             watchdog: None,
             reload: Box::new(Reload::new(&settings)),
             size_limit: Box::default(),

@@ -140,7 +140,7 @@ impl Handle {
         unsafe { c::rd_kafka_brokers_add(self.native(), servers.as_ptr()) };
     }
 
-    /// Whether this broker answers a metadata request, which never creates the topic. Blocks for at most `limit`.
+    /// Whether this broker answers a metadata request. Blocks for at most `limit`.
     ///
     /// The request must name a topic, because a fenced broker may list no brokers. librdkafka aborts the process if an
     /// admin request gets neither brokers nor topics (`rd_kafka_admin_response_parse`).

@@ -4,10 +4,8 @@
 //! that drops everything. librdkafka's connection errors are not enough, because a healthy broker closes idle
 //! connections too.
 //!
-//! With `allow.auto.create.topics`, an ordinary metadata request creates every topic that it names. So an idle producer
-//! uses the admin API, and asks one broker about one topic. It lists all topics only to choose those two, which happens
-//! at the start and when the broker stops answering. A producer with pending records names the topic of a recent one,
-//! which librdkafka requests anyway.
+//! An idle producer pings one broker about one topic. It lists all topics only while it lacks either. A producer with
+//! pending records names the topic of a recent one, which librdkafka requests anyway.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,6 +18,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
 use crate::client::bootstrap::Bootstrap;
+use crate::settings::Settings;
 
 /// How long brokers may be silent before the probe sends a request.
 const QUIET: Duration = Duration::from_secs(2);
@@ -48,20 +47,22 @@ pub(crate) struct Probe {
     /// The topic of a recent record of the current client.
     topic: Option<Arc<str>>,
     target: Option<Target>,
+    creates_topics: bool,
     outage: Option<String>,
     bootstrap: Bootstrap,
 }
 
 impl Probe {
-    pub(crate) fn new(servers: &str) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self {
-            servers: servers.to_owned(),
+            servers: settings.servers().to_owned(),
             next_at: Instant::now() + QUIET,
             request: None,
             topic: None,
             target: None,
+            creates_topics: settings.creates_topics(),
             outage: None,
-            bootstrap: Bootstrap::new(servers),
+            bootstrap: Bootstrap::new(settings.servers()),
         }
     }
 
@@ -110,8 +111,10 @@ impl Probe {
                 sleep_until(self.next_at).await;
                 let client = client.clone();
                 let target = self.target.clone();
+                let creates_topics = self.creates_topics;
                 let topic = self.topic.clone().filter(|_| awaits_answer);
-                self.request = Some(tokio::task::spawn_blocking(move || send_probe(&client, topic.as_deref(), target)));
+                let probe = move || send_probe(&client, topic.as_deref(), target, creates_topics);
+                self.request = Some(tokio::task::spawn_blocking(probe));
                 continue;
             };
             let answer = request.await;
@@ -150,7 +153,7 @@ impl Probe {
     }
 }
 
-fn send_probe(client: &Client, pending_topic: Option<&str>, target: Option<Target>) -> Answer {
+fn send_probe(client: &Client, pending_topic: Option<&str>, target: Option<Target>, creates_topics: bool) -> Answer {
     if pending_topic.is_none()
         && let Some((broker, topic)) = &target
         && client.raw().ping(*broker, topic, CHOSEN_BROKER_TIMEOUT)
@@ -162,5 +165,7 @@ fn send_probe(client: &Client, pending_topic: Option<&str>, target: Option<Targe
     let ids = || metadata.brokers().iter().map(|broker| broker.id());
     let broker = ids().find(|id| *id == metadata.orig_broker_id()).or_else(|| ids().next());
     let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
-    Ok(broker.zip(topic.map(|topic| topic.name().to_owned())))
+    // librdkafka would recreate a topic that a ping finds deleted, but it cannot create an invalid name.
+    let suffix = if creates_topics { "?" } else { "" };
+    Ok(broker.zip(topic.map(|topic| format!("{}{suffix}", topic.name()))))
 }
