@@ -10,7 +10,7 @@ use walpost_testkit::servers::Certificates;
 use walpost_testkit::token_endpoint::TokenEndpoint;
 
 use super::Shop;
-use crate::rig::{LIMIT, eventually};
+use crate::rig::{LIMIT, eventually, sleep_for};
 
 const SECTION: &str = "sink.webhook";
 
@@ -57,7 +57,8 @@ fn mistakes_in_tls_that_nginx_answers_with_400_are_outages() {
     let expire = "openssl x509 -req -in client-walpost.csr -CA ca.crt -CAkey ca.key -days 0 -out client-walpost.crt";
     let mut openssl = Command::new("sh");
     assert!(openssl.args(["-c", expire]).current_dir(shop.rig.walpost.folder()).output().unwrap().status.success());
-    eventually("the expiry", || shop.call("check").code() == Some(5));
+    // OpenSSL rejects the certificate during its last second, but walpost reports the expiry only after that second.
+    sleep_for(Duration::from_secs(1));
     shop.call("check").assert_said(5, &["[destination_denied] … expired on"]);
     assert_outage(&shop, "expired on");
 
