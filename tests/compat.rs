@@ -3,6 +3,8 @@
 //! Each release has a directory of fixtures under `tests/compat`. Its README explains how to record one.
 
 mod archives;
+mod catalog;
+mod deferred;
 mod interface;
 mod messages;
 mod numbers;
@@ -11,6 +13,7 @@ mod progress;
 mod published_column;
 mod relay_records;
 mod relocation;
+mod removed_rows;
 mod row_facts;
 mod rust_paths;
 mod stored;

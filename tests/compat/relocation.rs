@@ -85,7 +85,7 @@ SET system_identifier = (SELECT system_identifier FROM pg_control_system()),
 const MOVE_PUBLICATION: &str = r"
 UPDATE walpost.coverage
 SET setup = regexp_replace(setup, '\d+/\d+/\d+/\d+/', format('%s/%s/%s/%s/', p.oid, p.xmin, r.prrelid::oid, r.oid))
-FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid";
+FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = 'outbox'::regclass";
 
 /// Creates the slot, and moves the checkpoint of format 1 to its position.
 const MOVE_CHECKPOINT: &str = "

@@ -18,7 +18,7 @@ use crate::steps::{cargo, run_cargo, target_directory, workspace};
 const VERSION: &str = "0.51.0";
 
 /// The commit of the last release.
-const BASELINE: &str = "cf2ab83d";
+const BASELINE: &str = "80b7ab2c";
 
 /// The crates whose public items are released.
 const CRATES: &[&str] =

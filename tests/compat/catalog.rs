@@ -1,0 +1,94 @@
+//! `walpost init` leaves the same objects, owners and grants as in the releases.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use walpost_testkit::relay::{Config, Walpost, toml_string};
+use walpost_testkit::servers::Postgres;
+
+use super::{fixture_paths, save};
+use crate::rig::WALPOST;
+
+const DATABASE: &str = "shop";
+const ADMINISTRATOR: &str = "postgres";
+const OWNER: &str = "shop_owner";
+
+const CREATE_DATABASE: &str = "
+CREATE ROLE shop_owner LOGIN REPLICATION;
+CREATE ROLE orders;
+CREATE ROLE relay LOGIN REPLICATION;
+CREATE DATABASE shop OWNER shop_owner";
+
+/// The outbox of a service whose role does not own the database.
+const CREATE_OUTBOX: &str = "
+CREATE TABLE outbox (
+    id bigserial PRIMARY KEY, message_id uuid, aggregate_type text, aggregate_id text, event_type text, payload jsonb,
+    headers jsonb, occurred_at timestamptz DEFAULT now());
+ALTER TABLE outbox OWNER TO orders";
+
+/// One way to run `init`.
+struct Setup {
+    /// Part of the fixture's name.
+    name: &'static str,
+    role: &'static str,
+    has_outbox: bool,
+    arguments: &'static [&'static str],
+}
+
+impl Setup {
+    /// Runs `init` on a new server, because the names of the roles must be the same in every run.
+    fn catalog(&self, mode: &str) -> BTreeSet<String> {
+        let postgres = Postgres::start().unwrap();
+        postgres.psql("postgres", CREATE_DATABASE).unwrap();
+        let url = postgres.endpoint().url_for(self.role, None, DATABASE);
+        let mut config = Config::new(&url, "compat").stdout().outbox("public.outbox", &[]);
+        config = config.set("source", "mode", &toml_string(mode));
+        if self.has_outbox {
+            postgres.psql(DATABASE, CREATE_OUTBOX).unwrap();
+            config = config.outbox_key("layout", "'walpost'");
+        }
+        let walpost = Walpost::new(&*WALPOST, &config).unwrap();
+        walpost.call(&[&["init"], self.arguments].concat()).unwrap().assert_success();
+        postgres.psql(DATABASE, include_str!("catalog.sql")).unwrap().into_iter().flatten().collect()
+    }
+
+    fn assert_unchanged_in(&self, modes: &[&str]) {
+        for mode in modes {
+            let file = format!("catalogs/{mode}_{}.txt", self.name);
+            let catalog = self.catalog(mode);
+            save(&file, Vec::from_iter(catalog.clone()).join("\n") + "\n");
+            for path in fixture_paths(&file) {
+                let released: BTreeSet<String> = fs::read_to_string(&path).unwrap().lines().map(Into::into).collect();
+                let missing = &released - &catalog;
+                let added = &catalog - &released;
+                assert!(catalog == released, "{}\nmissing: {missing:#?}\nadded: {added:#?}", path.display());
+            }
+        }
+    }
+}
+
+#[test]
+fn administrator_creates_the_released_objects() {
+    let arguments = &["--with-outbox", "--with-enqueue", "--with-prune", "--grant-to", "relay"];
+    let setup = Setup { name: "administrator", role: ADMINISTRATOR, has_outbox: false, arguments };
+    setup.assert_unchanged_in(&["wal", "poll"]);
+}
+
+#[test]
+fn database_owner_creates_the_released_objects() {
+    let setup = Setup { name: "owner", role: OWNER, has_outbox: false, arguments: &["--with-outbox"] };
+    setup.assert_unchanged_in(&["wal", "poll"]);
+}
+
+#[test]
+fn existing_outbox_gets_the_released_objects() {
+    let setup = Setup { name: "existing", role: ADMINISTRATOR, has_outbox: true, arguments: &["--grant-to", "relay"] };
+    setup.assert_unchanged_in(&["wal", "poll"]);
+}
+
+#[test]
+fn partitioned_outbox_gets_the_released_objects() {
+    let arguments = &["--with-outbox", "--partitioned", "--grant-to", "relay"];
+    let setup = Setup { name: "partitioned", role: ADMINISTRATOR, has_outbox: false, arguments };
+    setup.assert_unchanged_in(&["wal"]);
+}
