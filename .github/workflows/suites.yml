@@ -102,6 +102,8 @@ jobs:
       - uses: actions/checkout@v6.0.1
         with:
           persist-credentials: false
+      - uses: Swatinem/rust-cache@v2.8.1
+        if: github.ref_type != 'tag'
       - name: Put GNU's tar and coreutils first
         run: |
           brew install coreutils gnu-tar

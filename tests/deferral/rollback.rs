@@ -1,30 +1,21 @@
 //! The last release that knows nothing about deferred rows runs beside this one.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use walpost_testkit::destinations::Server as _;
+use walpost_testkit::servers::released_binary;
 
 use super::webhook::{LATE, await_open, expect_late, open, write_late};
-use crate::documentation::root;
 use crate::rig::{LIMIT, WALPOST};
 
 const COMMIT: &str = "cf2ab83d";
 
 /// That release's binary. It is built from the Git history, unless the variable names one.
-static RELEASE: LazyLock<PathBuf> =
-    LazyLock::new(|| std::env::var_os("WALPOST_EARLIER_BINARY").map_or_else(build_release, PathBuf::from));
-
-fn build_release() -> PathBuf {
-    let source = Path::new(env!("CARGO_TARGET_TMPDIR")).join(COMMIT);
-    std::fs::create_dir_all(&source).unwrap();
-    let script = r#"git archive "$1" | tar -xC "$2" && cd "$2" &&
-                    cargo build --quiet --locked --no-default-features --features webhook --target-dir target"#;
-    let built = Command::new("sh").args(["-c", script, "sh", COMMIT]).arg(&source).current_dir(root()).status();
-    assert!(built.unwrap().success(), "cannot build {COMMIT}");
-    source.join("target/debug/walpost")
-}
+static RELEASE: LazyLock<PathBuf> = LazyLock::new(|| match std::env::var_os("WALPOST_EARLIER_BINARY") {
+    Some(binary) => binary.into(),
+    None => released_binary(COMMIT).unwrap(),
+});
 
 #[test]
 #[ignore = "slow: builds an earlier release"]

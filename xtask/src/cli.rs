@@ -66,10 +66,14 @@ const HANDOVER_OPTIONS: &str = "\
 Handover options:
   --by-hand  Resume from the slot with a hand-written configuration, without the import";
 
+const CACHE: &str = "\
+Downloads are cached in ~/.cache/walpost-dev, or for root in /var/cache/walpost-dev. WALPOST_SERVICES names another \
+directory.";
+
 /// Development commands for walpost
 #[derive(Debug, Parser)]
 #[command(name = "xtask", bin_name = "cargo xtask", no_binary_name = true, args_override_self = true)]
-#[command(after_help = "Downloads are cached in .services, which git ignores. WALPOST_SERVICES overrides that path.")]
+#[command(after_help = CACHE)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

@@ -33,7 +33,7 @@ const RUSTDOC_FLAGS: &str =
 pub(crate) fn run() -> Result<()> {
     let program = program()?;
     let directory = target_directory()?.join("semver");
-    let released = directory.join(BASELINE);
+    let released = services_folder().join(format!("walpost-{BASELINE}-rustdoc-{}", env!("CARGO_PKG_RUST_VERSION")));
     if !CRATES.iter().all(|name| json_in(&released, name).exists()) {
         let checkout = directory.join("checkout");
         check_out_baseline(&checkout)?;
@@ -105,7 +105,11 @@ fn document(source: &Path, output: &Path) -> Result<()> {
     ensure!(interrupt::run(&mut command)?.success(), "cannot document {}", source.display());
     for name in CRATES {
         let json = json_in(&target.join("doc"), name);
-        fs::rename(&json, json_in(output, name)).with_context(|| format!("cannot move {}", json.display()))?;
+        // The cache may be on another file system, and must never hold part of a file.
+        let partial = output.join("partial");
+        fs::copy(&json, &partial).with_context(|| format!("cannot copy {}", json.display()))?;
+        fs::rename(&partial, json_in(output, name))?;
+        fs::remove_file(&json)?;
     }
     Ok(())
 }

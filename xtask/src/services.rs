@@ -1,6 +1,6 @@
 //! `cargo xtask services`: manages development servers that keep running after xtask exits.
 //!
-//! A state file in `.services/run` records each server's process, address and data directory. The data is in the
+//! A state file in the cache records each server's process, address and data directory. The data is in the
 //! temporary directory, because PostgreSQL's system user must be able to access it.
 
 use std::fs;
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::{
-    Identity, KAFKA_VARIABLE, Kafka, POSTGRES_VARIABLE, Postgres, Signal, services_folder, temporary_folder, wait_until,
+    Identity, KAFKA_VARIABLE, Kafka, POSTGRES_VARIABLE, Postgres, Signal, kafka_jars, services_folder,
+    temporary_folder, wait_until,
 };
 
 use crate::interrupt;
@@ -187,9 +188,6 @@ fn remove(service: Service) -> Result<()> {
     fs::remove_file(service.file()).with_context(|| format!("cannot remove {}", service.file().display()))
 }
 
-/// The command prefix that runs Kafka's tools from the downloaded jars.
-const JAVA: &str = "java -cp '.services/kafka-4.4.0/jars/*'";
-
 /// Prints snippets to paste into a shell and into a configuration file.
 fn print_snippets() -> Result<()> {
     let postgres = find_running(Service::Postgres)?.map(|running| running.address);
@@ -206,12 +204,13 @@ fn print_snippets() -> Result<()> {
     }
     if let Some(bootstrap) = &kafka {
         say!("  [sink]\n  type = \"kafka\"\n  [sink.kafka]\n  \"bootstrap.servers\" = \"{bootstrap}\"");
+        let java = format!("java -cp '{}/*'", kafka_jars().display());
         say!("\nTo create a topic and consume from it:");
         say!(
-            "  {JAVA} org.apache.kafka.tools.TopicCommand --bootstrap-server {bootstrap} --create --topic outbox.event.Order --partitions 3"
+            "  {java} org.apache.kafka.tools.TopicCommand --bootstrap-server {bootstrap} --create --topic outbox.event.Order --partitions 3"
         );
         say!(
-            "  {JAVA} org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {bootstrap} --topic outbox.event.Order --from-beginning --formatter-property print.key=true --formatter-property print.headers=true"
+            "  {java} org.apache.kafka.tools.consumer.ConsoleConsumer --bootstrap-server {bootstrap} --topic outbox.event.Order --from-beginning --formatter-property print.key=true --formatter-property print.headers=true"
         );
     }
     say!("\n`cargo xtask services down` stops the servers and removes their data.");

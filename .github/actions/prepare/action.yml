@@ -1,9 +1,9 @@
 name: Prepare
-description: Installs micromamba, from which xtask gets its tools and servers, and restores the downloads.
+description: Installs micromamba, from which xtask gets its tools and servers, and restores the downloads and builds.
 
 inputs:
   suite:
-    description: Keeps the downloads of each suite apart.
+    description: Keeps the caches of each suite apart.
     default: none
 
 runs:
@@ -12,11 +12,19 @@ runs:
     - uses: mamba-org/setup-micromamba@v2.0.4
       with:
         init-shell: none
+    # A release uses no cache, so that an earlier run cannot affect its packages.
     - uses: actions/cache@v5.0.1
       if: github.ref_type != 'tag'
       with:
-        path: .services
-        key: services-${{ runner.arch }}-${{ github.job }}-${{ inputs.suite }}-${{ hashFiles('crates/testkit/src/servers/**') }}
+        path: |
+          ~/.cache/walpost-dev
+          /var/cache/walpost-dev
+        key: services-${{ runner.arch }}-${{ github.job }}-${{ inputs.suite }}-${{ hashFiles('crates/testkit/src/servers/**', 'xtask/src/semver.rs', 'xtask/src/dependencies.rs') }}
+    - uses: Swatinem/rust-cache@v2.8.1
+      if: github.ref_type != 'tag'
+      with:
+        key: ${{ inputs.suite }}
+        cache-on-failure: true
     - name: Let root use the runner's checkout
       shell: bash
       run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -16,6 +16,7 @@ mod account;
 #[cfg(feature = "clients")]
 mod browser;
 mod buildah;
+mod cache;
 mod certificates;
 mod daemon;
 mod debezium;
@@ -38,6 +39,7 @@ mod process;
 mod prometheus;
 #[cfg(feature = "clients")]
 mod registry;
+mod releases;
 mod scratch;
 #[cfg(feature = "clients")]
 mod service;
@@ -50,6 +52,7 @@ pub use account::{is_root, temporary_folder};
 #[cfg(feature = "clients")]
 pub use browser::Browser;
 pub use buildah::{Buildah, Container};
+pub use cache::services_folder;
 pub use certificates::{Certificates, ClientCertificate};
 #[cfg(feature = "clients")]
 pub use debezium::{Connectors, Task};
@@ -60,8 +63,8 @@ pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;
 pub use examples::{Example, Language, Library, Program};
-pub use install::{Need, PROGRAMS_VARIABLE, install_system_packages, kafka_tool, namastack_class_path};
-pub use jars::{elasticmq_class_path, flyway_class_path, perf_test_class_path, services_folder};
+pub use install::{Need, PROGRAMS_VARIABLE, install_system_packages, kafka_jars, kafka_tool, namastack_class_path};
+pub use jars::{elasticmq_class_path, flyway_class_path, perf_test_class_path};
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
 pub use kafka::{KafkaUser, Operation, Resource, Right};
@@ -76,6 +79,7 @@ pub(crate) use process::{run, tail};
 pub use prometheus::Prometheus;
 #[cfg(feature = "clients")]
 pub use registry::{Apicurio, Outage, Schema, StubRegistry};
+pub use releases::released_binary;
 pub use scratch::{Scratch, sweep};
 #[cfg(feature = "clients")]
 pub(crate) use service::Service;

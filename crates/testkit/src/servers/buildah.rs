@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::account::is_root;
-use super::install::{Need, install_dependencies, lock};
+use super::cache::lock;
+use super::install::{Need, install_dependencies};
 use super::process::run;
 use super::scratch::create_dir;
 use super::{Error, Result, Scratch, services_folder};
@@ -135,7 +136,7 @@ impl Container<'_> {
 
 /// Returns the tar archive of the base system, and creates it if needed.
 fn debian_archive() -> Result<PathBuf> {
-    let _lock = lock()?;
+    let _lock = lock("debian-bookworm")?;
     let archive = services_folder().join("debian-bookworm.tar");
     if !archive.is_file() {
         eprintln!("downloading Debian 12 for the base image (200 MB)");

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::install::{install_dependencies, lock};
+use super::install::install_dependencies;
 use super::jars::DEBEZIUM_SERVER;
 use super::{Need, Result, Tool, dependent};
 
@@ -14,10 +14,7 @@ use super::{Need, Result, Tool, dependent};
 pub fn debezium_server(properties: &[(String, String)]) -> Result<Command> {
     install_dependencies(&[Need::Java])?;
     let mut java = dependent(Tool::JAVA_21.path()?);
-    let _lock = lock()?;
-    if !DEBEZIUM_SERVER.are_downloaded() {
-        DEBEZIUM_SERVER.fetch()?;
-    }
+    DEBEZIUM_SERVER.download()?;
     java.current_dir(DEBEZIUM_SERVER.unpack()?.join("debezium-server"));
     // It includes the clients of several clouds, which must not look for credentials.
     java.env("AWS_EC2_METADATA_DISABLED", "true").env("NO_GCE_CHECK", "true");

@@ -1,16 +1,15 @@
 //! Installs the Debian packages and jars that the tests need, unless they are already present.
 //!
 //! The checks look for programs instead of packages, so other distributions and source builds work too. Maven downloads
-//! the jars into a directory that git ignores.
+//! the jars into the cache.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::account::is_root;
-use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK, services_folder};
+use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK};
 use super::process::run;
-use super::scratch::create_dir;
 use super::{Error, Result};
 
 /// A set of dependencies that [`install`](super::install()) can provide.
@@ -74,7 +73,6 @@ pub fn install_system_packages(needs: &[Need]) -> Result<()> {
 
 /// Installs any missing packages and jars.
 pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
-    let lock = lock()?;
     install_system_packages(needs)?;
     let programs = [
         (Need::Kafka, &KAFKA),
@@ -84,12 +82,17 @@ pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
         (Need::Java, &CHECKSTYLE),
     ];
     for (need, jars) in programs {
-        if needs.contains(&need) && !jars.are_downloaded() {
-            jars.fetch()?;
+        if needs.contains(&need) {
+            jars.download()?;
         }
     }
-    drop(lock);
     Ok(())
+}
+
+/// Returns the directory of Kafka's jars.
+#[must_use]
+pub fn kafka_jars() -> PathBuf {
+    KAFKA.jars()
 }
 
 /// Returns a command that runs the Kafka tool with the given main class in a small, fast-starting JVM.
@@ -168,16 +171,6 @@ fn installed_programs() -> Option<PathBuf> {
 /// Returns the path of the broker's class data sharing archive, which halves its startup time.
 pub(super) fn kafka_archive() -> PathBuf {
     KAFKA.dir().join("classes.jsa")
-}
-
-/// Takes the lock that stops two processes from installing at once. Closing the file releases it.
-pub(super) fn lock() -> Result<File> {
-    let dir = services_folder();
-    create_dir(&dir)?;
-    let path = dir.join("lock");
-    let file = File::create(&path).map_err(Error::io(format_args!("write {}", path.display())))?;
-    file.lock().map_err(Error::io(format_args!("lock {}", path.display())))?;
-    Ok(file)
 }
 
 /// Returns the Debian packages whose programs are missing.

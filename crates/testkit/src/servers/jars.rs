@@ -3,10 +3,11 @@
 //! Each program lists its artifacts with pinned versions. Programs never share jars, so the broker and the connector
 //! each run with the dependencies that they were tested with.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::fs::{self, File};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use super::cache::{lock, services_folder};
 use super::process::{run, tail};
 use super::scratch::{create_dir, write_file};
 use super::{Error, Result};
@@ -114,15 +115,6 @@ appender.console.layout.pattern = %d{HH:mm:ss.SSS} %p %c{1}: %m%n
 rootLogger.appenderRef.console.ref = console
 ";
 
-/// Returns the directory for downloads and running services: `$WALPOST_SERVICES`, or else `.services` in the workspace.
-#[must_use]
-pub fn services_folder() -> PathBuf {
-    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.services");
-    let dir = std::env::var_os("WALPOST_SERVICES").map_or_else(default, PathBuf::from);
-    // Resolve `../..` to keep messages readable. This fails if the directory does not exist yet.
-    dir.canonicalize().unwrap_or(dir)
-}
-
 /// Returns the class path of ElasticMQ.
 ///
 /// # Errors
@@ -172,7 +164,7 @@ impl Jars {
         self.jars().is_dir()
     }
 
-    fn jars(&self) -> PathBuf {
+    pub(super) fn jars(&self) -> PathBuf {
         self.dir().join("jars")
     }
 
@@ -189,15 +181,27 @@ impl Jars {
 
     fn installed_class_path(&self) -> Result<String> {
         super::install(&[super::Need::Java])?;
-        let _lock = super::install::lock()?;
-        if !self.are_downloaded() {
-            self.fetch()?;
-        }
+        self.download()?;
         self.class_path()
     }
 
+    /// Keeps others from changing the program's directory.
+    pub(super) fn lock(&self) -> Result<File> {
+        lock(&format!("{}-{}", self.name, self.version))
+    }
+
+    /// Downloads the jars unless they are cached.
+    pub(super) fn download(&self) -> Result<()> {
+        if self.are_downloaded() {
+            return Ok(());
+        }
+        // Maven's local repository is not safe for concurrent downloads.
+        let _lock = lock("maven")?;
+        if self.are_downloaded() { Ok(()) } else { self.fetch() }
+    }
+
     /// Downloads the jars into a temporary directory, then renames it into place.
-    pub(super) fn fetch(&self) -> Result<()> {
+    fn fetch(&self) -> Result<()> {
         let dir = self.dir();
         eprintln!("fetching {} {} ({}) into {}", self.name, self.version, self.size, dir.display());
         let partial = dir.join("partial");
@@ -220,8 +224,9 @@ impl Jars {
         fs::rename(&partial, self.jars()).map_err(Error::io(format_args!("rename {}", partial.display())))
     }
 
-    /// Unpacks a downloaded archive once, and returns the directory. The caller holds the installation lock.
+    /// Unpacks a downloaded archive once, and returns the directory.
     pub(super) fn unpack(&self) -> Result<PathBuf> {
+        let _lock = self.lock()?;
         let dir = self.dir();
         // Written last, so that an interrupted installation is repeated.
         let marker = dir.join("installed");

@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::cache::lock;
 use super::examples::GO_TOOLCHAIN;
-use super::install::{install_dependencies, lock, update_package_lists};
+use super::install::{install_dependencies, update_package_lists};
 use super::process::run;
 use super::scratch::{create_dir, write_file};
 use super::{Error, Need, Result, Scratch, services_folder};
@@ -141,16 +142,7 @@ impl Tool {
         // Written last, so that an interrupted installation is repeated.
         let marker = root.join("installed");
         if !marker.exists() {
-            // These take the lock themselves.
-            match self.source {
-                Source::PyPi(_) => match self.python {
-                    Some(python) => drop(python.path()?),
-                    None => install_dependencies(&[Need::Python])?,
-                },
-                Source::Go { .. } => drop(GO_TOOLCHAIN.search_path()?),
-                Source::Conda(_) | Source::Debian => {}
-            }
-            let _lock = lock()?;
+            let _lock = lock(self.package)?;
             // Another test may have installed it while this one waited for the lock.
             if !marker.exists() {
                 eprintln!("installing {}", self.package);
@@ -161,15 +153,28 @@ impl Tool {
         Ok(root.join(programs).join(self.program))
     }
 
+    fn interpreter(self) -> Result<PathBuf> {
+        if let Some(python) = self.python {
+            return python.path();
+        }
+        install_dependencies(&[Need::Python])?;
+        Ok("python3".into())
+    }
+
     fn install(self, root: &Path) -> Result<()> {
+        if root.exists() {
+            fs::remove_dir_all(root).map_err(Error::io(format_args!("remove the incomplete {}", root.display())))?;
+        }
         let package = self.package;
         match self.source {
             Source::Conda(version) => {
+                // All of micromamba's installations share one cache of packages.
+                let _lock = lock("micromamba")?;
                 let create = ["create", "-q", "-y", "-c", "conda-forge", &format!("{package}=={version}"), "-p"];
                 call("micromamba", |micromamba| micromamba.args(create).arg(root))
             }
             Source::PyPi(version) => {
-                let python = self.python.map_or(Ok("python3".into()), |python| python.path())?;
+                let python = self.interpreter()?;
                 call(python, |python| python.args(["-m", "venv"]).arg(root))?;
                 let install = ["install", "--quiet", &format!("{package}=={version}")];
                 call(root.join("bin/pip"), |pip| pip.args(install).args(self.also))

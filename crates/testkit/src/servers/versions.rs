@@ -6,7 +6,6 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::install::lock;
 use super::jars::Jars;
 use super::process::run;
 use super::scratch::create_dir;
@@ -36,8 +35,7 @@ pub fn postgres_versions() -> impl Iterator<Item = u32> {
 }
 
 /// Returns the directory of a major version's binaries, for
-/// [`PostgresBuilder::programs`](super::PostgresBuilder::programs). Downloads them if needed, while holding the install
-/// lock.
+/// [`PostgresBuilder::programs`](super::PostgresBuilder::programs). Downloads them if needed.
 ///
 /// # Errors
 ///
@@ -48,15 +46,12 @@ pub fn postgres_of(major: u32) -> Result<PathBuf> {
         let reason = format!("only PostgreSQL {} and Debian's version are available", known.join(", "));
         return Err(Error::Missing { packages: vec!["postgresql"], reason });
     };
-    let lock = lock()?;
-    if !jars.are_downloaded() {
-        jars.fetch()?;
-    }
+    jars.download()?;
+    let _lock = jars.lock()?;
     let programs = jars.dir().join("server");
     if !programs.join("bin/postgres").is_file() {
         unpack(jars, &programs)?;
     }
-    drop(lock);
     Ok(programs.join("bin"))
 }
 

@@ -4,7 +4,8 @@ use std::fs;
 use std::time::Duration;
 
 use super::Kafka;
-use crate::servers::install::{kafka_archive, lock};
+use crate::servers::install::kafka_archive;
+use crate::servers::jars::KAFKA;
 use crate::servers::{Error, Result};
 
 /// The shutdown timeout, which includes the time to write the archive.
@@ -12,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Creates the archive unless it exists. A broker's JVM writes it on exit, and it is then renamed into place.
 pub(in crate::servers) fn create_if_missing() -> Result<()> {
-    let _lock = lock()?;
+    let _lock = KAFKA.lock()?;
     let archive = kafka_archive();
     if archive.is_file() {
         return Ok(());

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Schema;
 use crate::servers::daemon::{self, Daemon};
-use crate::servers::install::{SMALL_JVM, install_dependencies, lock};
+use crate::servers::install::{SMALL_JVM, install_dependencies};
 use crate::servers::jars::APICURIO;
 use crate::servers::process::{Process, dependent};
 use crate::servers::{Error, Need, Result, Scratch, ports};
@@ -85,7 +85,6 @@ impl Drop for Apicurio {
 /// Downloads and unpacks the distribution if necessary, and returns the path of its main jar.
 fn install() -> Result<PathBuf> {
     install_dependencies(&[Need::Apicurio])?;
-    let _lock = lock()?;
     let dir = APICURIO.unpack()?;
     Ok(dir.join(format!("apicurio-registry-app-{}-runner.jar", APICURIO.version)))
 }
