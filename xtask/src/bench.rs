@@ -1,21 +1,26 @@
 //! `cargo xtask bench`: builds walpost with the `dist` profile and benchmarks it.
 //!
-//! The `walpost-bench` binary does the work. It links the PostgreSQL and Kafka clients, and installs the servers that
+//! The `walpost-bench` binary does the work. It links the PostgreSQL and Kafka clients, and downloads the servers that
 //! its options require.
 
 use std::process::Command;
 
 use anyhow::{Result, bail};
-use walpost_testkit::servers::{Need, install};
+use walpost_testkit::servers::Need;
 
 use crate::interrupt;
+use crate::packages::install_packages;
 use crate::steps::{run_cargo, workspace};
 
 /// In the default target directory, the `dist` profile would share its directory with the packages.
 const TARGET_DIRECTORY: &str = "target/optimized";
 
+/// What any of the workloads needs from the system.
+const NEEDS: &[Need] = &[Need::Build, Need::Postgres, Need::Kafka, Need::Java, Need::Python, Need::Valgrind, Need::Wrk];
+
 pub(crate) fn run(options: &[&str]) -> Result<()> {
-    install(&[Need::Build])?;
+    let only_renders = options.iter().any(|option| option.starts_with("--render"));
+    install_packages(if only_renders { &[Need::Build] } else { NEEDS })?;
     if !options.iter().any(|option| option.starts_with("--walpost") || option.starts_with("--render")) {
         build("walpost", "all-destinations")?;
     }

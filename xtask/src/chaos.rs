@@ -7,9 +7,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, bail};
-use walpost_testkit::servers::{Need, install};
+use walpost_testkit::servers::Need;
 
 use crate::interrupt;
+use crate::packages::install;
 use crate::steps::{run_cargo, target_directory};
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
@@ -17,10 +18,14 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
     let is_release = take_flag(&mut options, "--release");
     let harness = if take_flag(&mut options, "--operations") { "operations" } else { "chaos" };
     let other_binary = take_value(&mut options, "--walpost")?;
-    install(&[Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka])?;
+    let mut needs = vec![Need::Build, Need::Postgres, Need::PgBouncer, Need::Kafka];
     if harness == "operations" && options.contains(&"--postgres") {
-        install(&[Need::PostgresVersions])?;
+        needs.push(Need::PostgresVersions);
     }
+    if options.contains(&"--sink") {
+        needs.extend([Need::Java, Need::Python]);
+    }
+    install(&needs)?;
     build(harness, is_release, other_binary.is_none())?;
     let directory = target_directory()?;
     let built = |name: &str| directory.join(if is_release { "release" } else { "debug" }).join(name);

@@ -6,8 +6,9 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::servers::{Need, install};
+use walpost_testkit::servers::Need;
 
+use crate::packages::install;
 use crate::steps::run_cargo;
 
 /// Runs every case in the file `cases` and writes the results to `out`.

@@ -22,9 +22,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use capture::Capture;
 use relay::{Relay, walpost};
 use shop::Shop;
-use walpost_testkit::servers::{Kafka, Need, Postgres, Scratch, dependent, install, kafka_tool, wait_until};
+use walpost_testkit::servers::{Kafka, Need, Postgres, Scratch, dependent, kafka_tool, wait_until};
 
 use crate::interrupt;
+use crate::packages::install;
 use crate::steps::run_cargo;
 
 const TOPIC: &str = "outbox.event.order";

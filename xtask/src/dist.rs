@@ -22,9 +22,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use walpost_testkit::servers::{Need, Scratch, install, is_root};
+use walpost_testkit::servers::{Need, Scratch, is_root};
 
 use crate::files::{self, output_of, text_of};
+use crate::packages::install;
 use crate::steps::{cargo, host, run_cargo, workspace};
 use crate::{interrupt, test};
 
@@ -73,10 +74,26 @@ pub(crate) struct Options {
     cargo_install: Option<String>,
 }
 
+impl Options {
+    fn needs(&self) -> Result<Vec<Need>> {
+        let mut needs = vec![Need::Packaging, Need::Git];
+        if self.binary.is_none() {
+            needs.extend([Need::Build, Need::Vendored]);
+        }
+        if !self.no_smoke || self.cargo_install.is_some() {
+            needs.extend([Need::Build, Need::Postgres, Need::Kafka, Need::Procps]);
+        }
+        if !self.no_smoke && is_root()? {
+            needs.extend([Need::Buildah, Need::Debootstrap]);
+        }
+        Ok(needs)
+    }
+}
+
 /// Builds the packages and runs the requested tests.
 pub(crate) fn run(options: &Options) -> Result<()> {
     if IS_LINUX {
-        install(&[Need::Packaging])?;
+        install(&options.needs()?)?;
     }
     let program = match &options.binary {
         Some(program) => std::path::absolute(program)?,
@@ -100,9 +117,6 @@ pub(crate) fn print_notices() -> Result<()> {
 
 fn build(features: &str) -> Result<PathBuf> {
     step(&format!("Building walpost for release, with the features {features:?}"));
-    if IS_LINUX {
-        install(&[Need::Build, Need::Vendored])?;
-    }
     // Use a separate target directory, because vendored OpenSSL rebuilds every crate that depends on it.
     let target = workspace().join("target/vendored");
     let arguments =
@@ -162,7 +176,6 @@ fn smoke_test(archive: &Path, directory: &Path, name: &str) -> Result<()> {
 /// Installs the last commit from a file URL into a temporary directory, and relays events with that binary.
 fn test_cargo_install(profile: &str) -> Result<()> {
     step("Installing the last commit with `cargo install --locked --git`");
-    install(&[Need::Build])?;
     let root = Scratch::new("install")?;
     let url = format!("file://{}", workspace().display());
     let mut command = cargo();

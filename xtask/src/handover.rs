@@ -3,8 +3,9 @@
 //! A binary of the test kit does the work.
 
 use anyhow::{Context as _, Result, bail};
-use walpost_testkit::servers::{Need, install};
+use walpost_testkit::servers::Need;
 
+use crate::packages::install;
 use crate::steps::run_cargo;
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {

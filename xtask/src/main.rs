@@ -32,6 +32,7 @@ mod fuzz;
 mod handover;
 mod interrupt;
 mod mutants;
+mod packages;
 mod panics;
 mod public_items;
 mod release;

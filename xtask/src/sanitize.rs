@@ -4,9 +4,10 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use walpost_testkit::servers::{Need, install};
+use walpost_testkit::servers::Need;
 
 use crate::interrupt;
+use crate::packages::install;
 use crate::steps::{host, workspace};
 
 pub(crate) fn run(filters: &[&str]) -> Result<()> {

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::{
-    Identity, KAFKA_VARIABLE, Kafka, POSTGRES_VARIABLE, Postgres, Signal, kafka_jars, services_folder,
+    Identity, KAFKA_VARIABLE, Kafka, Need, POSTGRES_VARIABLE, Postgres, Signal, kafka_jars, services_folder,
     temporary_folder, wait_until,
 };
 
 use crate::interrupt;
+use crate::packages::install;
 
 /// A server that this command manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +76,7 @@ impl Running {
 
 /// Starts the servers that are not running, and prints their addresses.
 pub(crate) fn up(with_kafka: bool) -> Result<()> {
+    install(if with_kafka { &[Need::Postgres, Need::Kafka] } else { &[Need::Postgres] })?;
     for service in ALL {
         if service == Service::Kafka && !with_kafka || find_running(service)?.is_some() {
             continue;

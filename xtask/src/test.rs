@@ -13,7 +13,7 @@ use std::thread;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum as _;
-use walpost_testkit::servers::{Kafka, Language, install_system_packages};
+use walpost_testkit::servers::{Kafka, Language};
 
 use self::harness::{INTEGRATION, Run, TESTS};
 use self::selection::SOAK;
@@ -34,7 +34,7 @@ pub(crate) fn default() -> Result<()> {
 
 fn run_default(skipped: &[&str]) -> Result<()> {
     let mut steps = Steps::default();
-    steps.step("installing packages", || Ok(install_system_packages(harness::NEEDS)?))?;
+    steps.step("installing packages", || crate::packages::install_packages(harness::NEEDS))?;
     steps.ensure_passed()?;
     // The servers download while the code compiles.
     thread::scope(|scope| {

@@ -63,7 +63,9 @@ pub use discard::OwnedTopics;
 pub use disk::SmallDisk;
 pub use error::Error;
 pub use examples::{Example, Language, Library, Program};
-pub use install::{Need, PROGRAMS_VARIABLE, install_system_packages, kafka_jars, kafka_tool, namastack_class_path};
+pub use install::{
+    Need, PROGRAMS_VARIABLE, is_program, kafka_jars, kafka_tool, missing_packages, namastack_class_path,
+};
 pub use jars::{elasticmq_class_path, flyway_class_path, perf_test_class_path};
 pub use kafka::{Kafka, KafkaBuilder, KafkaEndpoint};
 #[cfg(feature = "clients")]
@@ -91,11 +93,11 @@ pub use wait::{Patience, wait_until};
 /// The result of a server operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Installs any missing dependencies, and reports downloads on stderr.
+/// Downloads any missing servers, and reports that on stderr.
 ///
 /// # Errors
 ///
-/// [`Error::Missing`] with the package names if they cannot be installed, or [`Error::Command`] if Maven cannot
+/// [`Error::Missing`] with the names of the missing system packages, or [`Error::Command`] if Maven cannot
 /// download the jars.
 pub fn install(needs: &[Need]) -> Result<()> {
     install::install_dependencies(needs)?;

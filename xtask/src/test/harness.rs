@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
-use walpost_testkit::servers::{KAFKA_VARIABLE, Kafka, Need, PROGRAMS_VARIABLE, install, postgres_of};
+use walpost_testkit::servers::{KAFKA_VARIABLE, Kafka, Need, PROGRAMS_VARIABLE, postgres_of};
 
 use crate::interrupt;
+use crate::packages::install;
 use crate::steps::{Steps, cargo, run_cargo, run_tests, target_directory};
 
 /// The cargo arguments that select all test programs.

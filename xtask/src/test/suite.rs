@@ -5,10 +5,11 @@ use std::fmt;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use walpost_testkit::servers::{Need, install, postgres_of, postgres_versions};
+use walpost_testkit::servers::{Need, postgres_of, postgres_versions};
 
 use super::harness::{self, INTEGRATION, Run, TESTS, TESTS_PER_CPU};
 use super::{clippy, selection};
+use crate::packages::install;
 use crate::steps::Steps;
 use crate::{dependencies, mutants, semver};
 

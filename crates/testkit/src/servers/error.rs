@@ -24,11 +24,11 @@ pub enum Error {
         /// The tail of its output.
         output: String,
     },
-    /// Required packages are missing and cannot be installed automatically.
+    /// Required packages are missing.
     Missing {
         /// The Debian package names.
         packages: Vec<&'static str>,
-        /// Why they could not be installed.
+        /// What shows that they are missing.
         reason: String,
     },
     /// A server exited unexpectedly.

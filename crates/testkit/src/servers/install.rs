@@ -1,18 +1,16 @@
-//! Installs the Debian packages and jars that the tests need, unless they are already present.
+//! Finds the system's programs that the tests need, and downloads the jars.
 //!
-//! The checks look for programs instead of packages, so other distributions and source builds work too. Maven downloads
-//! the jars into the cache.
+//! The checks look for programs instead of packages, so other distributions and source builds work too. Only xtask
+//! installs a missing package.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::account::is_root;
-use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK};
-use super::process::run;
+use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK, class_path_of};
 use super::{Error, Result};
 
-/// A set of dependencies that [`install`](super::install()) can provide.
+/// A set of programs that a test or a command needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
     /// Compiling walpost with its Kafka sink: a C and C++ compiler, make, and OpenSSL's headers.
@@ -61,21 +59,16 @@ pub enum Need {
     Java,
 }
 
-/// Installs only the Debian packages. A command calls it at its start, while its user can still answer sudo.
-///
-/// # Errors
-///
-/// [`Error::Missing`] if they cannot be installed.
-pub fn install_system_packages(needs: &[Need]) -> Result<()> {
-    let packages = missing_packages(needs);
-    if packages.is_empty() { Ok(()) } else { install_packages(&packages, needs) }
-}
-
-/// Installs any missing packages and jars.
+/// Fails if a package is missing, and downloads any missing jars.
 pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
-    install_system_packages(needs)?;
+    let packages = missing_packages(needs);
+    if !packages.is_empty() {
+        return Err(Error::Missing { packages, reason: "their programs are not on the PATH".to_owned() });
+    }
+    if needs.contains(&Need::Kafka) && !kafka_jars().is_dir() {
+        KAFKA.download()?;
+    }
     let programs = [
-        (Need::Kafka, &KAFKA),
         (Need::Debezium, &DEBEZIUM),
         (Need::Namastack, &NAMASTACK),
         (Need::Apicurio, &APICURIO),
@@ -89,10 +82,13 @@ pub(super) fn install_dependencies(needs: &[Need]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the directory of Kafka's jars.
+/// Returns the directory of Kafka's jars. Without Maven, those of a distribution on the `PATH` replace the download.
 #[must_use]
 pub fn kafka_jars() -> PathBuf {
-    KAFKA.jars()
+    if KAFKA.are_downloaded() || is_program("mvn") {
+        return KAFKA.jars();
+    }
+    directory_of("kafka-server-start.sh").map_or_else(|| KAFKA.jars(), |bin| bin.with_file_name("libs"))
 }
 
 /// Returns a command that runs the Kafka tool with the given main class in a small, fast-starting JVM.
@@ -128,7 +124,7 @@ pub(super) fn java_arguments(jvm: &[&str], class: &str) -> Result<Vec<String>> {
         // The JVM silently ignores an archive from another Java version.
         arguments.extend([format!("-XX:SharedArchiveFile={}", archive.display()), "-Xlog:disable".to_owned()]);
     }
-    arguments.extend(["-cp".to_owned(), KAFKA.class_path()?, class.to_owned()]);
+    arguments.extend(["-cp".to_owned(), class_path_of(&kafka_jars())?, class.to_owned()]);
     Ok(arguments)
 }
 
@@ -136,7 +132,7 @@ pub(super) fn java_arguments(jvm: &[&str], class: &str) -> Result<Vec<String>> {
 pub const PROGRAMS_VARIABLE: &str = "WALPOST_POSTGRES_BIN";
 
 /// Returns the directory of PostgreSQL's binaries: [`PROGRAMS_VARIABLE`] if set, else Debian's newest version, else the
-/// directory that `pg_config` reports.
+/// version on the `PATH`, else the directory that `pg_config` reports.
 pub(super) fn postgres_programs() -> Option<PathBuf> {
     std::env::var_os(PROGRAMS_VARIABLE).map(PathBuf::from).or_else(installed_programs)
 }
@@ -162,7 +158,8 @@ fn installed_programs() -> Option<PathBuf> {
         entries.filter_map(|dir| Some((version(&dir)?, dir.join("bin")))).filter(|(_, bin)| has_server(bin)).collect();
     installed.sort();
     let newest = installed.pop().map(|(_, bin)| bin);
-    newest.or_else(|| {
+    let on_path = directory_of("initdb").filter(has_server);
+    newest.or(on_path).or_else(|| {
         let output = Command::new("pg_config").arg("--bindir").output().ok()?;
         Some(PathBuf::from(String::from_utf8(output.stdout).ok()?.trim())).filter(has_server)
     })
@@ -174,7 +171,8 @@ pub(super) fn kafka_archive() -> PathBuf {
 }
 
 /// Returns the Debian packages whose programs are missing.
-fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
+#[must_use]
+pub fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
     let mut missing = Vec::new();
     let mut require = |is_installed: bool, package| {
         if !is_installed && !missing.contains(&package) {
@@ -207,7 +205,7 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
             }
             Need::Kafka => {
                 require(is_program("java"), "default-jre-headless");
-                require(KAFKA.are_downloaded() || is_program("mvn"), "maven");
+                require(kafka_jars().is_dir() || is_program("mvn"), "maven");
                 require(is_program("openssl"), "openssl");
                 require(is_program("setpriv"), "util-linux");
             }
@@ -247,8 +245,17 @@ fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
     missing
 }
 
-pub(super) fn is_program(name: &str) -> bool {
-    std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(name).is_file()))
+/// Returns whether a program is on the `PATH`.
+#[must_use]
+pub fn is_program(name: &str) -> bool {
+    directory_of(name).is_some()
+}
+
+/// Finds a program on the `PATH`, follows its links, and returns the directory in which it is installed.
+fn directory_of(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH")?;
+    let program = std::env::split_paths(&path).map(|dir| dir.join(name)).find(|program| program.is_file())?;
+    program.canonicalize().ok()?.parent().map(Path::to_owned)
 }
 
 /// Checks for modules that OpenSSL's configure script loads and Debian's minimal Perl lacks.
@@ -264,69 +271,6 @@ fn has_gssapi_module() -> bool {
 
 fn has_openssl_by_pkg_config() -> bool {
     Command::new("pkg-config").args(["--exists", "openssl"]).status().is_ok_and(|status| status.success())
-}
-
-fn install_packages(packages: &[&'static str], needs: &[Need]) -> Result<()> {
-    let fail = |reason: &str| Err(Error::Missing { packages: packages.to_vec(), reason: reason.to_owned() });
-    if !is_program("apt-get") {
-        return fail("apt-get is not available");
-    }
-    let use_sudo = !is_root()?;
-    if use_sudo && !can_sudo() {
-        return fail("installing them requires root, or sudo and a terminal");
-    }
-    eprintln!("installing Debian packages: {}", packages.join(" "));
-    let update = apt_get(use_sudo, &["update"]);
-    let installed = update.and_then(|()| {
-        let install = ["install", "--yes", "--no-install-recommends"];
-        apt_get(use_sudo, &[&install[..], packages].concat())
-    });
-    if let Err(error) = installed {
-        return fail(&format!("apt-get cannot install them ({error})"));
-    }
-    if packages.contains(&"pgbouncer") {
-        disable_service(use_sudo, "pgbouncer")?;
-    }
-    match missing_packages(needs) {
-        none if none.is_empty() => Ok(()),
-        packages => {
-            Err(Error::Missing { packages, reason: "their programs were not found after apt-get ran".to_owned() })
-        }
-    }
-}
-
-/// Runs `apt-get update`.
-pub(super) fn update_package_lists() -> Result<()> {
-    apt_get(!is_root()?, &["update"])
-}
-
-/// Lets sudo ask for the password, which it remembers for the next commands.
-fn can_sudo() -> bool {
-    let status = Command::new("sudo").arg("true").status();
-    status.is_ok_and(|status| status.success())
-}
-
-/// Stops and disables the system service that Debian starts when it installs a package. Both commands work with and
-/// without systemd.
-fn disable_service(use_sudo: bool, name: &str) -> Result<()> {
-    run(as_root(use_sudo, &["/usr/sbin/invoke-rc.d", name, "stop"]), &format!("invoke-rc.d {name} stop"))?;
-    run(as_root(use_sudo, &["/usr/sbin/update-rc.d", name, "disable"]), &format!("update-rc.d {name} disable"))?;
-    Ok(())
-}
-
-/// Returns a command that passes `arguments` to `env` as root.
-fn as_root(use_sudo: bool, arguments: &[&str]) -> Command {
-    let mut command = Command::new(if use_sudo { "sudo" } else { "env" });
-    if use_sudo {
-        command.args(["-n", "env"]);
-    }
-    command.args(arguments);
-    command
-}
-
-fn apt_get(use_sudo: bool, arguments: &[&str]) -> Result<()> {
-    let apt_get = ["DEBIAN_FRONTEND=noninteractive", "apt-get", "-q", "-o", "DPkg::Lock::Timeout=300"];
-    run(as_root(use_sudo, &[&apt_get, arguments].concat()), &format!("apt-get {}", arguments.join(" "))).map(drop)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! each run with the dependencies that they were tested with.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::cache::{lock, services_folder};
@@ -142,6 +142,16 @@ pub fn perf_test_class_path() -> Result<String> {
     PERF_TEST.installed_class_path()
 }
 
+/// Returns a class path of all files in a directory. It is sorted because a class data sharing archive is valid for one
+/// class path only.
+pub(super) fn class_path_of(directory: &Path) -> Result<String> {
+    let entries =
+        fs::read_dir(directory).map_err(Error::io(format_args!("find the jars in {}", directory.display())))?;
+    let mut paths: Vec<String> = entries.flatten().map(|entry| entry.path().display().to_string()).collect();
+    paths.sort();
+    Ok(paths.join(":"))
+}
+
 /// A Java program and its Maven artifacts, including its logging backend.
 pub(super) struct Jars {
     /// The name, which appears with the version in the directory name and in messages.
@@ -168,15 +178,9 @@ impl Jars {
         self.dir().join("jars")
     }
 
-    /// Returns the value for `java -cp`. It is sorted because a class data sharing archive is valid for one class path
-    /// only.
+    /// Returns the value for `java -cp`.
     pub(super) fn class_path(&self) -> Result<String> {
-        let jars = self.jars();
-        let doing = format!("find the jars of {} in {}", self.name, jars.display());
-        let entries = fs::read_dir(&jars).map_err(Error::io(doing))?;
-        let mut paths: Vec<String> = entries.flatten().map(|entry| entry.path().display().to_string()).collect();
-        paths.sort();
-        Ok(paths.join(":"))
+        class_path_of(&self.jars())
     }
 
     fn installed_class_path(&self) -> Result<String> {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::cache::lock;
 use super::examples::GO_TOOLCHAIN;
-use super::install::{install_dependencies, update_package_lists};
+use super::install::install_dependencies;
 use super::process::run;
 use super::scratch::{create_dir, write_file};
 use super::{Error, Need, Result, Scratch, services_folder};
@@ -185,20 +185,35 @@ impl Tool {
                 go.args(["install", &format!("{path}@v{version}")]);
                 run(go, &format!("go install {path}")).map(drop)
             }
-            Source::Debian => {
-                let downloads = Scratch::new("download")?;
-                let download = || call("apt-get", |apt| apt.args(["download", package]).current_dir(downloads.path()));
-                download().or_else(|_| update_package_lists().and_then(|()| download()))?;
-                if package == Self::PROMTOOL.package {
-                    // Only Debian 13 and later have this package.
-                    let _ = call("apt-get", |apt| apt.args(["download", "promtool"]).current_dir(downloads.path()));
-                }
-                create_dir(root)?;
-                let files = fs::read_dir(downloads.path()).map_err(Error::io("list the downloaded packages"))?;
-                files.flatten().try_for_each(|deb| call("dpkg-deb", |dpkg| dpkg.arg("-x").arg(deb.path()).arg(root)))
-            }
+            Source::Debian => unpack_debian_package(package, root),
         }
     }
+}
+
+/// Downloads and unpacks a package. It fetches package lists of its own, because only root may update the system's.
+fn unpack_debian_package(package: &str, root: &Path) -> Result<()> {
+    let lists = Scratch::new("lists")?;
+    create_dir(&lists.path().join("partial"))?;
+    let downloads = Scratch::new("download")?;
+    apt_get(&["update"], lists.path(), downloads.path())?;
+    apt_get(&["download", package], lists.path(), downloads.path())?;
+    if package == Tool::PROMTOOL.package {
+        // Only Debian 13 and later have this package.
+        let _ = apt_get(&["download", "promtool"], lists.path(), downloads.path());
+    }
+    create_dir(root)?;
+    for file in fs::read_dir(downloads.path()).map_err(Error::io("list the downloaded packages"))?.flatten() {
+        call("dpkg-deb", |dpkg| dpkg.arg("-x").arg(file.path()).arg(root))?;
+    }
+    Ok(())
+}
+
+fn apt_get(arguments: &[&str], lists: &Path, downloads: &Path) -> Result<()> {
+    let mut apt = Command::new("apt-get");
+    apt.arg("-o").arg(format!("Dir::State::Lists={}", lists.display()));
+    apt.args(["-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache="]);
+    apt.args(arguments).current_dir(downloads);
+    run(apt, &format!("apt-get {}", arguments.join(" "))).map(drop)
 }
 
 /// Runs a program with the arguments that `prepare` adds.

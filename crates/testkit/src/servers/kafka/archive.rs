@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Kafka;
 use crate::servers::install::kafka_archive;
 use crate::servers::jars::KAFKA;
+use crate::servers::scratch::create_dir;
 use crate::servers::{Error, Result};
 
 /// The shutdown timeout, which includes the time to write the archive.
@@ -19,6 +20,7 @@ pub(in crate::servers) fn create_if_missing() -> Result<()> {
         return Ok(());
     }
     eprintln!("starting Kafka once to create its class data sharing archive");
+    create_dir(&KAFKA.dir())?;
     let partial = archive.with_extension("partial");
     let mut kafka = Kafka::builder().start_installed(&[format!("-XX:ArchiveClassesAtExit={}", partial.display())])?;
     kafka.stop(LIMIT)?;

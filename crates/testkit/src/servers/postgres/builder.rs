@@ -184,7 +184,7 @@ impl PostgresBuilder {
         self
     }
 
-    /// Installs PostgreSQL if needed, creates the data directory, starts the server and waits until it is ready.
+    /// Creates the data directory, starts the server and waits until it is ready.
     ///
     /// # Errors
     ///
