@@ -7,7 +7,7 @@ use serde_json::Value;
 use walpost_bench::Options;
 use walpost_testkit::servers::Scratch;
 
-use crate::rig::WALPOST;
+use crate::support::rig::WALPOST;
 
 const DRAIN_METRICS: &[&str] =
     &["events_per_second", "cpu_us", "postgres_cpu_us", "peak_mb", "first_event_ms", "whole_seconds"];

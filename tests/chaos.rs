@@ -10,7 +10,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::Cut;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use crate::rig::{Rig, WALPOST, breakable_kafka, eventually};
+use crate::support::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
 /// One fault for each process and each proxy, including faults that cause duplicates.
 const FAULTS: [Fault; 8] = [

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::wait_until_ready;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_until_ready;
 
 /// The exit code for a checkpoint store that rejects a request or holds unusable data.
 const REFUSED: i32 = 11;

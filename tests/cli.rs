@@ -9,9 +9,9 @@ use walpost::exit::Exit;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use crate::config::TempDir;
-use crate::rig::{LIMIT, Rig};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::temp_dir::TempDir;
+use crate::support::wording;
 
 /// The exit code, standard output and standard error of a command.
 struct CommandOutput {
@@ -33,7 +33,7 @@ fn walpost(arguments: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
 
 /// Builds a command for the binary, without any inherited PostgreSQL or walpost environment variables.
 fn binary(arguments: &[&str]) -> Command {
-    let mut command = Command::new(&*crate::rig::WALPOST);
+    let mut command = Command::new(&*crate::support::rig::WALPOST);
     let inherited = std::env::vars_os().map(|(name, _)| name);
     for name in inherited
         .filter(|name| name.to_string_lossy().starts_with("PG") || name.to_string_lossy().starts_with("WALPOST_"))

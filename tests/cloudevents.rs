@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use walpost_testkit::consumer::Received;
 use walpost_testkit::servers::{Schema, StubRegistry, Tool, shared_kafka};
 
-use crate::dead_letters::stop;
-use crate::registry::{Events, Mode, read_with};
-use crate::rig::WALPOST;
+use crate::support::dlq::stop;
+use crate::support::registry::{Events, Mode, read_with};
+use crate::support::rig::WALPOST;
 
 const SOURCE: &str = "/shop/orders";
 

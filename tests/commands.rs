@@ -13,9 +13,9 @@ use walpost_testkit::servers::{
     Postgres, Signal, Stop, dependent, shared_kafka, shared_postgres, spawn_dependent, wait_until,
 };
 
-use crate::dead_letters::{insert_large, wait_for_open};
-use crate::rig::{LIMIT, Rig, WALPOST, eventually};
-use crate::wording;
+use crate::support::dlq::{insert_large, wait_for_open};
+use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::support::wording;
 
 /// Returns the names of all objects that `init` could have created, as one string.
 fn created_objects(rig: &Rig) -> String {

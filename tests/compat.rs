@@ -27,7 +27,7 @@ use std::process::Command;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 /// Names a directory into which the tests write the fixtures of the binary under test.
 const RECORD_VARIABLE: &str = "WALPOST_RECORD";

@@ -1,41 +1,9 @@
 //! The configuration reference and the example that it contains.
 
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::path::Path;
 
 use walpost::config::environment::Environment;
 use walpost::config::{self, reference};
-
-/// A temporary directory that is removed on drop.
-pub(crate) struct TempDir(PathBuf);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        // The name must differ from the test kit's, which removes its own directories when their process seems dead.
-        let name = format!("walpost-folder-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir(&path).unwrap();
-        Self(path)
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-
-    /// Writes a file and returns its path.
-    pub(crate) fn write(&self, name: &str, text: &str) -> String {
-        let path = self.0.join(name);
-        std::fs::write(&path, text).unwrap();
-        path.to_str().unwrap().to_owned()
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// An environment with no variables and no files.
 struct EmptyEnvironment;
@@ -81,6 +49,6 @@ fn reference_example_is_valid() {
 
 #[test]
 fn config_inbox_prints_the_schema_of_the_library() {
-    let output = std::process::Command::new(&*crate::rig::WALPOST).args(["config", "inbox"]).output().unwrap();
+    let output = std::process::Command::new(&*crate::support::rig::WALPOST).args(["config", "inbox"]).output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), walpost_inbox::SCHEMA);
 }

@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 use walpost::config::raw;
 use walpost_testkit::servers::Tool;
 
-use crate::config::TempDir;
-use crate::documentation::{blocks, documents};
-use crate::rig::WALPOST;
+use crate::support::manual::{blocks, documents};
+use crate::support::rig::WALPOST;
+use crate::support::temp_dir::TempDir;
 
 /// Unusual spellings that the relay accepts. Each follows an `[[outbox]]` section.
 const VALID: &[&str] = &[

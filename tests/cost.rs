@@ -10,7 +10,7 @@ use walpost_testkit::ordinary::{Mode, ROUTE, Role};
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 fn metered(mode: Mode) -> Metered {
     Metered::prepare(&*WALPOST, mode, shared_kafka()).unwrap()

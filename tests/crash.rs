@@ -8,9 +8,9 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::shared_postgres;
 
-use crate::rig::{LIMIT, Rig, breakable_kafka};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::wait_until_unready;
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka};
+use crate::support::telemetry::wait_until_unready;
 
 /// Not every kill leaves unacknowledged events, so a test may try this many times as often.
 const ATTEMPTS_PER_KILL: usize = 5;

@@ -18,7 +18,6 @@ mod transactions;
 use std::future::Future;
 
 use bytes::{Bytes, BytesMut};
-pub(crate) use topic::{insert_large, open, stop, wait_for_open};
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId, Marked, ParkingKey, Row};
 use walpost_core::port::DeadLetters;
 use walpost_core::position::{Identity, Timeline};
@@ -32,7 +31,7 @@ use walpost_postgres::{ConnectionSettings, Endpoint};
 use walpost_testkit::relay::{Config, Ended, Walpost};
 use walpost_testkit::servers::{Database, shared_postgres};
 
-use crate::rig::WALPOST;
+use crate::support::rig::WALPOST;
 
 const TABLE: &str = include_str!("../migrations/0004_dead_letter.sql");
 

@@ -7,7 +7,7 @@ use walpost_inbox::{ErrorKind, Keyring};
 use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::toml_string;
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 const PAYLOAD: &str =
     r#"{"card":{"number":123456789012345678901234567890.10,"name":"Zoë \"Z\""},"id":98765432109876543210987654321}"#;

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 use walpost_testkit::relay::{Ended, Says as _};
 
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 const COUNT_OPEN: &str = "SELECT count(*) FROM walpost.dead_letter WHERE ended_at IS NULL";
 

@@ -6,7 +6,7 @@ use walpost_testkit::checker::{Repeats, Truth, partition_of};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
 #[test]
 fn committed_events_arrive_once_and_rolled_back_events_do_not() {

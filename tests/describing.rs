@@ -14,7 +14,7 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_postgres;
 
-use crate::rig::{LIMIT, Rig, eventually, sleep_for};
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
 
 /// Logged each time the relay reads a table's description.
 const DESCRIBED: &str = "[outbox_described]";

@@ -3,25 +3,12 @@
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use serde_json::{Value, json};
-use walpost_testkit::relay::{Relay, Says as _};
+use serde_json::json;
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::rig::{LIMIT, Rig, eventually};
-
-/// Waits for the first JSON log line with this code and ID, and returns its other fields about the event.
-pub(crate) fn event_fields(relay: &Relay, code: &str, id: &str) -> Value {
-    let mut found = None;
-    eventually(&format!("the log line {code} for {id}"), || {
-        let log = relay.log();
-        let mut lines = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        found = lines.find(|line| line["code"] == code && line["message_id"] == id);
-        found.is_some()
-    });
-    let line = found.unwrap();
-    assert!(line["instance"].as_str().unwrap().contains(&format!("-{}-", relay.pid())), "{line}");
-    json!([line["aggregate_id"], line["correlation_id"], line["event_type"], line["attempt_count"]])
-}
+use crate::support::event_log::event_fields;
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 #[test]
 fn lines_about_an_event_identify_it_without_its_payload() {

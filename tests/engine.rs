@@ -12,8 +12,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::rig::{LIMIT, Rig};
-use crate::security::{guarded_postgres, set_source_url};
+use crate::support::credentials::{guarded_postgres, set_source_url};
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 #[ignore = "slow: restarts the relay or a server many times"]

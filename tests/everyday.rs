@@ -13,9 +13,9 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::ordinary::{Mode, Ordinary, Role};
 use walpost_testkit::relay::Ended;
 
-use crate::documentation::read;
-use crate::rig::{LIMIT, WALPOST};
-use crate::shell::{Printed, Shell, commands_and_output, section};
+use crate::support::manual::read;
+use crate::support::rig::{LIMIT, WALPOST};
+use crate::support::shell::{Printed, Shell, commands_and_output, section};
 
 const MODES: [Mode; 2] = [Mode::Wal, Mode::Poll];
 

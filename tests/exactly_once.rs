@@ -5,9 +5,8 @@ mod large_transactions;
 mod topic_policy;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Runtime;
@@ -17,13 +16,14 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::{Headers, Record};
 use walpost_kafka::{CheckpointError, CheckpointTopic, Limits, Settings, Transactional};
 use walpost_testkit::checker::{Repeats, check};
-use walpost_testkit::consumer::{Consumer, Received};
+use walpost_testkit::consumer::Consumer;
 use walpost_testkit::relay::{Relay, Says};
-use walpost_testkit::servers::{KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
+use walpost_testkit::servers::{kafka_tool, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually};
-use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
-use crate::wording;
+use crate::support::exactly_once::{assert_exactly_once, now_ms, rig, seen};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
+use crate::support::wording;
 
 /// One test's topics and relay name.
 struct Fixture {
@@ -123,12 +123,6 @@ impl Fixture {
         let values = read.unwrap().iter().map(|record| record.value_text());
         values.filter(|value| !value.starts_with("mark")).collect()
     }
-}
-
-/// Returns the current time. The broker may delete a record with an old timestamp at any moment.
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    i64::try_from(since.as_millis()).unwrap()
 }
 
 fn numbers(range: std::ops::Range<u64>) -> Vec<String> {
@@ -255,73 +249,10 @@ fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
     assert_eq!(fixture.committed(), numbers(0..3));
 }
 
-/// Returns a rig whose relay commits each checkpoint in the same Kafka transaction as the events.
-pub(crate) fn rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
-    let mut rig = Rig::with_tables_on(shared_postgres(), kafka, label, &["public.outbox"]);
-    let topic = format!("checkpoint-{}", rig.database.name());
-    rig.configure(|config| {
-        config.set("checkpoint", "store", r#""kafka""#).set("checkpoint", "topic", &format!("{topic:?}"))
-    });
-    rig.init();
-    rig
-}
-
 /// Waits for 20 more records.
 fn wait_for_new(consumer: &mut Consumer) {
     let before = consumer.records().len();
     consumer.read_count(before + 20, LIMIT).unwrap();
-}
-
-/// Returns everything that a `read_committed` consumer sees in the rig's topics. Call it after the relay has exited. It
-/// writes a sentinel to each partition and reads up to the sentinels.
-pub(crate) fn seen(rig: &Rig, kafka: &KafkaEndpoint) -> Vec<Received> {
-    let truth = rig.truth();
-    let topics: BTreeSet<String> = truth.rows().map(|row| row.topic.clone()).collect();
-    let given = [("bootstrap.servers", kafka.bootstrap())];
-    let settings = Settings::from_properties(given, Limits { records: 1000, bytes: 1 << 20 }).unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let mut sentinels = 0;
-    runtime.block_on(async {
-        let mut producer = walpost_kafka::Producer::new(settings).unwrap();
-        let mut done = Vec::new();
-        for (topic, partition) in
-            topics.iter().flat_map(|topic| (0..PARTITIONS).map(move |partition| (topic, partition)))
-        {
-            let sentinel = Record {
-                identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::new(1), ordinal: 0 },
-                topic: Arc::from(topic.as_str()),
-                key: None,
-                value: Some(Bytes::from_static(b"mark")),
-                headers: Headers::new(),
-                timestamp_ms: now_ms(),
-                is_dated_by_row: false,
-                partition: Some(partition),
-            };
-            while let Err(refusal) = producer.publish(Ticket(sentinels), &sentinel) {
-                assert_eq!(refusal, Refusal::Full);
-                producer.next_deliveries(&mut done).await;
-            }
-            sentinels += 1;
-        }
-        done.extend(producer.close(LIMIT).await);
-        assert!(done.iter().all(|delivery| delivery.outcome.is_ok()), "{done:?}");
-    });
-    let mut consumer = rig.consumer();
-    let is_sentinel = |record: &&Received| record.value.as_deref() == Some(b"mark");
-    let (mut counted, mut found) = (0, 0);
-    let read = consumer.read_until("the sentinels", LIMIT, |records| {
-        found += records[counted..].iter().filter(is_sentinel).count() as u64;
-        counted = records.len();
-        found >= sentinels
-    });
-    read.unwrap().iter().filter(|record| !is_sentinel(record)).cloned().collect()
-}
-
-#[track_caller]
-pub(crate) fn assert_exactly_once(rig: &Rig, kafka: &KafkaEndpoint) {
-    let truth = rig.truth();
-    assert!(!truth.is_empty(), "nothing was committed, so nothing was tested");
-    check(&truth, &seen(rig, kafka)).assert_clean(Repeats::Forbidden);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 
 /// The pause between a writer's transactions, which keeps the load moderate.
 const PAUSE: Duration = Duration::from_millis(5);

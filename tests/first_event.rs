@@ -5,8 +5,8 @@ use std::net::TcpListener;
 use walpost_testkit::destinations::{Aws, Nats, Nodes, PASSWORD, RabbitMq, Redis, Server as _, USER};
 use walpost_testkit::servers::{Kafka, Postgres, Tool};
 
-use crate::documentation::{blocks, read, root};
-use crate::shell::{Shell, section};
+use crate::support::manual::{blocks, read, root};
+use crate::support::shell::{Shell, section};
 
 /// A PostgreSQL server with the empty database `shop`, and a shell beside it.
 struct Newcomer {

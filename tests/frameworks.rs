@@ -4,9 +4,9 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::servers::{Example, Library};
 
-use crate::documentation::{blocks, read, root};
-use crate::rig::{LIMIT, WALPOST};
-use crate::shell::{Shell, commands_and_output};
+use crate::support::manual::{blocks, read, root};
+use crate::support::rig::{LIMIT, WALPOST};
+use crate::support::shell::{Shell, commands_and_output};
 
 const PAGE: &str = "docs/frameworks.md";
 

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use walpost_testkit::servers::{Debezium, Task, Tool, shared_kafka};
 
-use crate::documentation::{blocks, read};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::shell::{Shell, commands_and_output, section};
+use crate::support::manual::{blocks, read};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::shell::{Shell, commands_and_output, section};
 
 #[test]
 #[ignore = "slow: starts Kafka Connect"]

@@ -13,8 +13,8 @@ mod wait;
 use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::relay::Relay;
 
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::Shop;
 
 /// Creates an outbox whose relay publishes to a scripted receiver, and has no HTTP address that a command knows.
 fn shop_and_receiver(mode: &str) -> (Shop, Webhook) {
@@ -40,5 +40,5 @@ fn stop(relay: Relay) {
 
 /// Returns the number of records that the receiver has got since the last call.
 fn received(receiver: &Webhook) -> usize {
-    receiver.take(crate::destinations::TOPIC).unwrap().len()
+    receiver.take(crate::support::shop::TOPIC).unwrap().len()
 }

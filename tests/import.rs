@@ -14,9 +14,9 @@ use walpost_testkit::neighbour::OpenTransaction;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::config::TempDir;
-use crate::rig::{LIMIT, Rig, WALPOST, eventually};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::support::temp_dir::TempDir;
+use crate::support::wording;
 
 fn import(arguments: &[&str]) -> Output {
     let mut command = Command::new(&*WALPOST);

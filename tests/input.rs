@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 
 use walpost_testkit::relay::Says;
 
-use crate::config::TempDir;
-use crate::rig::WALPOST;
+use crate::support::rig::WALPOST;
+use crate::support::temp_dir::TempDir;
 
 const CONFIG: &str = "[source]\nurl = \"postgres://walpost:hunter2@127.0.0.1:1/app\"\n\
                       [sink]\ntype = \"stdout\"\n[[outbox]]\ntable = \"public.outbox\"\n";

@@ -2,8 +2,8 @@
 
 use walpost_testkit::relay::Says as _;
 
-use crate::dead_letters::wait_for_open;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::dlq::wait_for_open;
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const FIELDS: &str = r#"{ id = "content:$.Headers['msg-id']", aggregateid = "content:$.Value.order",
     meta = "content:$.Headers", payload = "content:$.Value" }"#;

@@ -9,9 +9,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually, sleep_for};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_reported, value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka, eventually, sleep_for};
+use crate::support::telemetry::{assert_reported, value, wait_for_value, wait_until_ready, wait_until_unready};
 
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]

@@ -1,13 +1,13 @@
 //! Lints the examples in Java, Python, Go and TypeScript, and runs them with failed transactions and duplicates.
 
-use std::fs::{self, File};
-use std::process::{Child, Command};
+use std::process::Command;
 
-use walpost_testkit::servers::{Example, Language, Program, Scratch, shared_kafka, spawn_dependent};
+use walpost_testkit::servers::{Example, Language, Program, shared_kafka};
 
-use crate::documentation::{assert_valid, read, root};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::shell::Shell;
+use crate::support::manual::{assert_valid, read, root};
+use crate::support::process::Process;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::shell::Shell;
 
 const ORDERS: usize = 5;
 
@@ -209,38 +209,11 @@ struct Deliveries {
     duplicate: usize,
 }
 
-/// A running program. On drop, it is killed, and its output is printed if the test is failing.
-pub(crate) struct Process {
-    child: Child,
-    directory: Scratch,
-}
-
 impl Process {
-    pub(crate) fn start(mut command: Command) -> Self {
-        let directory = Scratch::new("example").unwrap();
-        let log = File::create(directory.path().join("log")).unwrap();
-        command.stdout(log.try_clone().unwrap()).stderr(log);
-        Self { child: spawn_dependent(command).unwrap(), directory }
-    }
-
-    pub(crate) fn log(&self) -> String {
-        fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
-    }
-
-    pub(crate) fn has_exited(&mut self) -> bool {
-        self.child.try_wait().unwrap().is_some()
-    }
-
-    /// Waits for the program to exit, and returns whether it succeeded.
-    pub(crate) fn succeeds(&mut self) -> bool {
-        eventually("the program to exit", || self.has_exited());
-        self.child.wait().unwrap().success()
-    }
-
     /// Waits until the consumer has handled at least `records` records.
     fn deliveries(&mut self, records: usize) -> Deliveries {
         eventually(&format!("{records} deliveries"), || {
-            assert_eq!(self.child.try_wait().unwrap(), None, "the consumer exited");
+            assert!(!self.has_exited(), "the consumer exited");
             self.count(": first") + self.count(": duplicate") >= records
         });
         Deliveries { first: self.count(": first"), duplicate: self.count(": duplicate") }
@@ -248,16 +221,5 @@ impl Process {
 
     fn count(&self, ending: &str) -> usize {
         self.log().lines().filter(|line| line.ends_with(ending)).count()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // The process may have exited already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("output of process {}:\n{}", self.child.id(), self.log());
-        }
     }
 }

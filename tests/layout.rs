@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::codes::sources;
-use crate::documentation::root;
+use crate::support::manual::root;
+use crate::support::sources::sources;
 
 const CRATES: [&str; 5] =
     ["crates/core/src", "crates/events/src", "crates/kafka/src", "crates/postgres/src", "crates/walpost"];

@@ -2,7 +2,7 @@
 
 use walpost_testkit::checker::Repeats;
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 #[ignore = "slow: describes a thousand columns"]

@@ -9,7 +9,7 @@ mod table_reads;
 
 use walpost_testkit::relay::{Ended, Relay};
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 const MANUAL: &str = include_str!("../docs/limits.md");
 
@@ -65,7 +65,7 @@ fn finish_within(command: Relay, bound: u64) -> Ended {
     while let Ok(memory) = command.peak_memory() {
         assert!(since.elapsed() < LIMIT, "the command is still running");
         peak = peak.max(memory);
-        crate::rig::sleep_for(std::time::Duration::from_millis(10));
+        crate::support::rig::sleep_for(std::time::Duration::from_millis(10));
     }
     assert_within(peak, bound);
     command.wait(LIMIT).unwrap()

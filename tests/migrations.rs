@@ -6,8 +6,8 @@ use std::process::Command;
 use walpost_testkit::relay::{Config, toml_string};
 use walpost_testkit::servers::{Postgres, Scratch, flyway_class_path, shared_kafka};
 
-use crate::rig::Rig;
-use crate::wording::INIT_NOTHING_TO_DO;
+use crate::support::rig::Rig;
+use crate::support::wording::INIT_NOTHING_TO_DO;
 
 const ALL: [&str; 4] = ["--with-outbox", "--with-enqueue", "--grant-to", "relay"];
 const ENQUEUE: &str = "SELECT walpost.enqueue('order', '42', 'OrderPlaced', '1999')";
@@ -150,7 +150,7 @@ fn sql_respects_an_existing_slot() {
     rig.configure(|config| config.outbox("public.second", &[]));
     let script = rig.call(&["config", "sql"]).output;
     let attempt = || rig.database.endpoint().psql(rig.database.name(), &script).map_err(|error| error.to_string());
-    let blocked = crate::rig::while_locked(&rig.database, "LOCK TABLE second IN ROW EXCLUSIVE MODE", attempt);
+    let blocked = crate::support::rig::while_locked(&rig.database, "LOCK TABLE second IN ROW EXCLUSIVE MODE", attempt);
     assert!(blocked.unwrap_err().contains("lock timeout"));
     attempt().unwrap();
     assert_eq!(rig.value("SELECT count(*) FROM pg_publication_tables"), "2");

@@ -5,8 +5,8 @@ use walpost_testkit::neighbour::OpenTransaction;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::exactly_once::{assert_exactly_once, rig};
-use crate::rig::{LIMIT, eventually};
+use crate::support::exactly_once::{assert_exactly_once, rig};
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 #[ignore = "slow: waits for timeouts or retries"]

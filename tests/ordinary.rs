@@ -3,7 +3,7 @@
 use walpost_testkit::consumer::Received;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE};
 
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 const RELAY_USERS: &str = "
     SELECT string_agg(DISTINCT usename || ' ' || usesuper, ', ')

@@ -18,8 +18,8 @@ mod routine;
 
 use walpost_testkit::relay::Relay;
 
-use crate::rig::{Rig, eventually};
-use crate::telemetry::{self, value, wait_for_status, wait_until_ready, wait_until_unready};
+use crate::support::rig::{Rig, eventually};
+use crate::support::telemetry::{self, value, wait_for_status, wait_until_ready, wait_until_unready};
 
 /// The `http.stalled_after_ms` of these tests: how long delivery may stall, or the sink be unreachable, before the
 /// relay reports it.

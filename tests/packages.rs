@@ -21,8 +21,8 @@ use std::sync::LazyLock;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::Scratch;
 
-use crate::documentation::root;
-use crate::rig::{Rig, WALPOST};
+use crate::support::manual::root;
+use crate::support::rig::{Rig, WALPOST};
 
 /// Where the unit and the image expect the configuration.
 const CONFIG: &str = "/etc/walpost/walpost.toml";

@@ -55,7 +55,7 @@ impl CaseResult {
 #[test]
 fn sample_of_the_recorded_cases_matches_debezium() {
     let sample: Vec<Case> = possible_cases().into_iter().step_by(SAMPLE_INTERVAL).collect();
-    let _cpus = crate::rig::lock_cpus();
+    let _cpus = crate::support::rig::lock_cpus();
     assert_parity(&run(&sample));
 }
 
@@ -67,7 +67,7 @@ fn every_recorded_case_matches_debezium() {
         cases.retain(|case| case.name == selected);
         assert!(!cases.is_empty(), "there is no case {selected:?} that this PostgreSQL version can run");
     }
-    let _cpus = crate::rig::lock_cpus();
+    let _cpus = crate::support::rig::lock_cpus();
     assert_parity(&run(&cases));
 }
 

@@ -13,9 +13,9 @@ mod renamed;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Relay, Says};
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{value, wait_for_value, wait_until_ready};
+use crate::support::wording;
 
 /// The topics' `max.message.bytes` at the start of most tests, and after it is raised.
 const SMALL: u32 = 5_000;

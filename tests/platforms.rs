@@ -6,8 +6,8 @@ use walpost_testkit::destinations::{Server as _, Webhook};
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::servers::{Postgres, postgres_of, shared_kafka};
 
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, WALPOST};
+use crate::support::rig::{LIMIT, WALPOST};
+use crate::support::shop::Shop;
 
 #[test]
 #[ignore = "slow: installs PostgreSQL 19"]

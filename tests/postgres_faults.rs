@@ -20,7 +20,7 @@ use walpost_testkit::servers::{Identity, Postgres, Signal, Stop, shared_kafka};
 use walpost_testkit::workload::Running;
 use watched::{Symptom, Watched};
 
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// A transient fault.
 struct Fault {

@@ -6,8 +6,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{KafkaEndpoint, Postgres, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for, while_locked};
-use crate::telemetry::{value, wait_for_status, wait_for_value};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for, while_locked};
+use crate::support::telemetry::{value, wait_for_status, wait_for_value};
 
 const BREAKER: &str = "walpost_circuit_breaker_state";
 

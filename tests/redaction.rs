@@ -8,8 +8,8 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::shared_kafka;
 
-use crate::dead_letters::{open, stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::dlq::{open, stop, wait_for_open};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const MARKER: &str = "opal";
 
@@ -83,7 +83,7 @@ fn assert_clean_output(rig: &Rig, relay: &Relay) {
         assert_clean(path, &relay.get(path, LIMIT).unwrap().body);
     }
     let labels = [("outbox", "public.outbox"), ("rule", "$..email")];
-    assert!(crate::telemetry::value(relay, "walpost_redaction_matches_total", &labels) >= 1.0);
+    assert!(crate::support::telemetry::value(relay, "walpost_redaction_matches_total", &labels) >= 1.0);
     eventually("the status page to list dead letters", || {
         let page = relay.get("/status.json", LIMIT).unwrap().body;
         assert_clean("the status page", &page);

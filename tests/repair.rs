@@ -15,42 +15,12 @@ mod transactional;
 use std::path::PathBuf;
 
 use walpost_testkit::checker::Repeats;
-use walpost_testkit::relay::{Relay, Says};
-use walpost_testkit::servers::{Postgres, PostgresBuilder, Signal, Stop, shared_kafka};
+use walpost_testkit::relay::Says;
+use walpost_testkit::servers::{Postgres, Signal, Stop, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::wording;
-
-/// Returns a builder for a server that tracks commit timestamps.
-fn tracking() -> PostgresBuilder {
-    Postgres::builder().setting("track_commit_timestamp", "on")
-}
-
-/// Sets up a relay on this server that has published ten rows and stopped.
-fn stopped_on(postgres: &Postgres, label: &str) -> Rig {
-    let rig = Rig::ready_on(postgres.endpoint(), shared_kafka(), label, &["public.outbox"]);
-    publish_and_stop(&rig, rig.start_streaming(), 0);
-    rig
-}
-
-fn publish_and_stop(rig: &Rig, relay: Relay, from: i64) {
-    rig.insert("key", from, 10);
-    rig.assert_delivered(Repeats::Allowed);
-    relay.stop(LIMIT).unwrap().assert_success();
-}
-
-fn drop_slot(rig: &Rig) {
-    rig.sql(&format!("SELECT pg_drop_replication_slot('{}')", rig.database.name()));
-}
-
-/// Restarts the relay, and asserts that all old and new rows arrive.
-#[track_caller]
-fn assert_complete(rig: &Rig) {
-    let relay = rig.start_streaming();
-    rig.insert("after", 0, 10);
-    rig.assert_delivered(Repeats::Allowed);
-    relay.stop(LIMIT).unwrap().assert_success();
-}
+use crate::support::lost_slot::{assert_complete, drop_slot, publish_and_stop, stopped_on, tracking};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::wording;
 
 /// Asserts that only records with this key were duplicated.
 #[track_caller]

@@ -9,7 +9,7 @@ mod upgrade;
 
 use walpost_testkit::relay::toml_string;
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 /// Makes the relay connect as a role with only the documented privileges, and so without `pg_read_all_stats`.
 fn use_plain_role(rig: &mut Rig) -> String {

@@ -7,7 +7,7 @@ mod waits;
 
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 const COLUMNS: &str = "id int, aggregatetype text, aggregateid text, payload text";
 

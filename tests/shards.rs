@@ -5,7 +5,7 @@ use std::time::Duration;
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::toml_string;
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 /// Returns a shard's row filter from the page, so that the test covers the text that users copy.
 fn filter(shard: usize) -> &'static str {

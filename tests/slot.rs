@@ -7,9 +7,9 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::wait_until_ready;
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_until_ready;
+use crate::support::wording;
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

@@ -6,8 +6,8 @@ use serde_json::Value;
 use walpost_testkit::relay::{Relay, Says as _, ask_with};
 use walpost_testkit::servers::{Signal, wait_until};
 
-use crate::dead_letters::insert_large;
-use crate::rig::{LIMIT, Rig};
+use crate::support::dlq::insert_large;
+use crate::support::rig::{LIMIT, Rig};
 
 const TOKEN: &str = "a-token-for-the-status-page";
 

@@ -5,8 +5,8 @@ use walpost_testkit::relay::{Ended, Says as _};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 use walpost_testkit::workload::interleaved;
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::value;
 
 const SUSPENDED: &str = "[streaming_suspended]";
 const BULK: &str = "INSERT INTO bulk (filler) SELECT '' FROM generate_series(1, 5000);";

@@ -14,9 +14,9 @@ use walpost_testkit::proxy::Direction;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use crate::exactly_once;
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::support::exactly_once;
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 
 /// The target takeover time on a machine that is not overloaded.
 const TARGET: Duration = Duration::from_secs(5);

@@ -11,8 +11,8 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Certificates, Tool, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::value;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const WRITER: &str = "b7ad6b7169203331";

@@ -2,7 +2,7 @@
 
 use walpost_testkit::relay::{Config, Says as _, toml_string};
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 fn rig(label: &str, table: &str) -> Rig {
     let mut rig = Rig::empty(label);

@@ -6,8 +6,8 @@ use std::net::TcpListener;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::Postgres;
 
-use crate::documentation::{documents, read};
-use crate::shell::{Shell, section};
+use crate::support::manual::{documents, read};
+use crate::support::shell::{Shell, section};
 
 const TUTORIAL: &str = "docs/tutorial.md";
 

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::rig::{LIMIT, Rig};
-use crate::telemetry::wait_for_value;
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::telemetry::wait_for_value;
 
 #[test]
 fn an_explicit_null_becomes_the_default_only_with_a_converter() {

@@ -1,7 +1,7 @@
 //! Runs the SQL of `docs/writing.md`.
 
-use crate::documentation::blocks;
-use crate::rig::Rig;
+use crate::support::manual::blocks;
+use crate::support::rig::Rig;
 
 const PAGE: &str = include_str!("../docs/writing.md");
 

@@ -9,8 +9,8 @@ use std::process::Command;
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::Scratch;
 
-use super::events_rig;
-use crate::rig::WALPOST;
+use crate::support::events::events_rig;
+use crate::support::rig::WALPOST;
 
 /// Made from the format's description with Python's `cryptography` package. It holds two chunks, with the rows
 /// `{"id":1}` to `{"id":1500}` in a gzip stream without compression.

@@ -7,9 +7,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{Signal, shared_kafka};
 
-use super::{events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
-use crate::telemetry::{value, wait_for_value};
+use crate::support::events::{events_rig, ids, insert, records, stop};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::telemetry::{value, wait_for_value};
 
 const BY_SEQ: &str = r#"{ order_by = "seq" }"#;
 

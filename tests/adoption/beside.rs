@@ -3,9 +3,9 @@
 use walpost_testkit::relay::{Config, Relay, Says};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::prune::{archive_directory, archived};
-use super::{events_rig, insert, keys, prune_published, stop};
-use crate::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::support::archive::{archive_directory, archived};
+use crate::support::events::{events_rig, insert, keys, prune_published, stop};
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
 
 /// Makes the rig's configuration that of another relay on the same tables.
 pub(super) fn use_relay(rig: &mut Rig, suffix: &str) {

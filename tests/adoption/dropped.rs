@@ -3,9 +3,9 @@
 use walpost_testkit::relay::Config;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{call, counts, events_rig, ids, insert, prune_published, records, stop};
-use crate::dead_letters::wait_for_open;
-use crate::rig::Rig;
+use crate::support::dlq::wait_for_open;
+use crate::support::events::{call, counts, events_rig, ids, insert, prune_published, records, stop};
+use crate::support::rig::Rig;
 
 /// Drops the event 1 and corrects its row, and publishes the event 2.
 fn with_dropped_event(label: &str) -> (Rig, String) {

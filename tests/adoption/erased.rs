@@ -3,9 +3,9 @@
 use walpost_testkit::relay::{Config, Says};
 use walpost_testkit::servers::shared_kafka;
 
-use super::{counts, events_rig, ids, insert, records, stop};
-use crate::dead_letters::wait_for_open;
-use crate::rig::Rig;
+use crate::support::dlq::wait_for_open;
+use crate::support::events::{counts, events_rig, ids, insert, records, stop};
+use crate::support::rig::Rig;
 
 /// Erases the events 1 and 2, of which the first is invalid and the second is parked, and publishes the event 3. Then
 /// corrects the invalid row. `before` runs when the relay has been set up.

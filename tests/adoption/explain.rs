@@ -4,8 +4,8 @@ use serde_json::Value;
 use walpost_testkit::relay::Says as _;
 
 use super::states::Staged;
-use super::{assert_no_temporary_slot, call, events_rig, insert, prune_published};
-use crate::rig::while_locked;
+use crate::support::events::{assert_no_temporary_slot, call, events_rig, insert, prune_published};
+use crate::support::rig::while_locked;
 
 fn names_the_dead_letter_that_parks_a_row(mode: &'static str) {
     let Staged { rig, .. } = Staged::new(mode);

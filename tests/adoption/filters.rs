@@ -1,8 +1,8 @@
 //! An outbox's filters, and what they mean for pruning.
 
 use super::beside::use_relay;
-use super::{call, counts, events_rig, ids, keys, metric, prune_published, records, stop};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::events::{call, counts, events_rig, ids, keys, metric, prune_published, records, stop};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const ROWS: &str = "INSERT INTO events (aggregateid, aggregatetype, type) VALUES \
                     ('placed', 'order', 'Placed'), ('viewed', 'order', 'Viewed'), ('untyped', 'order', NULL), \

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::{call, events_rig, insert, keys, metric, stop};
-use crate::rig::{LIMIT, eventually};
+use crate::support::events::{call, events_rig, insert, keys, metric, stop};
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

@@ -3,9 +3,9 @@
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::shared_postgres;
 
-use super::{call, events_rig, ids, insert, keys, prune_published, records, stop};
-use crate::dead_letters::wait_for_open;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::{call, events_rig, ids, insert, keys, prune_published, records, stop};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 #[test]
 fn copied_progress_neither_shortens_a_fill_nor_lets_a_prune_delete() {

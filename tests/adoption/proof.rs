@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt as _;
 use walpost_testkit::relay::{Config, Says, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use super::{events_rig, insert, keys, prune_published, stop};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::wait_for_value;
+use crate::support::events::{events_rig, insert, keys, prune_published, stop};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_for_value;
 
 const COLUMNS: &str = "id uuid DEFAULT gen_random_uuid(), aggregateid text, payload text";
 

@@ -1,14 +1,12 @@
 //! `walpost prune` and `[retention]`: which rows they remove, the archive, and partitions.
 
 use std::collections::BTreeSet;
-use std::io::Read as _;
-use std::path::{Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
 use walpost_testkit::relay::Ended;
 
-use super::{assert_no_temporary_slot, events_rig, insert, keys, records, stop};
-use crate::rig::{Rig, eventually, while_locked};
+use crate::support::archive::{archive_directory, archived};
+use crate::support::events::{assert_no_temporary_slot, events_rig, insert, keys, records, stop};
+use crate::support::rig::{Rig, eventually, while_locked};
 
 fn prune(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["prune", "--older-than", "7d", "--yes"], more].concat())
@@ -163,26 +161,6 @@ fn removes_backfilled_rows() {
     rig.init();
     rig.catch_up();
     prune(&rig, &[]).assert_said(0, &["removed 3 rows"]);
-}
-
-/// Checks each file's count and checksum against its name, and returns the rows.
-pub(super) fn archived(directory: &Path) -> Vec<serde_json::Value> {
-    let mut rows = Vec::new();
-    for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
-        let Some(name) = path.to_str().unwrap().strip_suffix(".v1.jsonl.gz") else { continue };
-        let mut text = String::new();
-        flate2::read::GzDecoder::new(std::fs::File::open(&path).unwrap()).read_to_string(&mut text).unwrap();
-        let checksum = u64::from_be_bytes(*Sha256::digest(&text).first_chunk().unwrap());
-        assert!(name.ends_with(&format!("-{}-{checksum:016x}", text.lines().count())), "{name}");
-        rows.extend(text.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap()));
-    }
-    rows
-}
-
-pub(super) fn archive_directory(rig: &Rig) -> PathBuf {
-    let directory = rig.walpost.folder().join("archive");
-    std::fs::create_dir(&directory).unwrap();
-    directory
 }
 
 #[test]

@@ -7,8 +7,8 @@ use walpost_testkit::producer::produce;
 use walpost_testkit::relay::Ended;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{assert_no_temporary_slot, counts, events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, Rig};
+use crate::support::events::{assert_no_temporary_slot, counts, events_rig, ids, insert, records, stop};
+use crate::support::rig::{LIMIT, Rig};
 
 fn reconcile(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["reconcile", "--since", "1h"], more].concat())

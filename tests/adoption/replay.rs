@@ -6,8 +6,8 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, Scratch, shared_kafka};
 
-use super::{call, counts, events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::events::{call, counts, events_rig, ids, insert, records, stop};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// Returns the replayed records without their header, in the order of their partitions.
 fn replayed(rig: &Rig) -> Vec<Received> {

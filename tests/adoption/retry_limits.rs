@@ -1,7 +1,7 @@
 //! The limits of `[retry]` against a real broker.
 
-use super::{call, events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::events::{call, events_rig, ids, insert, records, stop};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 fn dead_letters(rig: &Rig, cause: &str) -> usize {
     call(rig, &format!("dlq list --json --cause {cause}")).output.lines().count()

@@ -4,8 +4,8 @@ use std::process::{Command, Output};
 
 use walpost_testkit::servers::shared_kafka;
 
-use super::{events_rig, ids, insert, records};
-use crate::rig::{Rig, WALPOST};
+use crate::support::events::{events_rig, ids, insert, records};
+use crate::support::rig::{Rig, WALPOST};
 
 fn walpost(rig: &Rig, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
     let empty = rig.walpost.folder().join("empty");

@@ -6,8 +6,8 @@ use walpost_testkit::producer::produce;
 use walpost_testkit::relay::{Ended, Relay};
 use walpost_testkit::servers::{Debezium, Task, shared_kafka};
 
-use super::{assert_no_temporary_slot, counts, events_rig, insert, records};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::events::{assert_no_temporary_slot, counts, events_rig, insert, records};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
 fn begin(rig: &Rig, arguments: &[&str]) -> Relay {
     let shadow = rig.walpost.begin(&[&["shadow"], arguments].concat()).unwrap();

@@ -5,8 +5,8 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{events_rig, ids, insert, records, stop};
-use crate::rig::{LIMIT, Rig};
+use crate::support::events::{events_rig, ids, insert, records, stop};
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 fn headers_column_becomes_headers_and_other_values_become_dead_letters() {
@@ -134,7 +134,7 @@ fn publication_for_all_tables_works_with_a_warning_and_lets_an_idle_relay_rest()
     let mut versions = std::collections::BTreeSet::new();
     for _ in 0..15 {
         versions.insert(rig.value("SELECT xmin FROM walpost.checkpoint"));
-        crate::rig::sleep_for(std::time::Duration::from_millis(100));
+        crate::support::rig::sleep_for(std::time::Duration::from_millis(100));
     }
     assert!(versions.len() < 5, "{versions:?}");
     stop(relay);

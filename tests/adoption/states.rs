@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{call, stop};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::events::{call, stop};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
 
 const PAGE: &str = include_str!("../../docs/explain.md");
 

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use super::{call, events_rig, insert, keys, prune_published, stop};
-use crate::rig::{Rig, eventually};
+use crate::support::events::{call, events_rig, insert, keys, prune_published, stop};
+use crate::support::rig::{Rig, eventually};
 
 fn update_and_reset(rig: &Rig, update: &str) {
     rig.sql(update);
@@ -43,7 +43,7 @@ fn retention_keeps_a_row_that_an_update_has_made_pass_the_filter() {
     });
     let relay = rig.start_streaming();
     rig.sql("UPDATE events SET aggregatetype = 'order'");
-    relay.wait_for_log("prune_keeps_rows", crate::rig::LIMIT).unwrap();
+    relay.wait_for_log("prune_keeps_rows", crate::support::rig::LIMIT).unwrap();
     eventually("the noted update", || rig.value("SELECT updated <> '{}' FROM walpost.statistics") == "t");
     insert(&rig, "later", 1, "0");
     eventually("a round", || !keys(&rig).contains("later"));

@@ -4,9 +4,9 @@ use walpost_testkit::destinations::{self, Nodes};
 use walpost_testkit::relay::{Config, Says as _, toml_string};
 
 use super::states::Staged;
-use super::{call, events_rig, stop};
-use crate::dead_letters::wait_for_open;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::{call, events_rig, stop};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 fn polled(label: &str) -> Rig {
     let (mut rig, _) = events_rig(label);
@@ -125,6 +125,6 @@ fn bulk_drop_of_polled_rows_keeps_the_retrying_ones() {
          ('outage', 'pending', 1, now() + '1 day', '[destination_unavailable] 503')",
     );
     call(&rig, "dlq drop --cause row --yes").assert_said(0, &["keeping 1 retrying row", "deleted 1 row"]);
-    assert_eq!(super::keys(&rig), "closed outage");
+    assert_eq!(crate::support::events::keys(&rig), "closed outage");
     call(&rig, "explain --id 1").assert_said(0, &["1  dropped"]);
 }

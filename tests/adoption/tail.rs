@@ -1,7 +1,7 @@
 //! `walpost tail` in WAL mode.
 
-use super::{assert_no_temporary_slot, call, events_rig, ids, insert};
-use crate::rig::{LIMIT, eventually};
+use crate::support::events::{assert_no_temporary_slot, call, events_rig, ids, insert};
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 fn prints_what_the_relay_publishes_and_consumes_nothing() {

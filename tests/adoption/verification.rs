@@ -7,8 +7,8 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use super::{call, counts, events_rig, ids, insert, metric, records, stop};
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::events::{call, counts, events_rig, ids, insert, metric, records, stop};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

@@ -9,7 +9,7 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::Scratch;
 
 use super::{fixture_paths, save};
-use crate::rig::{Rig, WALPOST};
+use crate::support::rig::{Rig, WALPOST};
 
 /// The key of the encrypted archives. It protects nothing else.
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f\n";

@@ -7,7 +7,7 @@ use walpost_testkit::relay::{Config, Walpost, toml_string};
 use walpost_testkit::servers::Postgres;
 
 use super::{fixture_paths, save};
-use crate::rig::WALPOST;
+use crate::support::rig::WALPOST;
 
 const DATABASE: &str = "shop";
 const ADMINISTRATOR: &str = "postgres";

@@ -5,7 +5,7 @@ use walpost_testkit::destinations::{Server as _, Webhook};
 
 use super::relocation::{dump, restore, rig_with_outbox};
 use super::{fixtures, save_json};
-use crate::rig::{Rig, eventually};
+use crate::support::rig::{Rig, eventually};
 
 const FILE: &str = "deferred.json";
 

@@ -11,8 +11,8 @@ use walpost::exit::Exit;
 use walpost_testkit::relay::Relay;
 
 use super::{releases, save};
-use crate::rig::{LIMIT, Rig, WALPOST, eventually};
-use crate::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
+use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::support::telemetry::{wait_for_status, wait_for_value, wait_until_ready};
 
 /// One line for each name, such as `flag dlq list --json`.
 type Names = BTreeSet<String>;
@@ -163,7 +163,7 @@ fn add_json_fields(names: &mut Names) {
 #[test]
 fn every_released_name_still_exists() {
     let mut names: Names = Exit::ALL.iter().map(|exit| format!("exit {} {exit:?}", exit.code())).collect();
-    names.extend(crate::codes::documented().iter().map(|code| format!("code {code}")));
+    names.extend(crate::support::sources::documented().iter().map(|code| format!("code {code}")));
     add_commands(&mut names);
     add_configuration_keys(&mut names);
     add_metrics(&mut names);

@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha256};
 use walpost_testkit::destinations::{self, Message, Nodes, Redis, Server, Webhook};
 
 use super::{fixtures, save_json};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const RELAY: &str = "compat";
 const TOPIC: &str = "outbox.event.order";

@@ -2,7 +2,7 @@
 
 use super::polling::empty_rig;
 use super::{dump, fixtures, save_json};
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 /// Writes an event of this aggregate, and returns its number.
 fn next_number(rig: &Rig, aggregate: &str) -> String {

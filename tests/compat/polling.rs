@@ -6,7 +6,7 @@ use serde_json::Value;
 use walpost_testkit::relay::Says as _;
 
 use super::{dump, fixtures, save_json};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Row 1 is sent, row 2 has invalid headers, row 3 is parked behind it, and row 4 is scheduled.
 const ROWS: &str = "

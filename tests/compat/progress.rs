@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::relocation::{catch_up, dump, ids_of, insert, prune, restore, rig_with_outbox};
 use super::{fixtures, save_json};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 /// The number of rows that the backfill has to publish. It stores its progress after every 500.
 const OLD_ROWS: u32 = 510;

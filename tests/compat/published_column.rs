@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::polling::{dead_letters, empty_rig, expire_leases};
 use super::stored::assert_includes;
 use super::{dump, fixtures, save_json};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// The type of the column `done`.
 struct Kind {

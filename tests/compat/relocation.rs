@@ -6,7 +6,7 @@
 
 use walpost_testkit::relay::Ended;
 
-use crate::rig::{Rig, eventually};
+use crate::support::rig::{Rig, eventually};
 
 const OUTBOX: &str = "CREATE TABLE outbox (id serial PRIMARY KEY, aggregatetype text DEFAULT 'order', \
                       aggregateid text, payload text DEFAULT '{}', created_at timestamptz DEFAULT now())";

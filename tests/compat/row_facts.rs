@@ -1,7 +1,7 @@
 //! Version 1 of the drops, the statistics, the publisher, the origin and the missing events applies.
 
 use super::relocation::{catch_up, insert, rig_with_outbox};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 const FIXTURE: &str = include_str!("../formats/row-facts-1.sql");
 

@@ -11,8 +11,8 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{dump, fixtures, save_json};
-use crate::rig::{LIMIT, Rig};
-use crate::telemetry::wait_for_value;
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::telemetry::wait_for_value;
 
 /// A combination of stores. Together they cover every stored format.
 struct Stores {

@@ -8,8 +8,8 @@ use serde_json::Value;
 use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, prune, restore, rig_with_outbox};
 use super::stored::assert_includes;
 use super::{fixtures, save_json};
-use crate::dead_letters::{stop, wait_for_open};
-use crate::rig::{Rig, eventually};
+use crate::support::dlq::{stop, wait_for_open};
+use crate::support::rig::{Rig, eventually};
 
 /// The number of rows in the interrupted replay, which sends five a second.
 const REPLAYED_ROWS: u32 = 100;

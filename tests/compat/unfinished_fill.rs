@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, restore, rig_with_outbox};
 use super::{fixtures, save_json};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 const FILE: &str = "unfinished_fill.json";
 

@@ -5,8 +5,8 @@ use walpost_testkit::ordinary::{Mode, Role};
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::PgBouncer;
 
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::Shop;
 
 #[test]
 fn migrations_and_a_reset_of_the_pool_fail_no_read() {

@@ -5,10 +5,11 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 
-use super::topic::{insert_large, open, small_topics_rig, stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
+use super::topic::small_topics_rig;
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
 
 const PASSWORD: &str = "letter-pearl";
 

@@ -4,7 +4,7 @@ use serde_json::Value;
 use walpost_testkit::relay::{Says, toml_string};
 
 use super::*;
-use crate::wording;
+use crate::support::wording;
 
 /// Parses the output of `--json`, which has one object per line.
 #[track_caller]
@@ -326,7 +326,7 @@ fn without_parking_replay_marks_only_the_selected_entries() {
 
 #[test]
 fn init_creates_the_dlq_table_when_needed_and_restores_a_missing_index() {
-    let mut rig = crate::rig::Rig::with_tables("lettertable", &["public.outbox"]);
+    let mut rig = crate::support::rig::Rig::with_tables("lettertable", &["public.outbox"]);
     rig.configure(|config| config.set("dead_letter", "on_bad_row", &toml_string("stop")));
     let dry = rig.call(&["init", "--dry-run"]);
     dry.assert_success();

@@ -4,7 +4,7 @@ use walpost_core::dlq::{Inventory, Request};
 use walpost_testkit::relay::Says;
 
 use super::*;
-use crate::wording;
+use crate::support::wording;
 
 /// The effect of an edit. Each payload is the column that the error names.
 enum Effect {

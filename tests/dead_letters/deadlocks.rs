@@ -3,8 +3,8 @@
 use std::thread;
 
 use super::*;
-use crate::rig::eventually;
-use crate::wording;
+use crate::support::rig::eventually;
+use crate::support::wording;
 
 /// Updates entry 4, waits until another session blocks on it, then updates entry 1, which that session has locked. The
 /// other session gets the deadlock error, because its `deadlock_timeout` is shorter.

@@ -1,6 +1,6 @@
 //! An operator finds dead letters of a running relay, corrects their rows and replays them.
 
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// A relay that writes to standard output, for an outbox without a primary key.
 fn keyless_outbox(label: &str) -> Rig {

@@ -7,10 +7,11 @@ use walpost_testkit::consumer::Consumer;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
-use super::topic::{insert_large, open, small_topics_rig, stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::wait_until_ready;
-use crate::wording;
+use super::topic::small_topics_rig;
+use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_until_ready;
+use crate::support::wording;
 
 /// The text that pads large payloads.
 const PADDING: &str = "0123456789";

@@ -11,7 +11,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Database, PostgresEndpoint};
 
 use super::*;
-use crate::wording;
+use crate::support::wording;
 
 /// Stores the dead letter, marks it for replay, and returns what the store reads back.
 #[track_caller]
@@ -280,7 +280,7 @@ fn reconnects_after_a_failure_and_commits_synchronously() {
 fn store_works_after_a_canceled_write() {
     let mut fixture = TableFixture::new("given_up");
     let entries = [dead_letter(0, "a", row_error("first"))];
-    crate::rig::while_locked(&fixture.database, "LOCK walpost.dead_letter IN SHARE MODE", || {
+    crate::support::rig::while_locked(&fixture.database, "LOCK walpost.dead_letter IN SHARE MODE", || {
         let write = fixture.store.set_aside(&entries);
         let canceled =
             fixture.runtime.block_on(async { tokio::time::timeout(Duration::from_millis(100), write).await });
@@ -337,7 +337,7 @@ fn very_large_row_is_stored_once_and_round_trips() {
     }
     let since = Instant::now();
     assert!(round_trip(&mut fixture, &large) == large, "the entry changed in the round trip");
-    assert!(since.elapsed() < 2 * crate::rig::LIMIT, "{:?}", since.elapsed());
+    assert!(since.elapsed() < 2 * crate::support::rig::LIMIT, "{:?}", since.elapsed());
     let stored = fixture.value("SELECT pg_total_relation_size('walpost.dead_letter')").parse::<usize>().unwrap();
     assert!(stored < SIZE + SIZE / 2, "{stored} bytes");
     fixture.dlq(&["show", "1"]).assert_said(0, &["209715200 … 2048"]);

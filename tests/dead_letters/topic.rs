@@ -9,13 +9,14 @@ use walpost_kafka::{DlqCache, DlqError, DlqTopic, Limits, ReadError, Settings};
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::consumer::Consumer;
 use walpost_testkit::neighbour::OpenTransaction;
-use walpost_testkit::relay::{Relay, Says, toml_string};
+use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
-use crate::wording;
+use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
+use crate::support::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::support::wording;
 
 fn settings(kafka: &KafkaEndpoint) -> Settings {
     let given = [("bootstrap.servers", kafka.bootstrap())];
@@ -463,32 +464,6 @@ pub(super) fn small_topics_rig(kafka: &KafkaEndpoint, label: &str) -> Rig {
     });
     rig.limit_records(5_000);
     rig
-}
-
-#[track_caller]
-pub(crate) fn insert_large(rig: &Rig, key: &str, seq: i64, bytes: usize) {
-    rig.sql(&format!(
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), 'order', '{key}', 'Changed', \
-         jsonb_build_object('seq', {seq}, 'filling', repeat('0123456789', {})), {seq}",
-        bytes / 10
-    ));
-}
-
-/// Returns the JSON objects from `walpost dlq list`, which lists the open dead letters by default.
-#[track_caller]
-pub(crate) fn open(rig: &Rig, options: &[&str]) -> Vec<Value> {
-    let listed = rig.call(&[&["dlq", "list", "--json", "--limit", "100000"], options].concat());
-    listed.assert_success();
-    listed.output.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
-#[track_caller]
-pub(crate) fn wait_for_open(rig: &Rig, expected: usize) {
-    eventually(&format!("{expected} open dead letters"), || open(rig, &[]).len() == expected);
-}
-
-pub(crate) fn stop(relay: Relay) {
-    relay.stop(LIMIT).unwrap().assert_success();
 }
 
 #[test]

@@ -14,7 +14,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, wait_until};
 
 use super::*;
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
 
 /// One test's topics for events, dead letters and checkpoints.
 struct Fixture {

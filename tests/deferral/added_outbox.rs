@@ -4,7 +4,7 @@ use walpost_testkit::ordinary::{ROUTE, Role};
 use walpost_testkit::relay::{Config, Ended, Says as _, toml_string};
 
 use super::{Team, insert};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
 
 const DEFERRED: &str = "[rows_deferred] … public.shipping";
 const SKIPPED: &str = "[outbox_rows_skipped] … public.shipping";

@@ -7,7 +7,7 @@ use walpost_testkit::destinations::Server as _;
 use walpost_testkit::servers::released_binary;
 
 use super::webhook::{LATE, await_open, expect_late, open, write_late};
-use crate::rig::{LIMIT, WALPOST};
+use crate::support::rig::{LIMIT, WALPOST};
 
 const COMMIT: &str = "cf2ab83d";
 

@@ -6,8 +6,8 @@ use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Operation, Resource, shared_postgres};
 
 use super::{COUNT_OPEN, Team};
-use crate::rig::{LIMIT, Rig, eventually, lock_cpus};
-use crate::security::{guarded_kafka, log_in};
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, Rig, eventually, lock_cpus};
 
 #[test]
 fn missing_topic_delays_only_its_own_events_and_every_command_says_so() {

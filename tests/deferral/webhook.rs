@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use walpost_testkit::destinations::{HttpServer, Reply, Server as _, Webhook};
 
 use super::COUNT_OPEN;
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::Shop;
 
 pub(super) const LATE: &str = "outbox.event.late";
 

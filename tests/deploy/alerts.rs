@@ -4,7 +4,7 @@ use serde_json::Value;
 use walpost_testkit::servers::Tool;
 
 use super::{ALERTS, assert_metrics_exist, items, output_of, yaml};
-use crate::documentation::{anchor, read};
+use crate::support::manual::{anchor, read};
 
 const UNIT_TESTS: &str = "deploy/prometheus/alerts.test.yml";
 

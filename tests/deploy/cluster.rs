@@ -11,8 +11,8 @@ use walpost_testkit::servers::Tool;
 use super::helm::CHART;
 use super::kubelet::Kubelet;
 use super::repository;
-use crate::languages::Process;
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::process::Process;
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 struct Cluster {
     kubelet: Kubelet,

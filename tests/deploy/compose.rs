@@ -6,7 +6,7 @@ use serde_json::Value;
 use walpost_testkit::servers::Tool;
 
 use super::{items, output_of, yaml};
-use crate::documentation::read;
+use crate::support::manual::read;
 
 fn project(profile: &[&str]) -> Value {
     let mut compose = Tool::COMPOSE.command().unwrap();

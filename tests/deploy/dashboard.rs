@@ -5,8 +5,8 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, Prometheus, Tool, shared_kafka, wait_until};
 
 use super::{ALERTS, assert_metrics_exist, items, output_of, repository};
-use crate::documentation::read;
-use crate::rig::{LIMIT, PARTITIONS, Rig};
+use crate::support::manual::read;
+use crate::support::rig::{LIMIT, PARTITIONS, Rig};
 
 pub(super) fn dashboard() -> Value {
     read("deploy/grafana/dashboards/walpost.json").parse().unwrap()

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use walpost_testkit::servers::Tool;
 
 use super::{ALERTS, items, output_of, yaml};
-use crate::config::TempDir;
-use crate::documentation::{assert_valid, blocks, read};
+use crate::support::manual::{assert_valid, blocks, read};
+use crate::support::temp_dir::TempDir;
 
 pub(super) const CHART: &str = "deploy/helm/walpost";
 

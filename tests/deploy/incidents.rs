@@ -13,9 +13,9 @@ use super::dashboard::{dashboard, query};
 use super::helm::SECRETS;
 use super::installation::Installation;
 use super::items;
-use crate::documentation::{anchor, read};
-use crate::rig::{LIMIT, breakable_kafka, eventually, sleep_for};
-use crate::security::guarded_kafka;
+use crate::support::credentials::guarded_kafka;
+use crate::support::manual::{anchor, read};
+use crate::support::rig::{LIMIT, breakable_kafka, eventually, sleep_for};
 
 /// The rules' durations of up to 15 minutes, each with a shorter one. The limit for latency stays.
 const SHORTER: [(&str, &str); 8] = [

@@ -8,8 +8,8 @@ use walpost_testkit::servers::KafkaEndpoint;
 
 use super::helm::{CHART, Release, SECRETS, documented_values, helm, mounted_config};
 use super::{items, output_of, yaml};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::guarded_postgres;
+use crate::support::credentials::guarded_postgres;
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 pub(super) struct Installation {
     pub(super) rig: Rig,

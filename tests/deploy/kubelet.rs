@@ -9,7 +9,7 @@ use walpost_testkit::servers::{ApiServer, Tool};
 
 use super::helm::mounted_config;
 use super::{items, output_of};
-use crate::rig::{LIMIT, WALPOST};
+use crate::support::rig::{LIMIT, WALPOST};
 
 pub(super) struct Kubelet {
     pub(super) server: ApiServer,

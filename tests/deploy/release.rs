@@ -5,7 +5,7 @@ use std::fs;
 use walpost_testkit::servers::Tool;
 
 use super::{items, output_of, repository, yaml};
-use crate::documentation::read;
+use crate::support::manual::read;
 
 fn workflows() -> Vec<String> {
     let files = fs::read_dir(repository(".github/workflows")).unwrap();

@@ -4,7 +4,7 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::{Relay, Says};
 use walpost_testkit::servers::{Postgres, shared_kafka, wait_until};
 
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const COLUMNS: &str = "(id text, aggregateid text, payload text)";
 

@@ -8,8 +8,8 @@ use walpost_testkit::delay::Delay;
 use walpost_testkit::destinations::{Aws, HttpServer, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
-use super::{Shop, TOPIC};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{Shop, TOPIC};
 
 #[test]
 #[ignore = "slow: starts a JVM"]

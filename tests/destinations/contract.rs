@@ -9,8 +9,8 @@ use walpost_testkit::destinations::{self, Nodes, PASSWORD, Sequences, Server};
 use walpost_testkit::proxy::{Cut, Proxy};
 use walpost_testkit::relay::Says as _;
 
-use super::{MODES, Shop, TOPIC};
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
+use crate::support::shop::{Shop, TOPIC};
 
 /// Runs the tests below for a type of sink. The default tests deliver through an outage and a crash in WAL mode, and
 /// the attribute applies to all the others.
@@ -48,7 +48,7 @@ macro_rules! in_both_modes {
         #[test]
         $(#[$slow])?
         fn $test() {
-            super::in_modes(&super::MODES, stringify!($sink), super::$test);
+            super::in_modes(&crate::support::shop::MODES, stringify!($sink), super::$test);
         }
     };
 }

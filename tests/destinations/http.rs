@@ -9,8 +9,8 @@ use walpost_testkit::destinations::{Front, HttpServer, PASSWORD, Reply, Server a
 use walpost_testkit::servers::Certificates;
 use walpost_testkit::token_endpoint::TokenEndpoint;
 
-use super::Shop;
-use crate::rig::{LIMIT, eventually, sleep_for};
+use crate::support::rig::{LIMIT, eventually, sleep_for};
+use crate::support::shop::Shop;
 
 const SECTION: &str = "sink.webhook";
 

@@ -7,8 +7,9 @@ use walpost_testkit::destinations::{Nats, Nodes, Server as _};
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Certificates, Scratch};
 
-use super::{MODES, Shop, TOPIC, contract};
-use crate::rig::{LIMIT, eventually};
+use super::contract;
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{MODES, Shop, TOPIC};
 
 const SECTION: &str = "sink.nats";
 

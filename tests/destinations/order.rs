@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use walpost_testkit::destinations::{HttpServer, Reply, Webhook};
 
-use super::{MODES, Shop};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{MODES, Shop};
 
 const BY_TYPE: (&str, &str) = ("route.by.field", "event_type");
 

@@ -5,8 +5,8 @@ use walpost_testkit::destinations::{Nodes, RabbitMq, Server as _};
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Certificates, Scratch};
 
-use super::{Shop, TOPIC};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{Shop, TOPIC};
 
 const SECTION: &str = "sink.rabbitmq";
 

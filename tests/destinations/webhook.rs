@@ -9,8 +9,8 @@ use walpost_testkit::destinations::{Reply, Server as _, Webhook};
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::{Certificates, Tool};
 
-use super::{MODES, Shop, TOPIC};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::{MODES, Shop, TOPIC};
 
 fn shop_and_receiver(mode: &str) -> (Shop, Webhook) {
     let receiver = Webhook::start().unwrap();
@@ -228,7 +228,7 @@ fn rows_that_went_to_the_null_sink_need_a_backfill() {
 fn generated_configuration_needs_only_the_url() {
     let (mut shop, receiver) = shop_and_receiver("poll");
     let new = ["config", "new", "--poll", "--sink", "webhook", "--url", &shop.rig.database.url()];
-    let output = std::process::Command::new(&*crate::rig::WALPOST).args(new).output().unwrap();
+    let output = std::process::Command::new(&*crate::support::rig::WALPOST).args(new).output().unwrap();
     shop.rig.walpost.configure_as(str::from_utf8(&output.stdout).unwrap()).unwrap();
     shop.call("config check").assert_said(3, &["WEBHOOK_URL"]);
     shop.rig.walpost.set_variable("WEBHOOK_URL", &format!("http://127.0.0.1:{}", receiver.port()));

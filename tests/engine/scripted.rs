@@ -16,7 +16,7 @@ use walpost_testkit::walsender::{
     Postmaster, Status, Walsender, authentication, keepalive, message, welcome, xlog_data,
 };
 
-use crate::rig::LIMIT;
+use crate::support::rig::LIMIT;
 
 /// A timeout that is meant to expire.
 const SOON: Duration = Duration::from_millis(100);

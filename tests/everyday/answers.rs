@@ -5,7 +5,7 @@ use walpost_testkit::ordinary::{Mode, ROUTE, Role};
 use walpost_testkit::relay::Says as _;
 
 use super::{MODES, call, documented, prepare, shell, values};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 fn one_event_is_seen_explained_resent_and_pruned_without_warnings() {

@@ -7,9 +7,9 @@ use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::Says as _;
 
 use super::{MODES, call, documented, prepare, shell, values};
-use crate::documentation::{blocks, read};
-use crate::rig::{LIMIT, WALPOST, eventually};
-use crate::shell::section;
+use crate::support::manual::{blocks, read};
+use crate::support::rig::{LIMIT, WALPOST, eventually};
+use crate::support::shell::section;
 
 #[test]
 #[ignore = "slow: starts a server for each mode"]

@@ -3,7 +3,7 @@
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 
 use super::{call, prepare, shell};
-use crate::rig::eventually;
+use crate::support::rig::eventually;
 
 /// A command, the code that it reports, and the SQL that stages it.
 type Staged = (&'static str, &'static str, &'static str);

@@ -6,7 +6,7 @@ use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::{Says as _, toml_string};
 
 use super::{MODES, call, follow, prepare, shell, values};
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
 
 const SLOTS: &str = "SELECT count(*) FROM pg_replication_slots WHERE NOT temporary";
 

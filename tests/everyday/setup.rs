@@ -7,7 +7,7 @@ use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::{Kafka, PgBouncer, shared_postgres};
 
 use super::{MODES, call, documented, follow, prepare, shell, values};
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 #[test]
 fn a_second_database_gets_a_free_slot_and_its_owner_keeps_control() {

@@ -4,10 +4,10 @@
 use walpost_testkit::proxy::Direction;
 
 use super::*;
-use crate::dead_letters::{insert_large, stop, wait_for_open};
 use crate::memory::{assert_peak_within, base_bytes, stated, use_release_binary};
-use crate::telemetry::wait_for_value;
-use crate::wording;
+use crate::support::dlq::{insert_large, stop, wait_for_open};
+use crate::support::telemetry::wait_for_value;
+use crate::support::wording;
 
 /// The size of each record from another relay.
 const OTHER_RECORD_BYTES: u64 = 1_000;
@@ -113,7 +113,7 @@ fn checkpoint_and_dlq_survive_compaction_and_a_kill() {
     wait_for_open(&rig, 5);
     eventually("both replays to fail twice", || {
         rig.call(&["dlq", "replay", "--cause", "row", "--yes"]).assert_success();
-        crate::telemetry::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
+        crate::support::telemetry::value(&relay, "walpost_dead_letters_ended_total", &[("outcome", "returned")]) >= 4.0
     });
     let drop = ["dlq", "drop", "--key", "dropped", "--cause", "row", "--state", "waiting,replay", "--yes"];
     rig.call(&drop).assert_success();

@@ -7,7 +7,7 @@ use std::thread;
 
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 /// Forwards requests, and spoils the value that the test has chosen, so that the broker refuses it.
 fn forward(mut client: TcpStream, mut broker: TcpStream, refused: &Mutex<&str>) -> io::Result<()> {

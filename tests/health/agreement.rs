@@ -5,9 +5,9 @@ use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::{Postgres, shared_kafka, shared_postgres};
 
 use super::{shop_and_receiver, start, stop};
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{guarded_kafka, log_in};
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::shop::Shop;
 
 /// The mode, the code of the error, whether `run` exits at once, and the SQL that stages it. `$` is the name of the
 /// database, the slot, the publication and the relay's role.
@@ -147,7 +147,7 @@ fn the_check_of_functions_knows_each_one_that_walpost_calls() {
     let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
     let known: Vec<&str> = listed.split(|character| !is_name(character)).chain(OPTIONAL.split(' ')).collect();
     let mut calls = 0;
-    for (path, text) in crate::codes::sources(&["crates/postgres/src"]) {
+    for (path, text) in crate::support::sources::sources(&["crates/postgres/src"]) {
         let names = text.split('(').filter_map(|before| before.rsplit(|character| !is_name(character)).next());
         for name in names.filter(|name| name.starts_with("pg_")) {
             calls += 1;

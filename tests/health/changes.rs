@@ -6,8 +6,8 @@ use walpost_testkit::relay::Says as _;
 use super::findings::assert_shown;
 use super::removed_rows::DROP_TRIGGERS;
 use super::{received, shop_and_receiver, start, stop};
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, eventually};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shop::Shop;
 
 const STOPPED: &str = "[redaction_stopped]";
 

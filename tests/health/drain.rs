@@ -4,8 +4,8 @@ use walpost_testkit::destinations::Reply;
 use walpost_testkit::relay::Says as _;
 
 use super::{received, shop_and_receiver, start};
-use crate::destinations::MODES;
-use crate::rig::LIMIT;
+use crate::support::rig::LIMIT;
+use crate::support::shop::MODES;
 
 #[test]
 fn publishes_what_is_committed_and_exits() {

@@ -7,9 +7,9 @@ use walpost_testkit::servers::shared_postgres;
 
 use super::removed_rows::DROP_TRIGGERS;
 use super::{received, shop_and_receiver, start, stop};
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, Rig, eventually, while_locked};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::support::shop::Shop;
+use crate::support::telemetry::value;
 
 /// Waits for a finding of the running relay in its log, a metric, its page and `status`.
 #[track_caller]

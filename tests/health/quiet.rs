@@ -7,8 +7,8 @@ use walpost_testkit::destinations::{self, Nodes};
 use walpost_testkit::relay::{Config, Ended, toml_string};
 use walpost_testkit::servers::{Kafka, Postgres, shared_kafka};
 
-use crate::destinations::{MODES, TOPIC};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::shop::{MODES, TOPIC};
 
 macro_rules! destinations {
     ($($sink:ident)+) => {

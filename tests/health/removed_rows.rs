@@ -5,7 +5,7 @@ use walpost_testkit::relay::Says as _;
 use super::agreement::use_own_role;
 use super::changes::{assert_quiet, suggested_sql};
 use super::{shop_and_receiver, start};
-use crate::rig::{LIMIT, eventually, while_locked};
+use crate::support::rig::{LIMIT, eventually, while_locked};
 
 /// Leaves only the statistics, as for a table that walpost has not created.
 pub(super) const DROP_TRIGGERS: &str = "DROP FUNCTION IF EXISTS walpost.record_removed_rows CASCADE";

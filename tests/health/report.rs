@@ -5,8 +5,8 @@ use walpost_testkit::relay::Relay;
 
 use super::agreement::use_own_role;
 use super::{shop_and_receiver, start};
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, eventually, while_locked};
+use crate::support::rig::{LIMIT, eventually, while_locked};
+use crate::support::shop::Shop;
 
 const REPORTS: &str =
     "FROM pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'walpost:1 %'";

@@ -8,9 +8,9 @@ use walpost_testkit::destinations::{HttpServer, Reply};
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
 use super::{shop_and_receiver, start};
-use crate::destinations::Shop;
-use crate::rig::{Rig, eventually, sleep_for};
-use crate::wording::STATUS_HEALTHY;
+use crate::support::rig::{Rig, eventually, sleep_for};
+use crate::support::shop::Shop;
+use crate::support::wording::STATUS_HEALTHY;
 
 /// Longer than the age at which an event counts as old.
 const OLD: Duration = Duration::from_secs(31);

@@ -4,8 +4,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 
 use super::{received, shop_and_receiver, start, stop};
-use crate::destinations::MODES;
-use crate::rig::{Rig, while_locked};
+use crate::support::rig::{Rig, while_locked};
+use crate::support::shop::MODES;
 
 #[test]
 fn returns_once_the_earlier_events_are_out() {
@@ -87,7 +87,7 @@ fn works_with_every_store_and_asynchronous_commits() {
         rig.call(&["wait", "--timeout", "3s"]).assert_said(9, &[]);
         let _relay = rig.start();
         rig.call(&["wait"]).assert_success();
-        assert_eq!(rig.consumer().read_to_end(crate::rig::LIMIT).unwrap().len(), 1, "{store}");
+        assert_eq!(rig.consumer().read_to_end(crate::support::rig::LIMIT).unwrap().len(), 1, "{store}");
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Kafka, KafkaEndpoint, Operation, Resource, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, eventually, sleep_for};
-use crate::security::{guarded_kafka, log_in};
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
 
 const WEEK: (&str, &str) = ("retention.ms", "604800000");
 

@@ -10,7 +10,7 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Kafka, shared_postgres, wait_until};
 
 use super::{MB, assert_peak_within, base_bytes, planned_bytes, stated, use_release_binary};
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
 
 /// Rows in the large transaction. Together they exceed twice the bound.
 const ROWS: i64 = 400_000;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{assert_peak_within, base_bytes, stated, use_release_binary};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// The payload size of a large row, in PostgreSQL's text format.
 const LARGE_ROW_BYTES: usize = 200 << 20;

@@ -4,8 +4,8 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::{MB, assert_peak_within, base_bytes, finish_within, planned_bytes, stated, use_release_binary};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::wording;
 
 /// Their payloads take 100 MB, which no command may hold.
 const ROWS: u64 = 200_000;

@@ -5,8 +5,8 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{Symptom, assert_recovered, assert_reported, start_ready};
-use crate::rig::{LIMIT, Rig, breakable_kafka, eventually};
-use crate::telemetry::{readiness, value, wait_for_value};
+use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::telemetry::{readiness, value, wait_for_value};
 
 /// The symptom of an unreachable broker while no records are in flight.
 const UNREACHABLE: Symptom<'_> = Symptom {

@@ -9,8 +9,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Relay, Says, toml_string};
 
 use super::{Symptom, assert_recovered, assert_reported, start_ready};
-use crate::rig::{LIMIT, Rig, WALPOST, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::support::telemetry::value;
 
 /// The symptom of a store that does not accept writes.
 const UNSAVED: Symptom<'_> = Symptom {

@@ -6,11 +6,11 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, KafkaUser, Operation, Resource, shared_kafka};
 
 use super::{Metric, Symptom, assert_recovered, assert_reported, start_ready};
-use crate::exactly_once::{self, assert_exactly_once};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::wait_until_unready;
-use crate::wording;
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::exactly_once::{self, assert_exactly_once};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_until_unready;
+use crate::support::wording;
 
 const PASSWORD: &str = "checkpoint-pearl";
 

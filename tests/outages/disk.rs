@@ -5,8 +5,8 @@ use walpost_testkit::servers::{Kafka, SmallDisk, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
 use super::{assert_recovered, assert_reported, start_ready};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::value;
 
 /// Enough for a broker with a few topics.
 const MEGABYTES: u32 = 64;

@@ -7,8 +7,8 @@ use walpost_testkit::cluster::Cluster;
 use walpost_testkit::servers::shared_postgres;
 
 use super::start_ready;
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::value;
 
 #[test]
 #[ignore = "slow: starts a cluster of three brokers"]

@@ -8,9 +8,9 @@ use walpost_testkit::proxy::{Cut, Direction, Proxy};
 use walpost_testkit::servers::shared_postgres;
 
 use super::{Symptom, assert_recovered, assert_reported, start_ready, start_ready_with};
-use crate::exactly_once;
-use crate::rig::{BreakableKafka, LIMIT, Rig, breakable_kafka, eventually};
-use crate::telemetry::{readiness, value};
+use crate::support::exactly_once;
+use crate::support::rig::{BreakableKafka, LIMIT, Rig, breakable_kafka, eventually};
+use crate::support::telemetry::{readiness, value};
 
 /// The symptom of records in flight that get no response.
 const UNACKNOWLEDGED: Symptom<'_> = Symptom {

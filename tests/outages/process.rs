@@ -6,8 +6,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
 use super::{assert_recovered, start_ready};
-use crate::rig::{LIMIT, Rig, eventually, sleep_for};
-use crate::telemetry::{status, value};
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
+use crate::support::telemetry::{status, value};
 
 /// The writers' pause between transactions, which keeps the load light.
 const PAUSE: Duration = Duration::from_millis(5);

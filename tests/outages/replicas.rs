@@ -6,8 +6,8 @@ use walpost_testkit::servers::{Kafka, shared_postgres};
 
 use super::broker::UNACKNOWLEDGED;
 use super::{assert_recovered, assert_reported, start_ready};
-use crate::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
-use crate::telemetry::{value, wait_for_value};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, breakable_kafka};
+use crate::support::telemetry::{value, wait_for_value};
 
 #[test]
 #[ignore = "slow: starts its own broker"]

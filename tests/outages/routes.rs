@@ -6,10 +6,10 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{KafkaUser, Operation, Resource, Right, shared_kafka, shared_postgres};
 
 use super::{Metric, STALLED_AFTER, Symptom, assert_recovered, assert_reported, start_ready};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
-use crate::security::{guarded_kafka, log_in};
-use crate::telemetry::{status, value, wait_until_unready};
-use crate::{exactly_once, wording};
+use crate::support::credentials::{guarded_kafka, log_in};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::telemetry::{status, value, wait_until_unready};
+use crate::support::{exactly_once, wording};
 
 const PASSWORD: &str = "first-pearl";
 const NEXT_PASSWORD: &str = "second-pearl";

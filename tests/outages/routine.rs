@@ -7,7 +7,7 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Kafka, KafkaEndpoint, kafka_tool, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig, sleep_for};
+use crate::support::rig::{LIMIT, Rig, sleep_for};
 
 const MODES: [&str; 3] = ["wal", "poll", "exactly_once"];
 

@@ -9,8 +9,8 @@ use serde_json::Value;
 use walpost_testkit::servers::Scratch;
 
 use super::{artifact, assert_relays, assert_stripped, output_of};
-use crate::documentation::read;
-use crate::rig::LIMIT;
+use crate::support::manual::read;
+use crate::support::rig::LIMIT;
 
 /// Asserts that every relative link in the Markdown pages below `directory` leads to a file.
 fn assert_links_resolve(directory: &Path) {

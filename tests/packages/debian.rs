@@ -6,8 +6,8 @@ use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Buildah, Container};
 
 use super::{CONFIG, artifact, assert_relays, setting};
-use crate::rig::Rig;
-use crate::wording;
+use crate::support::rig::Rig;
+use crate::support::wording;
 
 const UNIT: &str = "/usr/lib/systemd/system/walpost.service";
 /// The link that `systemctl enable` creates.

@@ -7,8 +7,8 @@ use serde_json::Value;
 use walpost_testkit::servers::{Buildah, Scratch};
 
 use super::{CONFIG, assert_relays, assert_stripped, output_of, xtask};
-use crate::documentation::{read, root};
-use crate::rig::WALPOST;
+use crate::support::manual::{read, root};
+use crate::support::rig::WALPOST;
 
 /// Installs a `cargo` that compiles nothing. It puts the binary under test where a release build would, and prints the
 /// notices that `cargo xtask notices` printed outside the container.

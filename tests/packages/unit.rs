@@ -7,8 +7,8 @@ use walpost::exit::Exit;
 use walpost_testkit::servers::{Need, Scratch, install};
 
 use super::{output_of, setting};
-use crate::documentation::{assert_valid, read};
-use crate::rig::{Rig, WALPOST};
+use crate::support::manual::{assert_valid, read};
+use crate::support::rig::{Rig, WALPOST};
 
 const UNIT: &str = "deploy/systemd/walpost.service";
 

@@ -21,7 +21,7 @@ use super::replay::{
     with_outboxes,
 };
 use super::{CaseResult, Outcome, dead_letters};
-use crate::rig::WALPOST;
+use crate::support::rig::WALPOST;
 
 /// The interval between checks of the relay's log.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

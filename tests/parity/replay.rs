@@ -15,7 +15,7 @@ use walpost_testkit::servers::{Database, OwnedTopics, Row, shared_kafka, shared_
 use super::case::{Case, Expected, Options};
 use super::compare::{Comparison, Window};
 use super::{CaseResult, Outcome, dead_letters};
-use crate::rig::{LIMIT, WALPOST};
+use crate::support::rig::{LIMIT, WALPOST};
 
 /// The time limit for one step of a case.
 pub(super) const STEP_TIMEOUT: Duration = LIMIT;

@@ -11,9 +11,9 @@ use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::{LARGE, SMALL, insert_large, small_topics_rig, stop};
-use crate::rig::{Rig, eventually, lock_cpus};
-use crate::telemetry::value;
-use crate::wording;
+use crate::support::rig::{Rig, eventually, lock_cpus};
+use crate::support::telemetry::value;
+use crate::support::wording;
 
 /// Writes rows of one key, one per transaction, until the table `stop_writing` exists. The pause between rows is
 /// shorter than the time to store, find and send a dead letter, so another row is always parked.

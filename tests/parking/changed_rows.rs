@@ -5,8 +5,8 @@ use walpost_testkit::relay::Says as _;
 use super::busy::{exactly_once, kafka_dlq_rig};
 use super::failed_replay::{open, wait_for_failed_replay};
 use super::{insert_large, small_topics_rig, stop, wait_for_delivered};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::wording;
 
 const HEADER: (&str, &str) = ("table.fields.additional.placement", "region:header");
 const IGNORE: (&str, &str) = ("table.field.additional.missing", "ignore");

@@ -4,8 +4,8 @@ use serde_json::Value;
 
 use super::busy::{exactly_once, kafka_dlq_rig};
 use super::{LARGE, insert_large, small_topics_rig, stop, wait_for_delivered};
-use crate::rig::{Rig, eventually};
-use crate::wording;
+use crate::support::rig::{Rig, eventually};
+use crate::support::wording;
 
 /// Returns the open dead letters from `walpost dlq list`.
 pub(super) fn open(rig: &Rig) -> Vec<Value> {

@@ -4,8 +4,8 @@
 use walpost_testkit::servers::shared_kafka;
 
 use super::{SMALL, count, stop};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::value;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::value;
 
 const TOPICS: usize = 10;
 const ROWS: usize = 6;

@@ -4,9 +4,9 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::{stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::support::wording;
 
 /// Returns a rig with four outboxes. `routed` gets invalid topics, `keyed` unconvertible keys, `placed` missing
 /// partitions, and `plain` valid rows.

@@ -7,8 +7,8 @@ use super::{
     LARGE, count, delivered, insert_large, small_topics_rig, status_of, stop, wait_for_delivered, wait_for_open,
     wait_until_all_are_sent,
 };
-use crate::rig::{LIMIT, eventually};
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

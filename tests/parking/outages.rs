@@ -6,9 +6,9 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 
 use super::{LARGE, SMALL, count, delivered, insert_large, small_topics_rig, stop, wait_for_delivered, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
-use crate::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
+use crate::support::telemetry::{assert_reported, value, wait_until_ready, wait_until_unready};
+use crate::support::wording;
 
 /// The number of kills in each phase.
 const KILLS: u64 = 8;

@@ -5,8 +5,8 @@ use walpost_testkit::relay::Says;
 
 use super::busy::kafka_dlq_rig;
 use super::{LARGE, insert_large, small_topics_rig, stop, wait_for_delivered};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::wording;
 
 /// The exit code for an unusable checkpoint or DLQ.
 const REFUSED: i32 = 11;
@@ -86,7 +86,7 @@ fn relay_refuses_to_start_with_open_entries_in_a_store_it_no_longer_uses() {
     ] {
         let relay = rig.start_streaming();
         insert_large(&rig, "a", 0);
-        crate::dead_letters::wait_for_open(&rig, 1);
+        crate::support::dlq::wait_for_open(&rig, 1);
         stop(relay);
         change(&mut rig);
         rig.call(&["run"]).assert_said(REFUSED, &[&format!("1 … {place}"), "[dlq_orphaned_store]"]);

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{PgBouncer, Postgres, shared_kafka};
 
-use super::Polling;
-use crate::rig::{LIMIT, eventually};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 fn everything_works_through_pgbouncer_with_a_plain_role_and_no_logical_wal() {

@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::{Polling, metric, number_of};
-use crate::rig::{LIMIT, eventually, while_locked};
+use crate::support::polling::{Polling, metric, number_of};
+use crate::support::rig::{LIMIT, eventually, while_locked};
 
 #[test]
 fn default_router_publishes_the_columns_of_the_reference_table() {
@@ -35,7 +35,7 @@ fn default_router_publishes_the_columns_of_the_reference_table() {
     assert_eq!(metric(&relay, "walpost_poll_leases", &[]), Some(16.0));
     assert_eq!(metric(&relay, "walpost_watermark_position_bytes", &[]), None);
     // The check of the first login notices a delivery only every half second.
-    crate::telemetry::wait_until_ready(&relay);
+    crate::support::telemetry::wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
     assert_eq!(rig.value("SELECT count(owner) FROM walpost.lease"), "0");
 }

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_postgres;
 
-use super::Polling;
-use crate::rig::{LIMIT, Rig, while_locked};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, Rig, while_locked};
 
 #[test]
 fn migration_stores_every_argument_and_rejects_bad_ones() {

@@ -1,6 +1,6 @@
 //! `walpost dlq erase` in poll mode.
 
-use super::Polling;
+use crate::support::polling::Polling;
 
 #[test]
 fn erases_the_blocking_rows_of_one_key_and_unblocks_it() {

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::{Polling, metric};
-use crate::rig::{LIMIT, PARTITIONS, breakable_kafka, eventually, while_locked};
+use crate::support::polling::{Polling, metric};
+use crate::support::rig::{LIMIT, PARTITIONS, breakable_kafka, eventually, while_locked};
 
 const PARKED: &str = "next_attempt_at = 'infinity'";
 

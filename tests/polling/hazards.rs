@@ -2,7 +2,7 @@
 
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::Polling;
+use crate::support::polling::Polling;
 
 #[test]
 fn unlogged_table_is_reported() {

@@ -4,8 +4,8 @@ use walpost_testkit::proxy::Proxy;
 use walpost_testkit::relay::{Config, Relay, Says as _};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::{LIMIT, eventually};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, eventually};
 
 /// Inserts an event with the ID 1.
 fn insert(number: i64) -> String {

@@ -4,8 +4,8 @@ use walpost_postgres::poll::Instance;
 use walpost_testkit::relay::Config;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::{Polling, metric};
-use crate::rig::{LIMIT, eventually};
+use crate::support::polling::{Polling, metric};
+use crate::support::rig::{LIMIT, eventually};
 
 const SHARES: &str = "SELECT string_agg(held::text, ',' ORDER BY held) FROM (SELECT count(*) AS held FROM walpost.lease \
                       WHERE owner IS NOT NULL AND expires_at > now() GROUP BY owner) AS shares";
@@ -122,7 +122,7 @@ fn instance_that_was_expired_waits_while_one_with_other_settings_runs() {
 #[tokio::test]
 async fn late_lease_request_does_not_revive_the_settings_of_an_expired_instance() {
     let rig = Polling::ready("poll_late_lease");
-    let (session, table) = super::locks::open_table(&rig).await;
+    let (session, table) = crate::support::polled_table::open_table(&rig).await;
     let instance = Instance::new("frozen");
     for (expiry, has_settings) in [("now() + '1 hour'", "t"), ("now()", "f")] {
         instance.lease(&session, &table, &[]).await.unwrap();

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::{Says as _, toml_string};
 use walpost_testkit::servers::shared_kafka;
 
-use super::Polling;
-use crate::rig::{LIMIT, PARTITIONS, eventually, while_locked};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, PARTITIONS, eventually, while_locked};
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

@@ -3,7 +3,7 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::Polling;
+use crate::support::polling::Polling;
 
 #[test]
 fn key_in_json_orders_and_blocks_rows_and_malformed_json_fails_no_insert() {

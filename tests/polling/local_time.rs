@@ -4,8 +4,8 @@ use walpost_postgres::poll::internal::latest_local_time;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const LOCAL_TABLE: &str = "CREATE TABLE outbox (id bigserial PRIMARY KEY, message_id uuid DEFAULT gen_random_uuid(), \
      aggregate_type text, aggregate_id text, event_type text, payload jsonb, occurred_at timestamp DEFAULT now(), \

@@ -2,17 +2,12 @@
 
 use std::time::Duration;
 
-use walpost_core::router::outbox::Outbox;
-use walpost_core::router::{Options as RouterOptions, Router};
-use walpost_postgres::ConnectionSettings;
-use walpost_postgres::admin::inspect::{OutboxSubject, inspect_table};
-use walpost_postgres::client::sql::Session;
-use walpost_postgres::poll::{Options, PolledTable};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::{LIMIT, eventually, sleep_for, while_locked};
+use crate::support::polled_table::open_table;
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, eventually, sleep_for, while_locked};
 
 const COLUMNS: &str = "id bigserial, message_id uuid DEFAULT gen_random_uuid(), aggregate_type text, aggregate_id text, \
      event_type text, payload jsonb, headers jsonb, occurred_at timestamptz DEFAULT now()";
@@ -138,16 +133,6 @@ fn replay_without_ordering_does_not_warn_about_order() {
     let ended = rig.call(&["dlq", "replay", "--all", "--yes"]);
     ended.assert_said(0, &["2 rows pending again"]);
     assert!(!ended.output.contains("[dlq_changed_order]"), "{}", ended.output);
-}
-
-pub(super) async fn open_table(rig: &Polling) -> (Session, PolledTable) {
-    let connection = ConnectionSettings::from_url(&rig.database.url(), |_| None).unwrap().stateless();
-    let session = Session::connect(&connection, LIMIT).await.unwrap();
-    let name = walpost::config::parse_table("outbox").unwrap();
-    let subject = OutboxSubject { table: name.clone(), columns: Vec::new() };
-    let shape = inspect_table(&session, &subject).await.unwrap().found.unwrap();
-    let outbox = Outbox { table: name, router: Router::new(RouterOptions::default()).unwrap() };
-    (session, PolledTable::new(outbox, Options::default(), shape, None))
 }
 
 #[tokio::test]

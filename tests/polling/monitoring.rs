@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use walpost_testkit::relay::Says as _;
 
-use super::Polling;
-use crate::diagnosis::event_fields;
-use crate::rig::{eventually, while_locked};
-use crate::telemetry::{value, wait_for_status, wait_for_value};
+use crate::support::event_log::event_fields;
+use crate::support::polling::Polling;
+use crate::support::rig::{eventually, while_locked};
+use crate::support::telemetry::{value, wait_for_status, wait_for_value};
 
 #[test]
 #[ignore = "slow: waits for a backlog to age"]
@@ -88,7 +88,7 @@ fn status_and_metric_name_an_old_snapshot() {
         rig.write(1, 55_000, 50);
         rig.wait_until_all_sent();
         eventually("the metric", || {
-            super::metric(&relay, "walpost_poll_old_snapshot", &[("holder", &holder)]).is_some()
+            crate::support::polling::metric(&relay, "walpost_poll_old_snapshot", &[("holder", &holder)]).is_some()
         });
         rig.call(&["status"]).assert_said(0, &["[poll_old_snapshot]", &holder]);
     });

@@ -1,7 +1,7 @@
 //! Numbered events, and the replacement of `walpost.enqueue`.
 
-use super::Polling;
-use crate::rig::{LIMIT, Rig};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 fn numbers_have_commit_order_and_no_gaps_under_concurrency_and_rollbacks() {

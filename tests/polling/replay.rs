@@ -3,8 +3,8 @@
 use walpost_testkit::relay::{Config, toml_string};
 use walpost_testkit::servers::{PgBouncer, Scratch, Signal, shared_postgres};
 
-use super::{Polling, number_of};
-use crate::rig::{LIMIT, eventually};
+use crate::support::polling::{Polling, number_of};
+use crate::support::rig::{LIMIT, eventually};
 
 #[test]
 fn tail_shows_late_commits_and_marks_nothing() {

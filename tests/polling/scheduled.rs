@@ -2,7 +2,7 @@
 
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::{Polling, number_of};
+use crate::support::polling::{Polling, number_of};
 
 /// Makes all rows a month old, and due for a minute.
 const WAITED: &str =

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::LIMIT;
+use crate::support::polling::Polling;
+use crate::support::rig::LIMIT;
 
 const EVENT_COLUMNS: &str = "aggregate_type text DEFAULT 'order', aggregate_id text DEFAULT 'k', payload text";
 

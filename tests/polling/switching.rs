@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::{LIMIT, eventually};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, eventually};
 
 const PAGE: &str = include_str!("../../docs/polling.md");
 

@@ -2,8 +2,8 @@
 
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use super::Polling;
-use crate::rig::LIMIT;
+use crate::support::polling::Polling;
+use crate::support::rig::LIMIT;
 
 #[test]
 fn table_with_its_own_names_and_enums_needs_only_the_printed_sql() {

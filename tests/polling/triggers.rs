@@ -2,8 +2,8 @@
 
 use walpost_testkit::relay::Says as _;
 
-use super::Polling;
-use crate::rig::{LIMIT, while_locked};
+use crate::support::polling::Polling;
+use crate::support::rig::{LIMIT, while_locked};
 
 /// While the test holds an advisory lock, row 7 waits for it, and row 8 fails with an SQLSTATE that usually concerns the
 /// whole table.

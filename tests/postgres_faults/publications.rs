@@ -6,8 +6,8 @@ use walpost_testkit::relay::Says;
 
 use super::slots::{fill, fill_and_resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{value, wait_for_value, wait_until_ready};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{value, wait_for_value, wait_until_ready};
 
 /// Returns whether the stream fails at a row that was committed while the publication was missing. PostgreSQL 18 skips
 /// the row instead.

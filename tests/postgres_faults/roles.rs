@@ -9,9 +9,9 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
 use super::watched::{Watched, findings};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{PASSWORD, guarded, guarded_postgres, set_source_url};
-use crate::telemetry::wait_until_ready;
+use crate::support::credentials::{PASSWORD, guarded, guarded_postgres, set_source_url};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::wait_until_ready;
 
 /// Makes the relay connect as a new role with minimal privileges.
 pub(super) fn act_as(rig: &mut Rig, role: &str, password: Option<&str>) {

@@ -9,9 +9,9 @@ use walpost_testkit::relay::{Ended, Relay, Says};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::watched::{Symptom, Watched, findings};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
+use crate::support::wording;
 
 /// Sets up an outbox whose column `made` holds the insert time.
 pub(super) fn with_time_column(label: &str) -> Rig {

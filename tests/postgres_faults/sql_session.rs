@@ -8,7 +8,7 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::{Identity, Postgres, Signal, shared_kafka};
 
 use super::watched::Watched;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Returns the backend of the newest session that polls the publications. The pattern also matches the query for
 /// missing tables, which follows immediately.

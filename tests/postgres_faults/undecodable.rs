@@ -7,9 +7,9 @@ use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use super::publications::has_filters_and_schemas;
 use super::slots::{fill, fill_and_resume, wait_for_horizon};
-use crate::rig::{LIMIT, Rig};
-use crate::telemetry::wait_until_ready;
-use crate::wording;
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::telemetry::wait_until_ready;
+use crate::support::wording;
 
 /// Sets up an outbox in a database with this encoding.
 fn encoded(label: &str, encoding: &str) -> Rig {

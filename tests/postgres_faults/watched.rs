@@ -3,8 +3,8 @@
 use serde_json::Value;
 use walpost_testkit::relay::{Relay, Says};
 
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{metrics, wait_for_value, wait_until_ready, wait_until_unready};
 
 /// What the relay reports while a fault lasts.
 pub(super) struct Symptom {

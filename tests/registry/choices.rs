@@ -3,9 +3,9 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Schema, StubRegistry};
 
-use super::{BY_TYPE, Events, Mode, numbered, wait_until_held};
-use crate::dead_letters::stop;
-use crate::rig::LIMIT;
+use crate::support::dlq::stop;
+use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held};
+use crate::support::rig::LIMIT;
 
 #[test]
 fn default_message_is_logged_and_a_type_that_resembles_another_is_a_dead_letter() {

@@ -3,9 +3,9 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use walpost_testkit::servers::{Certificates, Scratch, StubRegistry};
 
-use super::{BY_TYPE, Events, Mode, numbered, wait_until_held};
-use crate::dead_letters::stop;
-use crate::rig::LIMIT;
+use crate::support::dlq::stop;
+use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held};
+use crate::support::rig::LIMIT;
 
 const SECRET: &str = "hunter2-of-the-registry";
 

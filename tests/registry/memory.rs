@@ -5,9 +5,9 @@ use std::process::Command;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Schema, StubRegistry};
 
-use super::{BY_TYPE, Events, Mode, numbered};
-use crate::dead_letters::{stop, wait_for_open};
 use crate::memory::{MB, stated, use_release_binary};
+use crate::support::dlq::{stop, wait_for_open};
+use crate::support::registry::{BY_TYPE, Events, Mode, numbered};
 
 const PAYLOAD_BYTES: u64 = 8_000_000;
 

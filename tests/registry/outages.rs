@@ -3,9 +3,9 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Outage, StubRegistry};
 
-use super::{BY_TYPE, Events, Mode, numbered, wait_until_held, wait_until_ready};
-use crate::dead_letters::stop;
-use crate::rig::{LIMIT, eventually};
+use crate::support::dlq::stop;
+use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held, wait_until_ready};
+use crate::support::rig::{LIMIT, eventually};
 
 /// Takes one relay through these outages. During each, an event needs a new schema, between two that need a cached one.
 fn assert_holds(label: &str, mode: Mode, outages: &[Outage]) {

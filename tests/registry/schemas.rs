@@ -3,8 +3,8 @@
 use serde_json::json;
 use walpost_testkit::servers::{Schema, StubRegistry};
 
-use super::{BY_TYPE, Events, Mode, framed, numbered, wait_until_held, wait_until_ready};
-use crate::dead_letters::{stop, wait_for_open};
+use crate::support::dlq::{stop, wait_for_open};
+use crate::support::registry::{BY_TYPE, Events, Mode, framed, numbered, wait_until_held, wait_until_ready};
 
 #[test]
 fn references_are_resolved_in_each_format_and_reconcile_agrees() {

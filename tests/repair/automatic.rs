@@ -8,11 +8,11 @@ use walpost_testkit::relay::{Ended, Relay, Says, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka, shared_postgres};
 
 use super::proof::{SERIAL, UUID, create_tenants, during_transaction, payloads, tenants, without_slot};
-use super::standby::{assert_complete_on, lose_primary, with_a_standby};
-use super::{stopped_on, tracking};
-use crate::dead_letters::{insert_large, wait_for_open};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually, sleep_for};
-use crate::telemetry::{value, wait_until_ready, wait_until_unready};
+use crate::support::dlq::{insert_large, wait_for_open};
+use crate::support::lost_slot::{stopped_on, tracking};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually, sleep_for};
+use crate::support::standby::{assert_complete_on, lose_primary, with_a_standby};
+use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
 
 fn fill_by_itself(rig: &mut Rig) {
     rig.configure(|config| config.set("source", "on_slot_lost", r#""fill""#));

@@ -5,9 +5,9 @@ use walpost_testkit::consumer::Received;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
-use super::{assert_complete, drop_slot, stopped_on, tracking};
-use crate::rig::{LIMIT, Rig};
-use crate::wording;
+use crate::support::lost_slot::{assert_complete, drop_slot, stopped_on, tracking};
+use crate::support::rig::{LIMIT, Rig};
+use crate::support::wording;
 
 /// Returns the fields of a record that the tests compare: all except its partition and offset.
 fn content(record: &Received) -> String {

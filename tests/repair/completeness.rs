@@ -5,10 +5,10 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use super::{assert_complete, drop_slot, stopped_on, tracking};
-use crate::dead_letters::{insert_large, open, stop, wait_for_open};
-use crate::rig::{LIMIT, PARTITIONS, Rig, eventually};
-use crate::wording;
+use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::lost_slot::{assert_complete, drop_slot, stopped_on, tracking};
+use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
+use crate::support::wording;
 
 fn now(rig: &Rig) -> String {
     rig.value(r#"SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"')"#)

@@ -4,9 +4,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
-use super::{drop_slot, tracking};
-use crate::dead_letters::{insert_large, open, stop, wait_for_open};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::lost_slot::{drop_slot, tracking};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Returns the number of published records with this key.
 fn published(rig: &Rig, key: &str) -> usize {

@@ -2,10 +2,10 @@
 
 use walpost_testkit::servers::{Stop, shared_kafka};
 
-use super::standby::with_a_standby;
-use super::tracking;
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::telemetry::metrics;
+use crate::support::lost_slot::tracking;
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::standby::with_a_standby;
+use crate::support::telemetry::metrics;
 
 /// Adding the column with its final default would rewrite the table.
 pub(super) const ADD_INSERT_TIME: &str =

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use walpost_testkit::destinations::{HttpServer, Reply, Server as _, Webhook};
 use walpost_testkit::relay::Says as _;
 
-use super::standby::{lose_primary, with_a_standby};
-use crate::destinations::Shop;
-use crate::rig::{LIMIT, Rig, WALPOST};
+use crate::support::rig::{LIMIT, Rig, WALPOST};
+use crate::support::shop::Shop;
+use crate::support::standby::{lose_primary, with_a_standby};
 
 #[test]
 fn a_unique_id_keeps_its_deduplication_id_except_in_a_replay() {

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
-use super::{drop_slot, tracking};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::lost_slot::{drop_slot, tracking};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 const CREATED_AT: &str = ", created_at timestamptz DEFAULT now()";
 const CONFIGURED: &[(&str, &str)] = &[("table.field.event.timestamp", "created_at")];

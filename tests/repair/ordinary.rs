@@ -6,8 +6,8 @@ use walpost_testkit::relay::{Ended, Says as _};
 use walpost_testkit::servers::{Postgres, shared_kafka};
 use walpost_testkit::workload::connection::{block_on, connect};
 
-use super::tracking;
-use crate::rig::{LIMIT, WALPOST, eventually};
+use crate::support::lost_slot::tracking;
+use crate::support::rig::{LIMIT, WALPOST, eventually};
 
 const INSERT: &str = "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)";
 

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::{Ended, Says};
 use walpost_testkit::servers::{PostgresEndpoint, shared_kafka, shared_postgres};
 
-use super::tracking;
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::lost_slot::tracking;
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 pub(super) const SERIAL: &str = "id bigserial PRIMARY KEY";
 pub(super) const UUID: &str = "id uuid DEFAULT gen_random_uuid() PRIMARY KEY";

@@ -1,7 +1,7 @@
 //! Fills a gap for an exactly-once relay. The fill itself does not use Kafka transactions.
 
 use super::*;
-use crate::exactly_once::seen;
+use crate::support::exactly_once::seen;
 
 /// Sets up a relay that has published ten rows and stopped. It commits its checkpoints in the same Kafka transactions
 /// as the events.

@@ -7,7 +7,7 @@ mod msk;
 
 use walpost_testkit::relay::toml_string;
 
-use crate::rig::Rig;
+use crate::support::rig::Rig;
 
 #[test]
 fn config_check_accepts_only_the_mechanisms_of_this_build() {

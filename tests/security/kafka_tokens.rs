@@ -7,8 +7,9 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::shared_postgres;
 use walpost_testkit::token_endpoint::{TokenEndpoint, unsigned_token};
 
-use super::{VERBOSE_LOG, assert_broker_rejects, assert_no_secret, connect_securely, guarded_kafka};
-use crate::rig::{LIMIT, Rig, eventually, sleep_for};
+use super::{assert_broker_rejects, assert_no_secret};
+use crate::support::credentials::{VERBOSE_LOG, connect_securely, guarded_kafka};
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
 
 const SECRET: &str = "pearl:of/oidc+";
 const SHORT: Duration = Duration::from_secs(8);

@@ -3,10 +3,11 @@
 
 use walpost_testkit::relay::{Config, Ended, Relay, Walpost, toml_string};
 
-use super::{
-    PASSWORD, SECRET_MARKER, VERBOSE_LOG, create_role, grants, guarded_kafka, guarded_postgres, log_in, set_source_url,
+use super::SECRET_MARKER;
+use crate::support::credentials::{
+    PASSWORD, VERBOSE_LOG, create_role, grants, guarded_kafka, guarded_postgres, log_in, set_source_url,
 };
-use crate::rig::{LIMIT, Rig, WALPOST, eventually};
+use crate::support::rig::{LIMIT, Rig, WALPOST, eventually};
 
 /// Markers in the payload and the key of each row, which appear nowhere else.
 const PAYLOAD: &str = "opal";

@@ -7,8 +7,9 @@ use std::process::Command;
 
 use walpost_testkit::servers::{Authentication, Postgres, shared_kafka};
 
-use super::{run_to_here, set_source_url};
-use crate::rig::{Rig, eventually};
+use super::run_to_here;
+use crate::support::credentials::set_source_url;
+use crate::support::rig::{Rig, eventually};
 
 /// Creates the certificates next to the server's own. All server certificates share the server's key.
 const MAKE_CERTIFICATES: &str = r"

@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::shared_kafka;
 
-use super::{address, assert_no_secret, guarded, guarded_postgres, set_source_url};
-use crate::rig::{LIMIT, Rig, eventually};
+use super::{address, assert_no_secret};
+use crate::support::credentials::{guarded, guarded_postgres, set_source_url};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Cuts the stream while the credentials are wrong, calls `repair`, and expects the same process to publish again.
 pub(super) fn assert_recovers(rig: &Rig, relay: Relay, repair: impl FnOnce()) {

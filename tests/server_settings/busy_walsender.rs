@@ -5,8 +5,8 @@ use std::time::Duration;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
-use crate::telemetry::metrics;
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for, while_locked};
+use crate::support::telemetry::metrics;
 
 #[test]
 #[ignore = "slow: waits for timeouts or retries"]

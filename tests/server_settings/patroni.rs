@@ -3,7 +3,7 @@
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::rig::{LIMIT, Rig, while_locked};
+use crate::support::rig::{LIMIT, Rig, while_locked};
 
 #[test]
 #[ignore = "slow: starts many processes or waits for timers"]

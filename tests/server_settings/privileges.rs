@@ -3,7 +3,7 @@
 use walpost_testkit::checker::Repeats;
 
 use super::use_plain_role;
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 fn relay_identifies_a_server_that_rejects_pg_walfile_name() {

@@ -5,8 +5,8 @@ use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::{Postgres, Stop, shared_kafka};
 
 use super::use_plain_role;
-use crate::rig::{LIMIT, Rig, eventually, sleep_for};
-use crate::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
+use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
+use crate::support::telemetry::{readiness, value, wait_until_ready, wait_until_unready};
 
 fn set_standby_names(rig: &Rig, names: &str) {
     rig.sql(&format!("ALTER SYSTEM SET synchronous_standby_names = '{names}'; SELECT pg_reload_conf()"));

@@ -5,7 +5,7 @@ use walpost_postgres::client::sql;
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, postgres_of, shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 #[tokio::test]
 async fn sql_sessions_override_lock_timeout_and_isolation_level() {

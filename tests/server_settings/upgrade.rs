@@ -3,7 +3,7 @@
 use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 #[ignore = "slow: runs pg_upgrade"]

@@ -1,7 +1,7 @@
 //! Partitions, rules and triggers that keep outbox rows out of the stream.
 
 use super::{COLUMNS, printing};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 fn partitioned(label: &str) -> Rig {
     let rig = printing(label);

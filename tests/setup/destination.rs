@@ -4,7 +4,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::{Ended, Says};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 fn run_until_now(rig: &Rig, more: &[&str]) -> Ended {
     rig.call(&[&["run", "--until", &rig.value("SELECT pg_current_wal_flush_lsn()")], more].concat())

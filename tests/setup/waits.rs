@@ -1,7 +1,7 @@
 //! Open transactions and locks that `init` and `run` must wait for.
 
 use super::{COLUMNS, printing};
-use crate::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
 
 /// Sets up a relay, then adds the partitioned table `public.second` to its configuration.
 fn with_new_outbox(label: &str) -> Rig {

@@ -5,8 +5,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Postgres, shared_kafka, shared_postgres};
 
 use super::assert_refused;
-use crate::rig::{LIMIT, Rig, eventually, while_locked};
-use crate::telemetry::{wait_until_ready, wait_until_unready};
+use crate::support::rig::{LIMIT, Rig, eventually, while_locked};
+use crate::support::telemetry::{wait_until_ready, wait_until_unready};
 
 /// Asserts that the relay refuses to start, and that `walpost status` reports the same problem.
 #[track_caller]

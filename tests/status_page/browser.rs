@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use walpost_testkit::servers::{Browser, wait_until};
 
 use super::{PAYLOAD, TOKEN, relay_with_dead_letters};
-use crate::rig::{LIMIT, Rig};
+use crate::support::rig::{LIMIT, Rig};
 
 /// An invalid topic name, which appears in the reason of its dead letter.
 const HOSTILE_ROUTE: &str = "<script>document.body.remove()</script>";

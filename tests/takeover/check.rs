@@ -9,10 +9,10 @@ use walpost_testkit::relay::{Relay, Says as _};
 use walpost_testkit::servers::shared_postgres;
 
 use super::pair;
-use crate::registry::{Events, Mode};
-use crate::rig::{LIMIT, Rig, eventually};
-use crate::security::{PASSWORD, guarded, guarded_kafka, log_in, set_source_url};
-use crate::telemetry::{metrics, readiness, value, wait_until_ready, wait_until_unready};
+use crate::support::credentials::{PASSWORD, guarded, guarded_kafka, log_in, set_source_url};
+use crate::support::registry::{Events, Mode};
+use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::telemetry::{metrics, readiness, value, wait_until_ready, wait_until_unready};
 
 const PROBE: &str = "/livez?takeover";
 

@@ -3,8 +3,8 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use super::{generate, polled, streamed, values};
-use crate::rig::{LIMIT, Rig, eventually};
+use crate::support::generated::{generate, polled, streamed, values};
+use crate::support::rig::{LIMIT, Rig, eventually};
 
 /// Creates an outbox with these further columns, and a row for each of their values. The payloads count from 1.
 fn create(rig: &Rig, columns: &str, rows: &[&str]) {

@@ -2,8 +2,8 @@
 
 use walpost_testkit::consumer::Received;
 
-use super::{generate, polled, streamed};
-use crate::rig::Rig;
+use crate::support::generated::{generate, polled, streamed};
+use crate::support::rig::Rig;
 
 const ID: &str = "00000000-0000-0000-0000-000000000002";
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

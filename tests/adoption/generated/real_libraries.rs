@@ -5,9 +5,9 @@ use std::process::Command;
 use walpost_testkit::destinations::{Nodes, RabbitMq, Server as _};
 use walpost_testkit::servers::{Example, Library, Program, shared_kafka};
 
-use super::{generate, streamed, values};
-use crate::languages::Process;
-use crate::rig::{Rig, eventually};
+use crate::support::generated::{generate, streamed, values};
+use crate::support::process::Process;
+use crate::support::rig::{Rig, eventually};
 
 /// A built program, with its database.
 struct Application {

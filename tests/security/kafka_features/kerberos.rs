@@ -3,8 +3,8 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::servers::{Kafka, Kdc, shared_postgres};
 
-use crate::rig::{LIMIT, Rig};
-use crate::security::connect_securely;
+use crate::support::credentials::connect_securely;
+use crate::support::rig::{LIMIT, Rig};
 
 #[test]
 fn events_arrive_exactly_once_by_kerberos() {

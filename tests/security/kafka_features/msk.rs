@@ -14,8 +14,8 @@ use openssl::ssl::{SslAcceptor, SslFiletype, SslMethod};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Need, install, services_folder};
 
-use crate::rig::{LIMIT, Rig};
-use crate::security::{guarded, set_source_url};
+use crate::support::credentials::{guarded, set_source_url};
+use crate::support::rig::{LIMIT, Rig};
 
 const SIGNER: &str = "aws-msk-iam-sasl-signer-python==1.0.2";
 

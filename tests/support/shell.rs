@@ -8,8 +8,8 @@ use std::process::Command;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Scratch, Tool, kafka_tool};
 
-use crate::documentation::blocks;
-use crate::rig::{LIMIT, WALPOST};
+use crate::support::manual::blocks;
+use crate::support::rig::{LIMIT, WALPOST};
 
 /// Splits the `console` blocks into a shell script and the output that they show.
 pub(crate) fn commands_and_output(page: &str) -> (String, String) {
