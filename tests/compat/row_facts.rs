@@ -3,7 +3,7 @@
 use super::relocation::{catch_up, insert, rig_with_outbox};
 use crate::support::rig::{LIMIT, Rig};
 
-const FIXTURE: &str = include_str!("../formats/row-facts-1.sql");
+const FIXTURE: &str = include_str!("../fixtures/formats/row-facts-1.sql");
 
 /// Replaces the content of a table with that of the fixture.
 fn load(rig: &Rig, table: &str) {

@@ -1,15 +1,10 @@
 //! What every destination guarantees, in both modes.
 
-use std::path::Path;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
-
-use walpost_testkit::chaos::{Schedule, destination};
 use walpost_testkit::destinations::{self, Nodes, PASSWORD, Sequences, Server};
 use walpost_testkit::proxy::{Cut, Proxy};
 use walpost_testkit::relay::Says as _;
 
-use crate::support::rig::{LIMIT, WALPOST, eventually};
+use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::{Shop, TOPIC};
 
 /// Runs the tests below for a type of sink. The default tests deliver through an outage and a crash in WAL mode, and
@@ -33,12 +28,6 @@ macro_rules! contract {
             in_both_modes!($sink, $(#[$slow])? missing_topic_is_held_or_dead_lettered);
             in_both_modes!($sink, $(#[$slow])? deferred_topic_delays_only_its_own_events);
             in_both_modes!($sink, $(#[$slow])? publishes_older_rows_as_cloudevents);
-
-            #[test]
-            #[ignore = "slow: injects every fault once"]
-            fn survives_chaos() {
-                super::survives_chaos(stringify!($sink));
-            }
         }
     };
 }
@@ -226,13 +215,4 @@ pub(super) fn reconciles(mode: &str, server: &dyn Server, lose: impl Fn(), trim:
     // The destination still remembers the deduplication IDs of the removed events.
     shop.call("reconcile --since 1h --ignore value --publish-missing --include-unverifiable --yes").assert_success();
     shop.call("reconcile --since 1h --ignore value").assert_said(0, &["matching … 1101"]);
-}
-
-fn survives_chaos(sink: &str) {
-    // Each run has its own writers, which do not slow down on an overloaded machine.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let faults = destination::Fault::ALL;
-    let steps = Schedule::of_seed(1, faults).longest(Duration::from_secs(2)).take(faults.len());
-    destination::run(Path::new(&*WALPOST), sink, steps, Duration::MAX, |line| println!("{line}")).unwrap();
 }

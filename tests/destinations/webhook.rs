@@ -252,7 +252,7 @@ fn reference_library_verifies_signatures_over_mutual_tls_through_a_rotation() {
     let certificates = Certificates::make(shop.rig.walpost.folder()).unwrap();
     let client = certificates.client("relay").unwrap();
     let mut python = Tool::WEBHOOK_PYTHON.command().unwrap();
-    python.args(["-B", "-c", include_str!("tls_receiver.py")]).current_dir("examples/webhook");
+    python.args(["-B", "-c", include_str!("../fixtures/destinations/tls_receiver.py")]).current_dir("examples/webhook");
     python.args([&certificates.authority, &certificates.certificate, &certificates.key]).env("WEBHOOK_SECRET", &right);
     let mut receiver = Killed(python.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut lines = BufReader::new(receiver.0.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -43,7 +43,7 @@ fn upgrade_keeps_grants_numbers_and_old_calls() {
     rig.sql("DROP SCHEMA walpost CASCADE");
     let first_form = include_str!("../../migrations/0011_enqueue.sql");
     rig.sql(first_form);
-    rig.sql(include_str!("../formats/sequence-1.sql"));
+    rig.sql(include_str!("../fixtures/formats/sequence-1.sql"));
     let second_form = first_form.replace("aggregate_type text", "aggregate_type bpchar");
     let second_form = second_form.replace("payload        jsonb", "payload json");
     rig.sql(&second_form.replace("DEFAULT false", "DEFAULT false, tombstone bool DEFAULT false"));

@@ -14,6 +14,7 @@ pub(crate) mod polling;
 pub(crate) mod process;
 pub(crate) mod registry;
 pub(crate) mod rig;
+pub(crate) mod roles;
 pub(crate) mod shell;
 pub(crate) mod shop;
 pub(crate) mod sources;

@@ -7,8 +7,9 @@ use std::sync::LazyLock;
 use walpost_inbox::{Decryptor, Error, ErrorKind, Keyring};
 use walpost_testkit::servers::Scratch;
 
-static FIXTURE: LazyLock<serde_json::Value> =
-    LazyLock::new(|| serde_json::from_str(include_str!("../../../tests/formats/encrypted-record-1.json")).unwrap());
+static FIXTURE: LazyLock<serde_json::Value> = LazyLock::new(|| {
+    serde_json::from_str(include_str!("../../../tests/fixtures/formats/encrypted-record-1.json")).unwrap()
+});
 
 fn fixture(name: &str) -> &'static str {
     FIXTURE[name].as_str().unwrap()

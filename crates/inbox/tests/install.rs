@@ -31,7 +31,7 @@ async fn reinstall_does_not_wait_for_running_consumers() {
 async fn reads_format_1() {
     for driver in DRIVERS {
         let (database, url) = empty();
-        database.psql(include_str!("../../../tests/formats/inbox-1.sql")).unwrap();
+        database.psql(include_str!("../../../tests/fixtures/formats/inbox-1.sql")).unwrap();
         driver.install(&url).await.unwrap();
         for (sequence, expected) in [(1, Ok(Stale)), (2, Ok(Duplicate)), (4, Err(SequenceGap)), (3, Ok(First))] {
             assert_eq!(driver.receive(&url, &Inbox::new("inventory"), &event("a", sequence)).await, expected);

@@ -12,12 +12,12 @@ use crate::driver::{DRIVERS, connect, empty, installed, message, wait_for_waiter
 
 const HOUR: Duration = Duration::from_secs(3600);
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
-const OLD_SCHEMA: &str = include_str!("../../../tests/formats/inbox-1-installer.sql");
+const OLD_SCHEMA: &str = include_str!("../../../tests/fixtures/formats/inbox-1-installer.sql");
 
 /// Creates an inbox without the latency column, in which the consumer `inventory` has processed the ID `a-2`.
 fn old_inbox() -> (Database, String) {
     let (database, url) = empty();
-    database.psql(include_str!("../../../tests/formats/inbox-1.sql")).unwrap();
+    database.psql(include_str!("../../../tests/fixtures/formats/inbox-1.sql")).unwrap();
     database.psql(OLD_SCHEMA).unwrap();
     (database, url)
 }
@@ -109,7 +109,7 @@ async fn reads_and_prunes_stored_latencies() {
     let inbox = Inbox::new("inventory");
     for driver in DRIVERS {
         let (database, url) = old_inbox();
-        database.psql(include_str!("../../../tests/formats/inbox-latency-1.sql")).unwrap();
+        database.psql(include_str!("../../../tests/fixtures/formats/inbox-latency-1.sql")).unwrap();
         driver.install(&url).await.unwrap();
         let latency = driver.latency(&url, &inbox, CENTURY).await.unwrap().unwrap();
         assert_eq!(latency.max, Duration::from_millis(250));

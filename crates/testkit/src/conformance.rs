@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn recorded_cases_parse_and_have_debezium_records() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/conformance/recorded.jsonl");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/conformance/recorded.jsonl");
         let text = fs::read_to_string(path).unwrap();
         let mut names = BTreeSet::new();
         for line in text.lines() {

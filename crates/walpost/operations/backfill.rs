@@ -280,7 +280,7 @@ mod tests {
 
     #[test]
     fn reads_the_fixture_of_format_1() {
-        let fixture = include_str!("../../../tests/formats/backfill-1.json").trim_end();
+        let fixture = include_str!("../../../tests/fixtures/formats/backfill-1.json").trim_end();
         let started_at = Timestamp::from_postgres_micros(851_594_400_000_000);
         let last_key = vec!["2026-12-26 10:00:00+00".to_owned(), "a\"b".to_owned()];
         let cursor = Cursor::new(Lsn::new(851_594_400_000_007), last_key, 3500);

@@ -27,7 +27,7 @@ pub(super) const DOCUMENTS: &[&str] = &[
     "examples",
     "migrations",
     "tests/compat/README.md",
-    "tests/conformance/README.md",
+    "tests/fixtures/conformance/README.md",
 ];
 
 const SHELLS: &[(&str, &str)] = &[("bash", "walpost.bash"), ("zsh", "_walpost"), ("fish", "walpost.fish")];

@@ -26,7 +26,7 @@ pub enum Language {
     TypeScript,
 }
 
-/// An outbox library with a program in `tests/libraries`, or an ORM with one in `tests/frameworks`.
+/// An outbox library with a program in `tests/fixtures/libraries`, or an ORM with one in `tests/fixtures/frameworks`.
 #[derive(Clone, Copy, Debug)]
 pub enum Library {
     /// watermill-sql, with the Kafka subscriber.
@@ -128,7 +128,7 @@ const TYPESCRIPT: Recipe = Recipe {
 
 /// Only its build downloads anything, so that the default tests can check the style.
 const WATERMILL: Recipe = Recipe {
-    directory: "tests/libraries/watermill",
+    directory: "tests/fixtures/libraries/watermill",
     sources: &["main.go"],
     install: &[],
     lint: &["gofmt -d ."],
@@ -140,7 +140,7 @@ const WATERMILL: Recipe = Recipe {
 
 /// Like [`WATERMILL`].
 const MODULITH: Recipe = Recipe {
-    directory: "tests/libraries/modulith",
+    directory: "tests/fixtures/libraries/modulith",
     install: &[],
     lint: &[JAVA.lint[1]],
     build: &["mvn --batch-mode --quiet compile dependency:copy-dependencies"],
@@ -149,7 +149,7 @@ const MODULITH: Recipe = Recipe {
 };
 
 const DJANGO: Recipe = Recipe {
-    directory: "tests/libraries/django",
+    directory: "tests/fixtures/libraries/django",
     manifests: &["requirements.txt"],
     sources: &["shop.py"],
     install: &[PYTHON.install[0], ".venv/bin/pip install --quiet --no-compile -r requirements.txt"],
@@ -161,7 +161,7 @@ const DJANGO: Recipe = Recipe {
 
 /// Like [`WATERMILL`].
 const SQLALCHEMY: Recipe = Recipe {
-    directory: "tests/frameworks/sqlalchemy",
+    directory: "tests/fixtures/frameworks/sqlalchemy",
     sources: &["pyproject.toml", "shop.py", "migrations"],
     install: &[],
     lint: &["\"$RUFF\" check --no-respect-gitignore ."],
@@ -170,12 +170,12 @@ const SQLALCHEMY: Recipe = Recipe {
 };
 
 const DJANGO_ORM: Recipe =
-    Recipe { directory: "tests/frameworks/django-orm", sources: &["pyproject.toml", "shop"], ..SQLALCHEMY };
+    Recipe { directory: "tests/fixtures/frameworks/django-orm", sources: &["pyproject.toml", "shop"], ..SQLALCHEMY };
 
-const SPRING_JPA: Recipe = Recipe { directory: "tests/frameworks/spring-jpa", ..MODULITH };
+const SPRING_JPA: Recipe = Recipe { directory: "tests/fixtures/frameworks/spring-jpa", ..MODULITH };
 
 const PG_OUTBOX: Recipe = Recipe {
-    directory: "tests/libraries/pg-outbox",
+    directory: "tests/fixtures/libraries/pg-outbox",
     sources: &["writer.js"],
     lint: &[],
     build: &[],

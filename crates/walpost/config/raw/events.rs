@@ -20,7 +20,7 @@ section! {
     /// Validates each payload of the `[[outbox]]` above against a JSON Schema. See `docs/contracts.md`.
     "[outbox.contract]" Contract {
         /// Required. The directory of the schemas, which are named `TYPE.vVERSION.json`. The relay reads it at startup.
-        directory: Option<Text> = None, "\"examples/contracts\"" | "\"tests/contracts/other\"";
+        directory: Option<Text> = None, "\"examples/contracts\"" | "\"tests/fixtures/contracts/other\"";
         /// The column that holds an event's schema version. Defaults to the router's
         /// `table.field.event.schema.version`, then to `schema_version` if the table has it. NULL means version 1.
         version_column: Option<Text> = None, "\"event_version\"" | "\"version\"";

@@ -1,5 +1,0 @@
-//! `walpost config new`: from an existing table to its records.
-
-mod guesses;
-mod libraries;
-mod real_libraries;

@@ -1,0 +1,4 @@
+//! Short runs of `cargo xtask chaos`.
+
+mod destinations;
+mod kafka;

@@ -1,0 +1,6 @@
+//! The source code and the manual agree with each other.
+
+mod codes;
+mod documentation;
+mod layout;
+mod scripts;

@@ -1,0 +1,6 @@
+//! Authentication, TLS, poolers and the replication engines.
+
+mod engine;
+mod platforms;
+mod pooler;
+mod security;

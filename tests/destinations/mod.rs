@@ -1,0 +1,12 @@
+//! The destinations other than Kafka.
+
+mod aws;
+mod contract;
+mod first_event;
+mod http;
+mod nats;
+mod order;
+mod quiet;
+mod rabbitmq;
+mod redis;
+mod webhook;

@@ -1,0 +1,19 @@
+//! Poll mode against real servers.
+
+mod commands;
+mod enqueue;
+mod erase;
+mod hazards;
+mod identity;
+mod isolation;
+mod json_fields;
+mod local_time;
+mod locks;
+mod monitoring;
+mod numbered;
+mod replay;
+mod scheduled;
+mod states;
+mod switching;
+mod tables;
+mod triggers;

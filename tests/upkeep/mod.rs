@@ -1,0 +1,13 @@
+//! Pruning, verification and fills stay correct while the database changes, and the relay limits its load on it.
+
+mod beside;
+mod cost;
+mod dropped;
+mod erased;
+mod fill;
+mod filters;
+mod moves;
+mod proof;
+mod protection;
+mod statistics;
+mod verification;
