@@ -1,4 +1,4 @@
-# The default tests and the manual, for each change. The tests expect Debian 12 and root, so they run in a container.
+# The lints, the quick tests and the manual, for each change. They run in a container with Debian 12.
 name: CI
 
 on:
@@ -17,7 +17,7 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       image: rust:1.95.0-bookworm
       options: --init --shm-size 1g
@@ -28,5 +28,5 @@ jobs:
           # The compatibility tests build on earlier releases.
           fetch-depth: 0
       - uses: ./.github/actions/prepare
-      - run: cargo xtask test
+      - run: .ci/run
       - run: cargo xtask docs

@@ -1,4 +1,4 @@
-# Everything that the default tests leave out, and every package: each night and before a release.
+# Every suite with its slow tests, and every package: each night and before a release.
 name: Suites
 
 on:
@@ -18,9 +18,16 @@ jobs:
       fail-fast: false
       matrix:
         suite:
-          - commands
-          - dead-letters
+          - unit
+          - delivery
           - outages
+          - dead-letters
+          - commands
+          - setup
+          - polling
+          - upkeep
+          - connections
+          - compat
           - destinations
           - chaos
           - records
@@ -29,6 +36,7 @@ jobs:
           - packages
           - features
           - code
+          - testkit
     # Some tests mount file systems and run buildah.
     container:
       image: rust:1.95.0-bookworm

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use walpost_testkit::chaos::{Schedule, destination};
 
+use crate::support::cpus::reserve_cpu;
 use crate::support::rig::WALPOST;
 
 fn survives_chaos(sink: &str) {
     // Each run has its own writers, which do not slow down on an overloaded machine.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    reserve_cpu();
     let faults = destination::Fault::ALL;
     let steps = Schedule::of_seed(1, faults).longest(Duration::from_secs(2)).take(faults.len());
     destination::run(Path::new(&*WALPOST), sink, steps, Duration::MAX, |line| println!("{line}")).unwrap();

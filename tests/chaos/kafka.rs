@@ -10,6 +10,7 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::proxy::Cut;
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
+use crate::support::cpus::reserve_cpu;
 use crate::support::rig::{Rig, WALPOST, breakable_kafka, eventually};
 
 /// One fault for each process and each proxy, including faults that cause duplicates.
@@ -31,6 +32,7 @@ const EXACTLY_ONCE_FAULTS: [Fault; 4] =
 /// Injects the faults in order. Asserts that the run passes, and that it exercised every fault, rollbacks and the DLQ.
 #[track_caller]
 fn assert_run_passes(faults: &[Fault], store: Store, repeats: Repeats, pause: Duration) -> Outcome {
+    reserve_cpu();
     let is_cluster = faults.iter().any(|fault| fault.needs_cluster());
     let options = Options { program: WALPOST.as_str().into(), seed: 1, store, is_cluster, repeats, pause };
     let step = |(number, fault): (u32, &Fault)| {
@@ -74,6 +76,7 @@ fn exactly_once_survives_leader_and_coordinator_changes() {
 #[test]
 #[ignore = "slow: a minute of faults under load"]
 fn three_polling_relays_lose_nothing_and_keep_order() {
+    reserve_cpu();
     let faults = [
         poll::Fault::BrokerFreezeRelayKill,
         poll::Fault::BrokerFreezeRelayFreeze,
@@ -123,6 +126,7 @@ fn the_proxy_counts_the_records_that_a_refusal_leaves_unacknowledged() {
 #[test]
 #[ignore = "slow: starts a Patroni cluster on two versions of PostgreSQL"]
 fn patroni_failovers_lose_nothing_and_keep_order() {
+    reserve_cpu();
     let faults = [failover::Fault::Switchover, failover::Fault::LaggingKill];
     for major in failover::VERSIONS {
         let steps = Schedule::of_seed(1, &faults).take(faults.len());
@@ -134,6 +138,7 @@ fn patroni_failovers_lose_nothing_and_keep_order() {
 /// Runs one round of operations, and asserts that it finishes and breaks no rule.
 #[track_caller]
 fn assert_round_passes(seed: u64) {
+    reserve_cpu();
     let program = WALPOST.as_str().into();
     let options = operations::Options { program, postgres: None, kafka: shared_kafka().clone(), jobs: 1 };
     let summary = operations::run(&options, [seed].into_iter(), Duration::MAX, |report| println!("{report}")).unwrap();

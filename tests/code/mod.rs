@@ -3,4 +3,3 @@
 mod codes;
 mod documentation;
 mod layout;
-mod scripts;

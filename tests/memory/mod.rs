@@ -11,6 +11,7 @@ mod table_reads;
 
 use walpost_testkit::relay::{Ended, Relay};
 
+use crate::support::cpus::reserve_cpu;
 use crate::support::rig::{LIMIT, Rig};
 
 const MANUAL: &str = include_str!("../../docs/limits.md");
@@ -18,17 +19,18 @@ const MANUAL: &str = include_str!("../../docs/limits.md");
 /// Names the release binary, which `cargo xtask test` builds when it runs one of these tests.
 const RELEASE_VARIABLE: &str = "WALPOST_RELEASE_BINARY";
 
-pub(crate) const MB: u64 = 1_000_000;
+const MB: u64 = 1_000_000;
 
-/// Makes the rig's later commands use the release binary.
-pub(crate) fn use_release_binary(rig: &mut Rig) {
+/// Makes the rig's later commands use the release binary, and reserves a CPU for them.
+fn use_release_binary(rig: &mut Rig) {
+    reserve_cpu();
     let program = std::env::var_os(RELEASE_VARIABLE).expect("run this test with `cargo xtask test --suite memory`");
     rig.walpost.set_program(program);
 }
 
 /// Returns the number that the manual has in place of `{}` in this phrase.
 #[track_caller]
-pub(crate) fn stated(phrase: &str) -> u64 {
+fn stated(phrase: &str) -> u64 {
     let (before, after) = phrase.split_once("{}").unwrap();
     let text = MANUAL.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut numbers = text.split(before).skip(1).filter_map(|rest| rest.split_once(after)?.0.parse().ok());
@@ -41,12 +43,12 @@ fn planned_bytes() -> u64 {
 }
 
 /// The bound for large transactions of small events. The needs of large rows and of some commands add to it.
-pub(crate) fn base_bytes() -> u64 {
+fn base_bytes() -> u64 {
     stated("add to this | {} MB") * MB
 }
 
 #[track_caller]
-pub(crate) fn assert_peak_within(relay: &Relay, bound: u64) {
+fn assert_peak_within(relay: &Relay, bound: u64) {
     assert_within(relay.peak_memory().unwrap(), bound);
 }
 

@@ -1,4 +1,4 @@
-//! Lints the examples in Java, Python, Go and TypeScript, and runs them with failed transactions and duplicates.
+//! Runs the examples in Java, Python, Go and TypeScript with failed transactions and duplicates.
 
 use std::process::Command;
 
@@ -12,19 +12,9 @@ use crate::support::shell::Shell;
 const ORDERS: usize = 5;
 
 #[test]
-fn java_passes_its_linters() {
-    assert_lints_pass(Language::Java);
-}
-
-#[test]
 #[ignore = "slow: builds the example, and starts its programs nine times"]
 fn java_reserves_each_order_once() {
     assert_each_order_is_reserved_once(Language::Java);
-}
-
-#[test]
-fn python_passes_its_linters() {
-    assert_lints_pass(Language::Python);
 }
 
 #[test]
@@ -34,19 +24,9 @@ fn python_reserves_each_order_once() {
 }
 
 #[test]
-fn go_passes_its_linters() {
-    assert_lints_pass(Language::Go);
-}
-
-#[test]
 #[ignore = "slow: builds the example, and starts its programs nine times"]
 fn go_reserves_each_order_once() {
     assert_each_order_is_reserved_once(Language::Go);
-}
-
-#[test]
-fn typescript_passes_its_linters() {
-    assert_lints_pass(Language::TypeScript);
 }
 
 #[test]
@@ -95,12 +75,6 @@ fn shared_configuration_is_valid() {
 fn npm_lock_file_names_no_registry() {
     for directory in ["examples/typescript", "tests/fixtures/libraries/pg-outbox"] {
         assert!(!read(format!("{directory}/package-lock.json")).contains(r#""resolved":"#));
-    }
-}
-
-fn assert_lints_pass(language: Language) {
-    if let Err(findings) = Example::install(language).unwrap().lint() {
-        panic!("{findings}");
     }
 }
 

@@ -58,18 +58,6 @@ impl Application {
 }
 
 #[test]
-fn go_program_passes_its_linter() {
-    Example::of_library(Library::Watermill).unwrap().lint().unwrap();
-}
-
-#[test]
-fn other_programs_pass_their_linters() {
-    for library in [Library::Modulith, Library::SpringJpa, Library::SqlAlchemy, Library::DjangoOrm] {
-        Example::of_library(library).unwrap().lint().unwrap();
-    }
-}
-
-#[test]
 #[ignore = "slow: builds a Go program"]
 fn watermill_subscriber_receives_the_message() {
     let mut application = Application::new(Library::Watermill);

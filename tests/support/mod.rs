@@ -1,6 +1,7 @@
 //! The fixtures and helpers that several suites share.
 
 pub(crate) mod archive;
+pub(crate) mod cpus;
 pub(crate) mod credentials;
 pub(crate) mod dlq;
 pub(crate) mod event_log;

@@ -8,9 +8,9 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use walpost_testkit::servers::Need;
 
+use crate::cargo::{run_cargo, workspace};
 use crate::interrupt;
 use crate::packages::install_packages;
-use crate::steps::{run_cargo, workspace};
 
 /// In the default target directory, the `dist` profile would share its directory with the packages.
 const TARGET_DIRECTORY: &str = "target/optimized";
@@ -33,6 +33,6 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
 /// Builds one package. Building both in one command would unify the features of their shared dependencies.
 fn build(package: &str, features: &str) -> Result<()> {
     say!("==> Building {package} for release");
-    let build = ["build", "--quiet", "--locked", "--profile", "dist", "--package", package, "--features", features];
+    let build = ["build", "--locked", "--profile", "dist", "--package", package, "--features", features];
     run_cargo(&build, &[("CARGO_TARGET_DIR", TARGET_DIRECTORY)])
 }

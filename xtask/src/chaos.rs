@@ -9,9 +9,9 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 use walpost_testkit::servers::Need;
 
+use crate::cargo::{run_cargo, target_directory};
 use crate::interrupt;
 use crate::packages::install;
-use crate::steps::{run_cargo, target_directory};
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let mut options = options.to_vec();
@@ -42,7 +42,7 @@ pub(crate) fn run(options: &[&str]) -> Result<()> {
 }
 
 fn build(harness: &str, is_release: bool, needs_walpost: bool) -> Result<()> {
-    let build = ["build", "--quiet", "--locked"];
+    let build = ["build", "--locked"];
     if !is_release {
         // With the integration tests, cargo selects the features of `cargo xtask test`, and so reuses that build.
         let targets =

@@ -1,6 +1,6 @@
 //! Defines the command line. The doc comments on commands and arguments are their help text.
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 /// `walpost-bench` parses these options. One of its tests checks that this list is complete.
 const BENCH_OPTIONS: &str = "\
@@ -95,17 +95,20 @@ pub(crate) enum Command {
         #[arg(long)]
         poll: bool,
     },
-    /// Run the formatting check, clippy, the docs build and all but the slow tests
+    /// Run the unit tests, and the default tests against PostgreSQL and Kafka
     ///
-    /// Installs and starts the servers. With filters or PostgreSQL versions, skips the checks and includes slow tests.
+    /// Installs and starts the servers. A filter, a suite or a version of PostgreSQL also selects slow tests.
     Test {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
         filters: Vec<String>,
-        /// Run this suite instead of the default tests; can be repeated, and takes no filter
-        #[arg(long = "suite", value_name = "NAME", conflicts_with_all = ["filters", "all_versions", "postgres"])]
+        /// Run this suite, or those of its tests that match a filter; can be repeated
+        #[arg(long = "suite", value_name = "NAME", conflicts_with_all = ["all_versions", "postgres"])]
         suites: Vec<crate::test::Suite>,
-        /// Run the default tests, and then every suite
+        /// Run the suites that the default run leaves out, without their slow tests
+        #[arg(long, conflicts_with_all = ["filters", "suites", "full", "all_versions", "postgres"])]
+        extra: bool,
+        /// Run every suite
         #[arg(long, conflicts_with_all = ["filters", "suites", "all_versions", "postgres"])]
         full: bool,
         /// Run the integration tests on PostgreSQL 14 and 16 to 19 in turn
@@ -114,6 +117,12 @@ pub(crate) enum Command {
         /// Run the integration tests on this major version of PostgreSQL; can be repeated
         #[arg(long, value_name = "MAJOR")]
         postgres: Vec<u32>,
+    },
+    /// Run the formatters' checks, the linters and the type checkers of all languages
+    Lint {
+        /// Run only these
+        #[arg(value_name = "NAME")]
+        lints: Vec<crate::lint::Lint>,
     },
     /// Build with the optional features msk-iam, kerberos and library-tls, and run their tests
     Features,
@@ -229,6 +238,11 @@ impl Command {
     }
 }
 
+/// Returns a value as it is written on the command line.
+pub(crate) fn name_of(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
 /// Parses the arguments that follow `cargo xtask`. As usual with clap, a request for help is returned as an error.
 pub(crate) fn parse(arguments: &[&str]) -> Result<Command, clap::Error> {
     let Some(&name) = arguments.first() else { return parse(&["--help"]) };
@@ -248,7 +262,7 @@ mod tests {
     use clap::error::ErrorKind;
 
     use super::*;
-    use crate::steps::workspace;
+    use crate::cargo::workspace;
 
     fn parse_line(line: &str) -> Result<Command, clap::Error> {
         parse(&line.split_whitespace().collect::<Vec<_>>())
@@ -349,6 +363,7 @@ mod tests {
         let test = |filters, full, all_versions, postgres: &[u32]| Command::Test {
             filters: strings(filters),
             suites: Vec::new(),
+            extra: false,
             full,
             all_versions,
             postgres: postgres.to_vec(),
@@ -374,13 +389,19 @@ mod tests {
     }
 
     #[test]
+    fn suite_takes_a_filter() {
+        let Ok(Command::Test { filters, .. }) = parse_line("test --suite memory slot") else { panic!() };
+        assert_eq!(filters, ["slot"]);
+    }
+
+    #[test]
     fn rejects_invalid_options_by_name() {
         for (line, name) in [
             ("test --postgres", "--postgres"),
             ("test --postgres new", "--postgres"),
             ("test --all", "--all"),
             ("test --suite all", "--suite"),
-            ("test --suite memory slot", "--suite"),
+            ("test --suite memory --postgres 17", "--suite"),
             ("test --full slot", "--full"),
             ("fuzz --seconds", "--seconds"),
             ("fuzz --seconds x", "--seconds"),

@@ -8,14 +8,14 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use walpost_testkit::servers::Need;
 
+use crate::cargo::run_cargo;
 use crate::packages::install;
-use crate::steps::run_cargo;
 
 /// Runs every case in the file `cases` and writes the results to `out`.
 pub(crate) fn record(cases: &str, out: &str) -> Result<()> {
     install(&[Need::Build, Need::Postgres, Need::Kafka, Need::Debezium])?;
     let (cases, out) = (absolute(cases)?, absolute(out)?);
-    let program = ["run", "--quiet", "--locked", "--package", "walpost-testkit", "--features", "clients"];
+    let program = ["run", "--locked", "--package", "walpost-testkit", "--features", "clients"];
     run_cargo(&[&program[..], &["--bin", "conformance", "--", "record", &cases, &out]].concat(), &[])
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use walpost_testkit::servers::{Scratch, Tool, wait_until};
 
+use crate::cargo::workspace;
 use crate::dist::VERSION;
 use crate::files::{output_of, text_of};
 use crate::interrupt;
-use crate::steps::{Steps, workspace};
+use crate::summary::Summary;
 
 /// The Compose project and the kind cluster, whose name keeps them apart from a developer's own.
 const NAME: &str = "walpost-containers-test";
@@ -20,21 +21,22 @@ const DATABASE_LIMIT: Duration = Duration::from_mins(5);
 pub(crate) fn run() -> Result<()> {
     let image = format!("walpost:{VERSION}");
     show(docker().args(["build", "--tag", &image, "."]))?;
-    let mut steps = Steps::default();
-    steps.step("the Compose file", || {
+    let mut summary = Summary::default();
+    summary.step("the Compose file", "cargo xtask containers", || {
         let outcome = relay_with_compose();
         if outcome.is_err() {
             show(compose().arg("logs"))?;
         }
         outcome.and(show(compose().args(["down", "--volumes"])))
     })?;
-    steps.step("the chart", || {
+    summary.step("the chart", "cargo xtask containers", || {
         let cluster = Cluster { home: Scratch::new("kind")? };
         show(cluster.command(Tool::KIND)?.args(["create", "cluster", "--name", NAME, "--wait", "5m"]))?;
         let outcome = cluster.relay_with_chart(&image);
         outcome.and(show(cluster.command(Tool::KIND)?.args(["delete", "cluster", "--name", NAME])))
     })?;
-    steps.ensure_passed()
+    summary.print();
+    summary.ensure_passed()
 }
 
 fn insert() -> String {

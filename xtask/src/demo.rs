@@ -24,9 +24,9 @@ use relay::{Relay, walpost};
 use shop::Shop;
 use walpost_testkit::servers::{Kafka, Need, Postgres, Scratch, dependent, kafka_tool, wait_until};
 
+use crate::cargo::run_cargo;
 use crate::interrupt;
 use crate::packages::install;
-use crate::steps::run_cargo;
 
 const TOPIC: &str = "outbox.event.order";
 /// How long to wait for records or for the relay to exit. Both normally take far less.
@@ -224,7 +224,7 @@ impl Demo {
 }
 
 fn build(sink: Sink) -> Result<()> {
-    let build = ["build", "--quiet", "--locked", "--package", "walpost"];
+    let build = ["build", "--locked", "--package", "walpost"];
     let of_sink = match sink {
         Sink::Kafka => Some(Need::Kafka),
         Sink::Sqs => Some(Need::Java),

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::services_folder;
 
-use crate::steps::{run_cargo, workspace};
+use crate::cargo::{run_cargo, workspace};
 
 const VERSION: &str = "0.19.0";
 
@@ -35,7 +35,7 @@ fn install(root: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use crate::steps::cargo;
+    use crate::cargo::cargo;
 
     /// Returns the names of the packages that are linked into a package, directly or indirectly.
     fn dependencies_of(package: &str) -> Vec<String> {

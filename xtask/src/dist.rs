@@ -24,9 +24,9 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Need, Scratch, is_root};
 
+use crate::cargo::{cargo, host, run_cargo, workspace};
 use crate::files::{self, output_of, text_of};
 use crate::packages::install;
-use crate::steps::{cargo, host, run_cargo, workspace};
 use crate::{interrupt, test};
 
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -119,8 +119,7 @@ fn build(features: &str) -> Result<PathBuf> {
     step(&format!("Building walpost for release, with the features {features:?}"));
     // Use a separate target directory, because vendored OpenSSL rebuilds every crate that depends on it.
     let target = workspace().join("target/vendored");
-    let arguments =
-        ["build", "--quiet", "--locked", "--profile", "dist", "--package", "walpost", "--features", features];
+    let arguments = ["build", "--locked", "--profile", "dist", "--package", "walpost", "--features", features];
     run_cargo(&arguments, &[("CARGO_TARGET_DIR", &target.display().to_string())])?;
     Ok(target.join("dist/walpost"))
 }
@@ -179,7 +178,7 @@ fn test_cargo_install(profile: &str) -> Result<()> {
     let root = Scratch::new("install")?;
     let url = format!("file://{}", workspace().display());
     let mut command = cargo();
-    command.args(["install", "--quiet", "--locked", "--git", &url, "walpost", "--profile", profile]);
+    command.args(["install", "--locked", "--git", &url, "walpost", "--profile", profile]);
     command.arg("--root").arg(root.path()).arg("--target-dir").arg(workspace().join("target/install"));
     let status = interrupt::run(command.current_dir(root.path()))?;
     ensure!(status.success(), "`cargo install --locked --git {url} walpost` failed: {status}");

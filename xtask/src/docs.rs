@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 use walpost_testkit::servers::{Scratch, Tool};
 
+use crate::cargo::workspace;
 use crate::files::{copy, output_of, read, write};
 use crate::repository::Repository;
-use crate::steps::workspace;
 
 /// The options of `cargo xtask docs`. The doc comments on the fields are their help text.
 #[derive(Debug, PartialEq, Eq, clap::Args)]

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::cargo::workspace;
 use crate::interrupt;
-use crate::steps::workspace;
 
 /// Runs a command and returns its standard output. Fails if the command does.
 pub(crate) fn output_of(command: &mut Command) -> Result<Vec<u8>> {

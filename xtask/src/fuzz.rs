@@ -11,8 +11,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+use crate::cargo::{cargo, host, workspace};
 use crate::interrupt;
-use crate::steps::{cargo, host, workspace};
 
 /// The rustc flags that enable edge counters and comparison tracing for libFuzzer.
 const COVERAGE: &str = "--cfg fuzzing -Ccodegen-units=1 -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -73,7 +73,7 @@ fn build() -> Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::targets;
-    use crate::steps::workspace;
+    use crate::cargo::workspace;
 
     #[test]
     fn every_target_has_a_binary_and_a_corpus() {

@@ -5,18 +5,18 @@
 use anyhow::{Context as _, Result, bail};
 use walpost_testkit::servers::Need;
 
+use crate::cargo::run_cargo;
 use crate::packages::install;
-use crate::steps::run_cargo;
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     if !matches!(options, [] | ["--by-hand"]) {
         bail!("`cargo xtask handover` accepts only --by-hand");
     }
     install(&[Need::Build, Need::Postgres, Need::Kafka, Need::Debezium])?;
-    run_cargo(&["build", "--quiet", "--locked", "--package", "walpost"], &[])?;
+    run_cargo(&["build", "--locked", "--package", "walpost"], &[])?;
     // Cargo puts all binaries of a profile in one directory.
     let xtask = std::env::current_exe().context("cannot locate the xtask binary")?;
     let walpost = xtask.with_file_name("walpost").display().to_string();
-    let program = ["run", "--quiet", "--locked", "--package", "walpost-testkit", "--features", "clients"];
+    let program = ["run", "--locked", "--package", "walpost-testkit", "--features", "clients"];
     run_cargo(&[&program[..], &["--bin", "handover", "--", &walpost], options].concat(), &[])
 }

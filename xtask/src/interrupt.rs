@@ -93,13 +93,13 @@ pub(crate) fn run(command: &mut Command) -> Result<ExitStatus> {
     status.with_context(|| format!("cannot wait for {name}"))
 }
 
-/// Like [`run`], but passes each line of standard output and standard error to `on_line`.
+/// Like [`run`], but passes each line of standard output to `on_line`.
 pub(crate) fn run_with_output(command: &mut Command, mut on_line: impl FnMut(&str)) -> Result<ExitStatus> {
     let (reader, writer) = std::io::pipe().context("cannot create a pipe")?;
-    command.stderr(writer.try_clone().context("cannot duplicate a pipe")?).stdout(writer);
+    command.stdout(writer);
     let (name, mut child) = start(command)?;
-    // The pipe reaches its end only when the command has let go of its copies.
-    command.stdout(Stdio::null()).stderr(Stdio::null());
+    // The pipe reaches its end only when the command has let go of its copy.
+    command.stdout(Stdio::null());
     let lines = BufReader::new(reader).split(b'\n');
     lines.map_while(Result::ok).for_each(|line| on_line(&String::from_utf8_lossy(&line)));
     let status = child.wait();
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn passes_every_output_line_and_returns_exit_status() {
         let mut lines = Vec::new();
-        let status = run_with_output(&mut shell("printf 'one\\ntwo \\377\\n'; printf three >&2; exit 3"), |line| {
+        let status = run_with_output(&mut shell("printf 'one\\ntwo \\377\\n'; printf three; exit 3"), |line| {
             lines.push(line.to_owned());
         });
         assert_eq!((lines.join("|").as_str(), status.unwrap().code()), ("one|two \u{fffd}|three", Some(3)));

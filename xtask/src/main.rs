@@ -19,6 +19,7 @@ macro_rules! say {
 }
 
 mod bench;
+mod cargo;
 mod chaos;
 mod cli;
 mod conformance;
@@ -31,17 +32,16 @@ mod files;
 mod fuzz;
 mod handover;
 mod interrupt;
+mod lint;
 mod mutants;
 mod packages;
-mod panics;
 mod public_items;
 mod release;
 mod repository;
 mod sanitize;
 mod semver;
 mod services;
-mod slowest;
-mod steps;
+mod summary;
 mod test;
 
 use std::process::ExitCode;
@@ -75,7 +75,8 @@ fn dispatch(command: Command) -> Result<()> {
             if poll { demo::Mode::Poll } else { demo::Mode::Wal },
         ),
         Command::Test { full: true, .. } => test::full(),
-        Command::Test { suites, .. } if !suites.is_empty() => test::suites(&suites),
+        Command::Test { extra: true, .. } => test::extra(),
+        Command::Test { suites, filters, .. } if !suites.is_empty() => test::suites(&suites, &as_strs(&filters)),
         Command::Test { filters, all_versions, postgres, .. } => {
             let versions: Vec<u32> = postgres_versions().filter(|_| all_versions).chain(postgres).collect();
             if filters.is_empty() && versions.is_empty() {
@@ -84,7 +85,8 @@ fn dispatch(command: Command) -> Result<()> {
                 test::filtered(&as_strs(&filters), &versions)
             }
         }
-        Command::Features => test::suites(&[test::Suite::Features]),
+        Command::Lint { lints } => lint::run(&lints),
+        Command::Features => test::suites(&[test::Suite::Features], &[]),
         Command::Soak { filters } => test::soak(&as_strs(&filters)),
         Command::Services(Services::Up { kafka }) => services::up(kafka),
         Command::Services(Services::Status) => services::status(),

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use list::Mutant;
 
+use crate::cargo::{cargo, workspace};
 use crate::interrupt::{self, Race};
-use crate::steps::{cargo, workspace};
 
 const LIST: &str = "crates/core/mutants.txt";
 /// The time limit of one simulation run. A timeout fails the check, because a slow machine causes one as well.

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::steps::{target_directory, workspace};
+use crate::cargo::{target_directory, workspace};
 
 /// Each line has the path of a released item, followed by the names of its members.
 const RELEASED: &str = "tests/compat/public_items.txt";

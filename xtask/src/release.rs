@@ -9,11 +9,11 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Scratch, Tool};
 
+use crate::cargo::workspace;
 use crate::dist::{VERSION, archive};
 use crate::docs;
 use crate::files::{copy_tracked, output_of, read, text_of, write};
 use crate::repository::{self, Repository};
-use crate::steps::workspace;
 
 const CHART: &str = "deploy/helm/walpost/Chart.yaml";
 

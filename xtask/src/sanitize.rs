@@ -6,9 +6,9 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use walpost_testkit::servers::Need;
 
+use crate::cargo::{host, workspace};
 use crate::interrupt;
 use crate::packages::install;
-use crate::steps::{host, workspace};
 
 pub(crate) fn run(filters: &[&str]) -> Result<()> {
     ensure!(

@@ -11,8 +11,8 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::services_folder;
 
+use crate::cargo::{cargo, run_cargo, target_directory, workspace};
 use crate::interrupt;
-use crate::steps::{cargo, run_cargo, target_directory, workspace};
 
 /// It must support the rustdoc JSON format of the pinned toolchain.
 const VERSION: &str = "0.51.0";
@@ -99,7 +99,7 @@ fn document(source: &Path, output: &Path) -> Result<()> {
     fs::write(&rustdoc, RUSTDOC)?;
     fs::set_permissions(&rustdoc, fs::Permissions::from_mode(0o755))?;
     let mut command = cargo();
-    command.args(["doc", "--quiet", "--workspace", "--no-deps", "--lib", "--target-dir"]).arg(&target);
+    command.args(["doc", "--workspace", "--no-deps", "--lib", "--target-dir"]).arg(&target);
     command.arg("--manifest-path").arg(source.join("Cargo.toml"));
     command.env("RUSTDOC", &rustdoc).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     ensure!(interrupt::run(&mut command)?.success(), "cannot document {}", source.display());

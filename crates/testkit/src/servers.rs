@@ -85,7 +85,7 @@ pub use releases::released_binary;
 pub use scratch::{Scratch, sweep};
 #[cfg(feature = "clients")]
 pub(crate) use service::Service;
-pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgres};
+pub use shared::{KAFKA_VARIABLE, POSTGRES_VARIABLE, shared_kafka, shared_postgres, start_shared_kafka};
 pub use tools::Tool;
 pub use versions::{postgres_of, postgres_versions};
 pub use wait::{Patience, wait_until};

@@ -2,9 +2,7 @@
 
 use std::fs;
 
-use walpost_testkit::servers::Tool;
-
-use super::{items, output_of, repository, yaml};
+use super::{items, repository, yaml};
 use crate::support::manual::read;
 
 fn workflows() -> Vec<String> {
@@ -37,10 +35,4 @@ fn no_job_that_may_write_checks_out_the_sources() {
         }
     }
     assert_eq!(writers, 2);
-}
-
-#[test]
-#[ignore = "slow: installs actionlint"]
-fn actionlint_accepts_the_workflows() {
-    output_of(&mut Tool::ACTIONLINT.command().unwrap());
 }

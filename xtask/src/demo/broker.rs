@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use walpost_testkit::servers::{Scratch, dependent, wait_until};
 
 use super::{Capture, TOPIC, step};
+use crate::cargo::{run_cargo, target_directory};
 use crate::interrupt;
-use crate::steps::{run_cargo, target_directory};
 
 /// The first start also installs the broker.
 const START_TIMEOUT: Duration = Duration::from_mins(20);
@@ -17,7 +17,7 @@ const START_TIMEOUT: Duration = Duration::from_mins(20);
 pub(super) fn build(sink: &str) -> Result<()> {
     let features = format!("--features=walpost/{sink},walpost-testkit/clients");
     let targets = ["--package=walpost", "--package=walpost-testkit", "--bin=walpost", "--bin=destination"];
-    run_cargo(&[&["build", "--quiet", "--locked", &features], &targets[..]].concat(), &[])
+    run_cargo(&[&["build", "--locked", &features], &targets[..]].concat(), &[])
 }
 
 /// Starts the broker, and returns the lines under `[sink]` that lead to it.

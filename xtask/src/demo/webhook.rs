@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use walpost_testkit::servers::{Scratch, Tool, wait_until};
 
 use super::{Capture, TIMEOUT, as_dependent, step};
-use crate::steps::workspace;
+use crate::cargo::workspace;
 
 const SECRET: &str = "whsec_b25seSBmb3IgdGhlIGRlbW8gb2Ygd2FscG9zdA==";
 

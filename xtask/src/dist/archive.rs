@@ -7,9 +7,9 @@ use anyhow::Result;
 
 use super::components::Component;
 use super::{notices, sbom};
+use crate::cargo::workspace;
 use crate::files::{copy, copy_tracked, create_parent, output_of, write};
 use crate::repository;
-use crate::steps::workspace;
 
 /// The name of the SBOM inside the packages.
 pub(super) const SBOM: &str = "sbom.cdx.json";

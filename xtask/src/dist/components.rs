@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::notices;
+use crate::cargo::{cargo, host, workspace};
 use crate::files::{output_of, read, text_of};
-use crate::steps::{cargo, host, workspace};
 
 /// A crate or a C library in the binary.
 #[derive(Debug)]

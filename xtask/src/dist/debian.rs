@@ -8,9 +8,9 @@ use walpost_testkit::servers::Scratch;
 
 use super::VERSION;
 use super::archive::{DOCUMENTS, SBOM};
+use crate::cargo::workspace;
 use crate::files::{copy, output_of, read, text_of, write};
 use crate::repository::Repository;
-use crate::steps::workspace;
 
 /// The files and directories that are copied unchanged: the path in the archive, and the path in the package.
 const COPIES: &[(&str, &str)] = &[

@@ -2,10 +2,10 @@
 
 use anyhow::{Context as _, Result, ensure};
 
+use crate::cargo::workspace;
 use crate::dist::VERSION;
 use crate::files::{read, write};
 use crate::repository::Repository;
-use crate::steps::workspace;
 
 const PAGES: [&str; 2] = ["README.md", "docs/installation.md"];
 

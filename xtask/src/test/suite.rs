@@ -1,32 +1,40 @@
-//! The suites: everything that the default run leaves out, in parts of at most 15 minutes on two CPUs.
+//! The suites. Each but `unit` and `testkit` has a directory in `tests/`, and runs all tests in it.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use anyhow::Result;
 use clap::ValueEnum;
-use walpost_testkit::servers::{Need, postgres_of, postgres_versions};
+use walpost_testkit::servers::Need;
 
-use super::harness::{self, INTEGRATION, Run, TESTS, TESTS_PER_CPU};
-use super::{clippy, selection};
-use crate::packages::install;
-use crate::steps::Steps;
-use crate::{dependencies, mutants, semver};
+use crate::cli::name_of;
 
 /// A named part of `--full`. The doc comments on the variants are their help text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
-    /// Prune, replay, repair, reconcile, shadow, backfills, the guard and poll mode
-    Commands,
-    /// Dead letters, parking, exactly-once delivery and takeovers
-    DeadLetters,
-    /// Crashes, and faults of Kafka, PostgreSQL, the network and credentials
+    /// The unit tests, simulations and doc tests of the product's crates
+    Unit,
+    /// Events arrive unchanged and in order, in both modes
+    Delivery,
+    /// Crashes, and faults of Kafka, PostgreSQL, disks and the network
     Outages,
+    /// Dead letters, parking, deferral, exactly-once delivery and takeovers
+    DeadLetters,
+    /// Each command, and backfills
+    Commands,
+    /// Migrations, generated configurations, shapes of outboxes and the tutorial
+    Setup,
+    /// The tables, locks, schedules and functions of poll mode
+    Polling,
+    /// The proofs behind pruning and fills, the guard, and the load on the database
+    Upkeep,
+    /// Authentication, TLS, poolers and the replication engines
+    Connections,
+    /// The interfaces and stored data of earlier releases
+    Compat,
     /// The destinations other than Kafka
     Destinations,
     /// Short chaos runs for each mode and destination
     Chaos,
-    /// All Debezium cases, schema registries, CloudEvents, redaction, traces and the examples
+    /// All Debezium cases, schema registries, CloudEvents, redaction, traces, the inbox and the examples
     Records,
     /// The release binary against the memory bounds in the manual
     Memory,
@@ -36,82 +44,74 @@ pub(crate) enum Suite {
     Packages,
     /// The optional features msk-iam, kerberos and library-tls
     Features,
-    /// The dependency rules, the Rust signatures of the last release, and the mutants
+    /// The manual against the code, xtask, the dependency rules, the last release's Rust signatures, and the mutants
     Code,
+    /// The test kit's own tests
+    Testkit,
 }
 
 impl fmt::Display for Suite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.to_possible_value().ok_or(fmt::Error)?;
-        f.write_str(value.get_name())
+        f.write_str(&name_of(self))
     }
 }
 
 impl Suite {
-    /// Runs the suite, after the tests have been compiled.
-    pub(super) fn run(self) -> Result<()> {
+    /// The suites of a plain `cargo xtask test`.
+    pub(super) const DEFAULT: &[Self] = &[Self::Unit, Self::Delivery, Self::Outages, Self::DeadLetters, Self::Commands];
+
+    /// Returns the suite with this directory in `tests/`.
+    pub(super) fn of_directory(name: &str) -> Option<Self> {
+        Self::from_str(&name.replace('_', "-"), false).ok()
+    }
+
+    /// Returns what the suite needs from the system. A test downloads anything else when it first needs it.
+    pub(super) fn needs(self, with_slow_tests: bool) -> Vec<Need> {
+        let mut needs = vec![Need::Build];
+        if !matches!(self, Self::Unit | Self::Code) {
+            needs.extend([Need::Postgres, Need::Kafka, Need::Procps]);
+        }
+        needs.extend(self.own_needs());
+        if with_slow_tests {
+            needs.extend(self.needs_of_slow_tests());
+        }
+        needs
+    }
+
+    fn own_needs(self) -> &'static [Need] {
         match self {
-            Self::Code => check_code(),
-            Self::Features => test_features(),
-            Self::Versions => test_versions(),
-            _ => self.run_slow_tests(),
+            Self::Polling | Self::Upkeep | Self::Connections | Self::Records | Self::Testkit => &[Need::PgBouncer],
+            Self::Destinations => &[Need::Python],
+            Self::Code => &[Need::Git],
+            _ => &[],
         }
     }
 
-    fn run_slow_tests(self) -> Result<()> {
-        let tests = selection::slow_tests_of(self, &harness::list(TESTS, &["--ignored"])?);
-        let release_binary = (self == Self::Memory).then(harness::release_binary).transpose()?;
-        let kafka = harness::start_kafka()?;
-        let tests_per_cpu = self.tests_per_cpu();
-        Run { release_binary: release_binary.as_deref(), tests_per_cpu, ..Run::new(&kafka, TESTS) }.named(&tests)
-    }
-
-    fn tests_per_cpu(self) -> usize {
+    fn needs_of_slow_tests(self) -> &'static [Need] {
         match self {
-            // Each of these tests keeps a CPU busy.
-            Self::Chaos | Self::Memory => 1,
-            _ => TESTS_PER_CPU,
+            Self::DeadLetters => &[Need::Git],
+            Self::Commands => &[Need::Debezium],
+            Self::Setup | Self::Destinations => &[Need::Java],
+            Self::Upkeep => &[Need::PostgresVersions],
+            Self::Compat | Self::Records => &[Need::Java, Need::Python],
+            Self::Chaos => &[Need::Java, Need::Python, Need::PgBouncer],
+            Self::Versions => &[Need::PostgresVersions, Need::PgBouncer],
+            Self::Features => &[Need::Kerberos, Need::Python],
+            Self::Packages => &[
+                Need::Packaging,
+                Need::Git,
+                Need::Buildah,
+                Need::Debootstrap,
+                Need::SystemdAnalyze,
+                Need::Chromium,
+                Need::Java,
+                Need::Python,
+                Need::Valgrind,
+                Need::Wrk,
+            ],
+            _ => &[],
         }
     }
-}
-
-fn check_code() -> Result<()> {
-    let mut steps = Steps::default();
-    steps.step("dependency rules", dependencies::run)?;
-    steps.step("Rust signatures", semver::run)?;
-    steps.step("mutants", mutants::run)?;
-    steps.ensure_passed()
-}
-
-fn test_features() -> Result<()> {
-    install(&[Need::Kerberos])?;
-    let features = ["--features", "msk-iam,kerberos,library-tls"];
-    clippy(&[&["--all-targets"][..], &features].concat())?;
-    let programs = [TESTS, &features].concat();
-    let tests = selection::matching(selection::WITH_FEATURES, &harness::list(&programs, &[])?)?;
-    Run::new(&harness::start_kafka()?, &programs).named(&tests)
-}
-
-fn test_versions() -> Result<()> {
-    harness::install_servers(&Vec::from_iter(postgres_versions()))?;
-    let mut steps = Steps::default();
-    steps.step("tests that start their own version", || Suite::Versions.run_slow_tests())?;
-    let tests = harness::list(INTEGRATION, &[])?;
-    for major in postgres_versions() {
-        test_on(major, &selection::on_version(major, &tests)?, &mut steps)?;
-    }
-    steps.ensure_passed()
-}
-
-/// Runs integration tests on another version of PostgreSQL, as one step.
-pub(super) fn test_on(major: u32, tests: &BTreeSet<String>, steps: &mut Steps) -> Result<()> {
-    steps.step(&format!("tests on PostgreSQL {major}"), || {
-        let postgres = postgres_of(major)?;
-        let release_binary = super::release_binary_for(tests)?;
-        let kafka = harness::start_kafka()?;
-        let run = Run::new(&kafka, INTEGRATION);
-        Run { postgres: Some(&postgres), release_binary: release_binary.as_deref(), ..run }.named(tests)
-    })
 }
 
 #[cfg(test)]

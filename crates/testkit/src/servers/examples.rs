@@ -126,7 +126,7 @@ const TYPESCRIPT: Recipe = Recipe {
     tests: &["npm", "test"],
 };
 
-/// Only its build downloads anything, so that the default tests can check the style.
+/// Only its build downloads anything, so that its lint is quick.
 const WATERMILL: Recipe = Recipe {
     directory: "tests/fixtures/libraries/watermill",
     sources: &["main.go"],

@@ -11,7 +11,7 @@ use super::jars::{APICURIO, CHECKSTYLE, DEBEZIUM, KAFKA, NAMASTACK, class_path_o
 use super::{Error, Result};
 
 /// A set of programs that a test or a command needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// Compiling walpost with its Kafka sink: a C and C++ compiler, make, and OpenSSL's headers.
     Build,

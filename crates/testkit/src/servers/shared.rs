@@ -5,12 +5,16 @@
 
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use super::{Kafka, KafkaEndpoint, Postgres, PostgresEndpoint};
+use super::{Kafka, KafkaEndpoint, Postgres, PostgresEndpoint, Result};
 
 /// The environment variable with the superuser URL of a running PostgreSQL server to use instead of the pool.
 pub const POSTGRES_VARIABLE: &str = "WALPOST_TEST_POSTGRES_URL";
 /// The environment variable with the `bootstrap.servers` of a running broker to use as the shared one.
 pub const KAFKA_VARIABLE: &str = "WALPOST_TEST_KAFKA";
+
+/// A run creates thousands of partitions. A fixed heap with room for them avoids the full collections that grow one.
+const BROKER_JVM: &[&str] =
+    &["-Xms1g", "-Xmx1g", "-XX:+UseSerialGC", "-XX:+UseTransparentHugePages", "-XX:TieredStopAtLevel=1"];
 
 /// Running servers that no thread is using.
 static IDLE: Mutex<Vec<&'static PostgresEndpoint>> = Mutex::new(Vec::new());
@@ -69,10 +73,20 @@ pub fn shared_kafka() -> &'static KafkaEndpoint {
         if let Ok(bootstrap) = std::env::var(KAFKA_VARIABLE) {
             return (KafkaEndpoint::at(&bootstrap), None);
         }
-        let server = Kafka::start().unwrap_or_else(|error| fail(&error));
+        let server = start_shared_kafka().unwrap_or_else(|error| fail(&error));
         (server.endpoint().clone(), Some(server))
     });
     endpoint
+}
+
+/// Starts a broker that all tests of a run can share.
+///
+/// # Errors
+///
+/// Same as [`KafkaBuilder::start`](super::KafkaBuilder::start).
+pub fn start_shared_kafka() -> Result<Kafka> {
+    // A pause must not make the only broker leave its cluster.
+    Kafka::builder().jvm(BROKER_JVM).property("broker.session.timeout.ms", "600000").start()
 }
 
 /// Returns whether this is the shared broker, without starting it.
