@@ -201,9 +201,9 @@ impl Rig {
     /// Adds a reference outbox table to the configuration, with the given router options, and creates its topics.
     pub(crate) fn add_outbox(&mut self, table: &str, router: &[(&str, &str)]) {
         let outbox = Outbox::new(table, &self.topic(&self.outboxes.len().to_string()));
-        for topic in outbox.topics() {
-            self.kafka.create_topic(&topic, PARTITIONS).unwrap();
-        }
+        let names = outbox.topics();
+        let topics: Vec<(&str, i32)> = names.iter().map(|name| (name.as_str(), PARTITIONS)).collect();
+        self.kafka.create_topics(&topics).unwrap();
         let route = outbox.route();
         let options = [&[("route.topic.replacement", route.as_str())], router].concat();
         self.configure(|config| config.outbox(table, &options));

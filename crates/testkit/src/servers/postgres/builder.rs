@@ -229,17 +229,19 @@ impl PostgresBuilder {
             }
             return Ok(());
         }
-        if self.has_own_identifier || self.programs.is_some() || self.authentication != Authentication::Trust {
+        if self.has_own_identifier || self.programs.is_some() {
             return self.initdb(layout, dir, account);
         }
         copy_data(&self.template(account)?, &layout.data)
     }
 
-    /// Returns an unused data directory. `initdb` runs once per process, because it is much slower than a copy.
+    /// Returns an unused data directory. `initdb` is much slower than a copy, so a process runs it only once for each
+    /// method of authentication and password.
     fn template(&self, account: Option<&Account>) -> Result<PathBuf> {
-        static TEMPLATE: Mutex<Option<Scratch>> = Mutex::new(None);
-        let mut template = TEMPLATE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(scratch) = template.as_ref() {
+        static TEMPLATES: Mutex<Vec<(Authentication, Scratch)>> = Mutex::new(Vec::new());
+        let mut templates = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, scratch)) = templates.iter().find(|(authentication, _)| *authentication == self.authentication)
+        {
             return Ok(self.layout(scratch.path())?.data);
         }
         let scratch = Scratch::new("template")?;
@@ -248,7 +250,7 @@ impl PostgresBuilder {
         }
         let layout = self.layout(scratch.path())?;
         self.initdb(&layout, scratch.path(), account)?;
-        *template = Some(scratch);
+        templates.push((self.authentication.clone(), scratch));
         Ok(layout.data)
     }
 
