@@ -88,7 +88,7 @@ fn survives_kills(mut rig: Rig, repeats: Repeats) {
 }
 
 #[test]
-#[ignore = "slow: extends resumes_after_kill_9_without_duplicates_with_exactly_once"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn resumes_after_kill_9() {
     survives_kills(Rig::with_tables("backfill_kill", &["public.outbox"]), Repeats::Allowed);
 }
@@ -219,7 +219,7 @@ fn shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table() {
 }
 
 #[test]
-#[ignore = "slow: extends shows_its_progress_and_yields_to_a_migration_that_rewrites_the_table"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn yields_to_a_migration_while_the_relay_is_frozen() {
     let (rig, relay, topic) = stalled("backfill_frozen");
     let watchers =

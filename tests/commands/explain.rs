@@ -22,7 +22,6 @@ fn names_the_dead_letter_that_parks_a_row(mode: &'static str) {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn names_the_dead_letter_that_parks_a_row_in_wal_mode() {
     names_the_dead_letter_that_parks_a_row("wal");
 }

@@ -6,7 +6,6 @@ use crate::support::events::{call, events_rig, insert, keys, metric, stop};
 use crate::support::rig::{LIMIT, eventually};
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn records_each_operation_without_keys_or_payloads() {
     let (mut rig, _) = events_rig("history");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));

@@ -208,7 +208,7 @@ fn killed_fill_blocks_relay_and_restarts_from_same_time() {
 }
 
 #[test]
-#[ignore = "slow: extends killed_fill_blocks_relay_and_restarts_from_same_time"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn interrupted_fill_keeps_checkpoint() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "told");
@@ -296,7 +296,7 @@ fn adopting_slot_on_restored_server_loses_nothing() {
 }
 
 #[test]
-#[ignore = "slow: extends adopting_slot_on_restored_server_loses_nothing"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn restored_server_without_slot_is_filled_since_restore() {
     let mut postgres = tracking().start().unwrap();
     let mut rig = with_a_file(&postgres, "copied");

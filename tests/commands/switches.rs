@@ -96,7 +96,7 @@ fn poller_with_another_name_and_destination_is_refused() {
 }
 
 #[test]
-#[ignore = "slow: extends poller_with_another_name_and_destination_is_refused"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn standby_whose_filters_pass_none_of_the_rows_is_refused() {
     let (mut rig, topic) = events_rig("switch_standby");
     rig.sql("ALTER TABLE events ADD aggregatetype text");

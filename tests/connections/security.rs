@@ -72,7 +72,7 @@ fn libpq_connects(url: &str) -> bool {
 }
 
 #[test]
-#[ignore = "slow: extends server_certificate_checks_match_psql"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn every_sslmode_matches_libpq() {
     let (mut rig, _) = guarded("sslmode");
     let scratch = Scratch::new("authority").unwrap();

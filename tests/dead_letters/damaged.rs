@@ -126,7 +126,7 @@ fn damaged_column_is_named_and_the_entry_can_be_dropped() {
 }
 
 #[test]
-#[ignore = "slow: extends damaged_key_prevents_a_start_until_the_entry_is_dropped"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn unknown_parking_key_prevents_a_start_until_the_entry_is_dropped() {
     let mut fixture = TableFixture::new("keyless");
     for (change, effect) in CHANGES {

@@ -230,7 +230,7 @@ fn reset_aborts_immediately_so_consumers_do_not_wait() {
 }
 
 #[test]
-#[ignore = "slow: extends fencing_is_reported_as_its_own_error"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn timed_out_transaction_is_aborted_and_reported_as_fencing() {
     let fixture = Fixture::new("overdue");
     let Fixture { runtime, .. } = &fixture;
@@ -256,7 +256,6 @@ fn wait_for_new(consumer: &mut Consumer) {
 }
 
 #[test]
-#[ignore = "slow: restarts a broker"]
 fn delivers_exactly_once_across_relay_and_broker_kills() {
     let mut kafka = breakable_kafka();
     let endpoint = kafka.endpoint().clone();
@@ -283,7 +282,6 @@ fn delivers_exactly_once_across_relay_and_broker_kills() {
 }
 
 #[test]
-#[ignore = "slow: extends instance_that_wakes_after_deadline_purges_its_queue"]
 fn frozen_relay_stands_by_after_a_takeover_and_takes_over_again() {
     let mut rig = rig(shared_kafka(), "slept");
     rig.disconnect_frozen_relays();
@@ -360,7 +358,6 @@ fn count_entries(rig: &Rig, states: &str) -> usize {
 }
 
 #[test]
-#[ignore = "slow: extends dead_letters_events_and_checkpoint_commit_atomically"]
 fn dead_letters_and_replays_are_exactly_once_across_kills() {
     let rig = small_topics_rig("onceletters");
     let running = rig.workload().keys(20, 200).largest_payload(30_000).pause(Duration::from_millis(20)).start();
@@ -482,7 +479,6 @@ fn assert_refused_until_adopted(rig: &Rig, from: i64) {
 }
 
 #[test]
-#[ignore = "slow: extends missing_checkpoint_topic_is_not_a_first_start_even_with_create"]
 fn lost_checkpoint_is_not_a_first_start() {
     let rig = rig(shared_kafka(), "lostcheckpoint");
     let topic = format!("checkpoint-{}", rig.database.name());

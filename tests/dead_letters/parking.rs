@@ -197,7 +197,6 @@ fn without_parking_later_rows_overtake_a_dead_letter() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn dropped_entry_is_never_sent_and_parked_entries_follow() {
     let rig = small_topics_rig("dropped");
     let relay = rig.start_streaming();

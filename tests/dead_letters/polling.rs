@@ -96,7 +96,6 @@ fn missing_topic_is_retried_until_its_rows_are_dead_and_blocks_no_other_topic() 
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn broker_outage_counts_against_no_row() {
     let kafka = breakable_kafka();
     let mut rig = Polling::empty_on(shared_postgres(), kafka.endpoint(), "poll_outage", &[]);

@@ -95,7 +95,6 @@ fn takes_over_with_shared_checkpoint_file() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn takes_over_exactly_once_with_checkpoint_topic() {
     let rig = exactly_once::rig(shared_kafka(), "over_kafka");
     let second = assert_takes_over(&rig, "kafka");
@@ -104,7 +103,6 @@ fn takes_over_exactly_once_with_checkpoint_topic() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn instance_that_wakes_after_deadline_purges_its_queue() {
     /// The number of records in a request. Up to five requests can be in flight.
     const BATCH: usize = 10;
@@ -152,7 +150,6 @@ fn instance_that_wakes_after_deadline_purges_its_queue() {
 }
 
 #[test]
-#[ignore = "slow: extends fenced_producer_cannot_commit_and_its_open_transaction_stays_invisible"]
 fn open_transaction_of_fenced_instance_stays_invisible() {
     const ROWS: i64 = 300;
     let kafka = breakable_kafka();

@@ -12,7 +12,6 @@ use crate::support::telemetry::wait_until_ready;
 use crate::support::wording;
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn idle_slot_advances_past_other_tables_wal_and_survives_kill() {
     let mut rig = Rig::ready("quiet", &["public.outbox"]);
     rig.configure(|config| config.set("checkpoint", "idle_interval_ms", "200"));
@@ -90,7 +89,6 @@ fn refuses_to_start_before_init_and_init_is_idempotent() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_missing_slot_until_gap_is_accepted() {
     let rig = stopped("gone");
     let name = rig.database.name();
@@ -103,7 +101,6 @@ fn refuses_missing_slot_until_gap_is_accepted() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn refuses_advanced_slot_until_adopted() {
     let rig = stopped("ahead");
     let name = rig.database.name();

@@ -25,7 +25,6 @@ pub(super) const UNACKNOWLEDGED: Symptom<'_> = Symptom {
 };
 
 #[test]
-#[ignore = "slow: restarts a broker"]
 fn detects_a_frozen_or_killed_broker_while_idle_and_recovers() {
     let mut kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "away", &["public.outbox"]);
@@ -55,7 +54,6 @@ fn detects_a_frozen_or_killed_broker_while_idle_and_recovers() {
 }
 
 #[test]
-#[ignore = "slow: restarts a broker"]
 fn restarted_broker_receives_every_record_once() {
     let mut kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "again", &["public.outbox"]);
@@ -75,7 +73,6 @@ fn restarted_broker_receives_every_record_once() {
 }
 
 #[test]
-#[ignore = "slow: waits for an outage to be detected"]
 fn reports_an_unresolvable_broker_while_idle() {
     let mut rig = Rig::ready("nameless", &["public.outbox"]);
     // RFC 2606 reserves this name, so it never resolves.

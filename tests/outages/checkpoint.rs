@@ -56,7 +56,6 @@ fn assert_survives_failed_writes(rig: &mut Rig, relay: &Relay, words: &str, heal
 }
 
 #[test]
-#[ignore = "slow: waits for timeouts or retries"]
 fn full_or_missing_checkpoint_disk_is_reported_while_delivery_continues() {
     let (mut rig, path) = file_store_rig("full");
     let relay = start_ready(&mut rig);
@@ -131,7 +130,6 @@ fn assert_refused_until_fixed(rig: &mut Rig, damage: &str, code: i32, words: &[&
 }
 
 #[test]
-#[ignore = "slow: extends unusable_file_exits_with_11_and_hint"]
 fn damaged_or_foreign_checkpoint_file_prevents_a_start_until_fixed() {
     let (mut rig, path) = file_store_rig("damaged");
     let relay = start_ready(&mut rig);
@@ -187,7 +185,6 @@ fn checkpoint_file_damaged_at_runtime_stops_the_relay_with_a_hint() {
 }
 
 #[test]
-#[ignore = "slow: extends blocked_checkpoint_makes_the_relay_unready"]
 fn locked_checkpoint_table_is_reported_and_a_dropped_one_needs_init() {
     let mut rig = Rig::ready("table", &["public.outbox"]);
     rig.configure(|config| config.set("checkpoint", "interval_ms", "200"));

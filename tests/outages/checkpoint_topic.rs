@@ -90,7 +90,6 @@ fn revoked_checkpoint_topic_acls_hold_delivery_until_restored() {
 }
 
 #[test]
-#[ignore = "slow: extends checkpoint_topic_that_becomes_unavailable_is_named_and_retried"]
 fn relay_waits_for_a_deleted_checkpoint_topic_and_exits_if_it_returns_empty() {
     let (mut rig, topic) = transactional(shared_kafka(), "checkpointless");
     rig.follow_idle_wal();

@@ -90,7 +90,6 @@ fn survives_kills(required: usize) {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn graceful_stops_cause_no_duplicates() {
     let rig = Rig::ready("stopped", &["public.outbox"]);
     let running = rig.workload().pause(Duration::from_millis(2)).start();
@@ -169,7 +168,6 @@ fn second_sigterm_exits_cleanly_while_kafka_tls_clients_are_busy() {
 }
 
 #[test]
-#[ignore = "slow: extends stop_times_out_on_a_stuck_sink_and_the_next_relay_resends"]
 fn stop_times_out_on_a_frozen_broker_and_the_next_relay_delivers_the_rest() {
     let kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "frozen", &["public.outbox"]);

@@ -53,7 +53,6 @@ fn relay_started_before_its_broker_publishes_later() {
 }
 
 #[test]
-#[ignore = "slow: stalls the sink for ten seconds"]
 fn ten_second_sink_stall_keeps_the_postgres_connection() {
     let kafka = breakable_kafka();
     let mut rig = Rig::ready_on(shared_postgres(), kafka.endpoint(), "stalled", &["public.outbox"]);
@@ -187,7 +186,6 @@ fn connection_cut_within_a_row_delivers_the_row_once() {
 }
 
 #[test]
-#[ignore = "slow: waits for timeouts or retries"]
 fn silent_connection_is_abandoned_and_replaced() {
     for is_half_open in [false, true] {
         let (proxy, rig) = behind_a_proxy("silent");
@@ -212,7 +210,7 @@ fn silent_connection_is_abandoned_and_replaced() {
 }
 
 #[test]
-#[ignore = "slow: extends row_slower_than_the_timeout_keeps_the_connection"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn slow_network_loses_nothing() {
     let (proxy, mut rig) = behind_a_proxy("slow");
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "4000"));
@@ -271,7 +269,6 @@ fn stop_writes_a_file_checkpoint_while_postgres_is_unreachable() {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn missing_topic_is_named_and_holds_the_stream_until_created() {
     let mut rig = Rig::empty("missing");
     rig.sql("CREATE TABLE outbox (id bigint, aggregatetype text, aggregateid text, payload text)");

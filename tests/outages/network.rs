@@ -42,7 +42,6 @@ const FAULTS: [Fault; 4] = [
 ];
 
 #[test]
-#[ignore = "slow: waits out a series of outages"]
 fn network_faults_are_detected_and_cause_no_loss_or_duplicates() {
     let kafka = breakable_kafka();
     let network = kafka.network();
@@ -67,7 +66,6 @@ fn network_faults_are_detected_and_cause_no_loss_or_duplicates() {
 }
 
 #[test]
-#[ignore = "slow: waits out a series of outages"]
 fn exactly_once_reports_and_survives_network_and_broker_faults() {
     let kafka = breakable_kafka();
     let network = kafka.network();
@@ -91,7 +89,6 @@ fn exactly_once_reports_and_survives_network_and_broker_faults() {
 }
 
 #[test]
-#[ignore = "slow: cuts the connection many times"]
 fn broker_connection_cut_at_any_byte_causes_no_loss_or_duplicates() {
     let kafka = breakable_kafka();
     let network = kafka.network();

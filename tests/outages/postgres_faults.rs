@@ -337,7 +337,6 @@ const NETWORK_FAULTS: &[Fault] = &[
 ];
 
 #[test]
-#[ignore = "slow: waits out a series of outages"]
 fn server_outages_are_reported_and_cause_no_loss_or_duplicates() {
     assert_reported_and_harmless("outages", FAULTS, false);
 }

@@ -30,7 +30,6 @@ fn status_reports_a_killed_relay_and_the_next_one_resumes() {
 }
 
 #[test]
-#[ignore = "slow: waits for timeouts or retries"]
 fn status_reports_a_frozen_relay_which_reconnects_when_resumed() {
     let mut rig = Rig::ready("frozen_seen", &["public.outbox"]);
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "2000"));

@@ -42,7 +42,7 @@ fn route_limit_with_at_least_once_delivery() {
 }
 
 #[test]
-#[ignore = "slow: extends route_limit_with_at_least_once_delivery"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn route_limit_with_exactly_once_delivery() {
     missing_topic_holds_the_stream_until_its_limit(true);
 }

@@ -20,7 +20,6 @@ fn held_route(reason: &str) -> Symptom<'_> {
 }
 
 #[test]
-#[ignore = "slow: extends missing_topic_is_named_and_holds_the_stream_until_created"]
 fn deleted_topic_holds_delivery_until_it_is_recreated() {
     let mut rig = Rig::ready("deleted", &["public.outbox"]);
     let relay = start_ready(&mut rig);
@@ -93,7 +92,6 @@ fn allow_any_age(rig: &Rig) {
 }
 
 #[test]
-#[ignore = "slow: waits for timeouts or retries"]
 fn rows_too_old_for_the_topic_hold_delivery_without_dead_lettering() {
     let mut rig = Rig::ready("aged", &["public.outbox"]);
     insert_too_old(&rig, "1");

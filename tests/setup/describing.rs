@@ -81,7 +81,7 @@ fn publishes_rows_of_a_table_dropped_before_the_query() {
 }
 
 #[test]
-#[ignore = "slow: extends retries_catalog_and_publishes_only_after_it_responds"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn stream_stays_connected_and_resumes_after_failed_queries() {
     let mut rig = Rig::ready("unanswered", &["public.outbox"]);
     let role = use_ordinary_role(&mut rig);

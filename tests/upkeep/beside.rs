@@ -36,7 +36,7 @@ fn keeps_the_rows_that_a_second_relay_has_not_published() {
 }
 
 #[test]
-#[ignore = "slow: extends keeps_the_rows_that_a_second_relay_has_not_published"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn keeps_the_rows_that_a_second_relay_has_missed() {
     let (mut rig, _) = events_rig("beside_missed");
     let first = rig.config.clone();

@@ -75,7 +75,7 @@ fn status_reports_each_error_of_check_and_check_fails_where_run_exits() {
 }
 
 #[test]
-#[ignore = "slow: extends status_reports_each_error_of_check_and_check_fails_where_run_exits"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn check_warns_where_only_delivery_is_unhealthy() {
     let (mut shop, _receiver) = shop_and_receiver("wal");
     shop.set("dead_letter", "flood_limit", "1");
@@ -87,7 +87,7 @@ fn check_warns_where_only_delivery_is_unhealthy() {
 }
 
 #[test]
-#[ignore = "slow: extends status_reports_each_error_of_check_and_check_fails_where_run_exits"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_skipped_tenant_fails_status() {
     let mut rig = Rig::empty("tenant_status");
     rig.sql("CREATE SCHEMA tenant_a; CREATE TABLE tenant_a.outbox (id int, aggregatetype text, aggregateid text, payload text)");
@@ -126,7 +126,7 @@ fn a_cluster_that_denies_idempotent_writes_fails_check() {
 }
 
 #[test]
-#[ignore = "slow: extends status_reports_each_error_of_check_and_check_fails_where_run_exits"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn a_missing_function_of_a_command_and_an_index_for_other_settings_are_warnings() {
     let (mut shop, _receiver) = shop_and_receiver("poll");
     use_own_role(&mut shop);
@@ -158,7 +158,7 @@ fn the_check_of_functions_knows_each_one_that_walpost_calls() {
 }
 
 #[test]
-#[ignore = "slow: extends status_reports_each_error_of_check_and_check_fails_where_run_exits"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn check_fails_for_a_row_that_stops_the_relay_and_for_a_used_http_address() {
     let (mut shop, receiver) = shop_and_receiver("wal");
     shop.set("dead_letter", "on_bad_row", "'stop'");

@@ -22,7 +22,6 @@ fn delivery(shop: &Shop) -> (Option<i32>, Value) {
 }
 
 #[test]
-#[ignore = "slow: waits for an event to become old"]
 fn fails_for_an_old_event_that_does_not_move() {
     let (shop, receiver) = shop_and_receiver("wal");
     assert_eq!(delivery(&shop), (Some(10), "stopped".into()));

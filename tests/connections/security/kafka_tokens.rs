@@ -69,7 +69,7 @@ fn oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged() {
 }
 
 #[test]
-#[ignore = "slow: extends oidc_tokens_are_renewed_with_a_rotated_secret_and_never_logged"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn one_token_serves_all_clients_of_an_exactly_once_relay() {
     let mut rig = Rig::with_tables_on(shared_postgres(), guarded_kafka().endpoint(), "oidc_once", &["public.outbox"]);
     let endpoint = use_oidc(&mut rig, LONG);

@@ -77,7 +77,6 @@ fn assert_key_stays_parked(rig: &Rig) {
 }
 
 #[test]
-#[ignore = "slow: restarts the relay or a server many times"]
 fn key_stays_parked_across_restarts_with_the_table_store() {
     assert_key_stays_parked(&small_topics_rig("cameback"));
 }

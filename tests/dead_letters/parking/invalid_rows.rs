@@ -46,7 +46,6 @@ fn delivered(rig: &Rig) -> Vec<i32> {
 }
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn invalid_row_is_dead_lettered_with_its_reason_and_parks_only_its_key() {
     let rig = four_outboxes("invalid");
     let relay = rig.start_streaming();

@@ -11,7 +11,6 @@ use crate::support::rig::{LIMIT, eventually};
 use crate::support::telemetry::{value, wait_until_ready, wait_until_unready};
 
 #[test]
-#[ignore = "slow: starts many processes or waits for timers"]
 fn flood_limit_holds_delivery_until_an_entry_is_dropped() {
     let mut rig = small_topics_rig("flood");
     rig.configure(|config| config.set("dead_letter", "flood_limit", "3"));

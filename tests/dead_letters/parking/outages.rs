@@ -14,7 +14,6 @@ use crate::support::wording;
 const KILLS: u64 = 8;
 
 #[test]
-#[ignore = "slow: restarts the relay or a server many times"]
 fn kills_during_parking_and_replay_lose_nothing_and_keep_the_order() {
     let mut rig = Rig::ready("killed", &["public.outbox", "public.other_outbox"]);
     rig.limit_records(SMALL);
@@ -122,7 +121,7 @@ fn terminated_dlq_sessions_lose_nothing() {
 }
 
 #[test]
-#[ignore = "slow: extends locked_dlq_table_keeps_the_row_pending_while_other_keys_flow"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn unreadable_marks_do_not_stop_delivery_and_a_damaged_entry_blocks_only_its_key() {
     let mut rig = small_topics_rig("unread");
     rig.configure(|config| config.set("http", "stalled_after_ms", "1000"));
@@ -205,7 +204,7 @@ fn damaged_key_prevents_a_start_until_the_entry_is_dropped() {
 }
 
 #[test]
-#[ignore = "slow: extends locked_dlq_table_keeps_the_row_pending_while_other_keys_flow"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn edited_entries_are_sent_or_fail_without_stopping_the_relay() {
     let rig = small_topics_rig("oddletters");
     let relay = rig.start_streaming();

@@ -55,7 +55,7 @@ fn renamed_relay_refuses_to_start_until_it_takes_over_the_table_entries() {
 }
 
 #[test]
-#[ignore = "slow: extends renamed_relay_refuses_to_start_until_it_takes_over_the_table_entries"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn renamed_relay_refuses_to_start_until_the_topic_entries_are_sent() {
     let mut rig = kafka_dlq_rig("renamedtopic", |_, _| {});
     rename_with_open_entries(&mut rig);

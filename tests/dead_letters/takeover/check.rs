@@ -62,7 +62,7 @@ fn wrong_kafka_password_fails_the_probe_until_its_file_is_corrected() {
 }
 
 #[test]
-#[ignore = "slow: extends wrong_kafka_password_fails_the_probe_until_its_file_is_corrected"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn exactly_once_standby_outlasts_a_rejected_kafka_login() {
     let mut rig = Rig::with_tables_on(shared_postgres(), guarded_kafka().endpoint(), "check_once", &["public.outbox"]);
     rig.keep_all_in_kafka();

@@ -163,7 +163,6 @@ const INTERRUPTIONS: [Interruption; 6] = [
 ];
 
 #[test]
-#[ignore = "slow: extends reports_recreated_publication_and_fill_recovers"]
 fn reports_briefly_unpublished_outbox_and_fill_recovers() {
     std::thread::scope(|scope| {
         for Interruption { label, rig, change, undo, needs_15 } in INTERRUPTIONS {
@@ -195,7 +194,7 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
 }
 
 #[test]
-#[ignore = "slow: extends detects_interrupted_publication_from_rewritten_catalog_rows"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn harmless_publication_changes_do_not_count_as_breaks() {
     let watched = Watched::start(with_time_column("harmless"));
     let Watched { rig, relay } = &watched;
@@ -297,7 +296,7 @@ fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
 }
 
 #[test]
-#[ignore = "slow: extends reports_recreated_publication_and_fill_recovers"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn exits_when_publication_is_dropped_and_fill_recovers() {
     let Watched { rig, relay } = Watched::start(with_time_column("dropped"));
     rig.insert("key", 0, 10);

@@ -89,7 +89,7 @@ fn set_hba_rejection(rig: &Rig, role: &str, is_rejected: bool) {
 }
 
 #[test]
-#[ignore = "slow: extends uses_rotated_password_without_restart"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn revoked_access_fails_at_the_next_connection() {
     std::thread::scope(|scope| {
         for revocation in REVOCATIONS {

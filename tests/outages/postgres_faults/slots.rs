@@ -63,7 +63,6 @@ pub(super) fn fill_and_resume(rig: &Rig) {
 }
 
 #[test]
-#[ignore = "slow: extends fill_after_dropped_slot_duplicates_only_rows_in_margin"]
 fn exits_when_slot_is_dropped_recreated_or_advanced_and_fill_recovers() {
     let drop = "SELECT pg_drop_replication_slot('$')";
     let create = "SELECT pg_create_logical_replication_slot('$', 'pgoutput')";
@@ -205,7 +204,6 @@ fn restored_server_is_refused_with_file_checkpoint_and_resumes_with_table_checkp
 }
 
 #[test]
-#[ignore = "slow: restarts the relay or a server many times"]
 fn restored_server_that_wrote_past_checkpoint_is_refused_until_slot_is_adopted() {
     let mut postgres = Postgres::start().unwrap();
     let mut by_topic = Rig::with_tables_on(postgres.endpoint(), shared_kafka(), "past_topic", &["public.outbox"]);

@@ -78,7 +78,7 @@ fn skip_and_resume(rig: &Rig, advance: &str) {
 }
 
 #[test]
-#[ignore = "slow: extends exactly_once_hides_partly_decoded_transaction"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn failing_row_filter_stops_relay_and_suggested_commands_skip_transaction() {
     let rig = Rig::ready("divided", &["public.outbox"]);
     if !has_filters_and_schemas(&rig) {
@@ -104,7 +104,7 @@ fn failing_row_filter_stops_relay_and_suggested_commands_skip_transaction() {
 }
 
 #[test]
-#[ignore = "slow: extends exactly_once_hides_partly_decoded_transaction"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn invalid_utf8_in_sql_ascii_database_stops_relay_and_can_be_skipped() {
     let rig = encoded("unchecked", "SQL_ASCII");
     rig.call(&["check"]).assert_said(0, &["[encoding_sql_ascii]", "UTF-8"]);
@@ -119,7 +119,6 @@ fn invalid_utf8_in_sql_ascii_database_stops_relay_and_can_be_skipped() {
 }
 
 #[test]
-#[ignore = "slow: extends exactly_once_hides_partly_decoded_transaction"]
 fn untranslatable_character_stops_relay_and_fill_recovers_after_fix() {
     let rig = encoded("untranslatable", "WIN1252");
     rig.call(&["check"]).assert_said(0, &["[encoding_converted] … WIN1252"]);

@@ -32,7 +32,7 @@ fn wait_until_paused(rig: &Rig, relay: &Relay) {
 }
 
 #[test]
-#[ignore = "slow: extends relay_gives_way_to_a_standby_without_pg_read_all_stats"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn relay_pauses_and_resumes_with_every_store() {
     let postgres = Postgres::start().unwrap();
     let rigs = [("postgres", false), ("slot", true), ("file", true), ("kafka", false)].map(|(store, is_plain)| {

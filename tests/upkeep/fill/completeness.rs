@@ -64,7 +64,7 @@ fn waiting_fill_holds_no_snapshot_and_keeps_checkpoint_when_its_read_is_terminat
 }
 
 #[test]
-#[ignore = "slow: extends held_fill_exits_on_lost_session_and_rerun_matches_dead_letters_correctly"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn fill_held_at_flood_limit_resumes_after_drop() {
     let postgres = tracking().start().unwrap();
     let mut rig = stopped_on(&postgres, "flooded");
@@ -152,7 +152,7 @@ fn arrived(rig: &Rig) -> Vec<i64> {
 }
 
 #[test]
-#[ignore = "slow: extends publishes_reread_rows_that_precede_first_dead_letter"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
     let postgres = tracking().start().unwrap();
     assert_keeps_order_around_dead_letter(&postgres, "around_commit", "0", &[]);
@@ -161,7 +161,7 @@ fn fill_republishes_rows_before_dead_letter_and_parks_later_rows() {
 }
 
 #[test]
-#[ignore = "slow: extends fill_skips_dead_letters_in_table"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn dead_letter_from_fill_keeps_its_order_in_stream_and_next_fill() {
     let postgres = Postgres::start().unwrap();
     for (label, ahead) in [("filled_now", "0"), ("filled_ahead", "1 hour")] {

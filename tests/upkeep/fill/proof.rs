@@ -85,7 +85,7 @@ fn asks_for_a_start_time_if_nothing_proves_the_older_rows() {
 }
 
 #[test]
-#[ignore = "slow: extends keeps_the_order_within_a_statement_or_warns"]
+#[ignore = "slow: starts many processes or waits for timers"]
 fn keeps_the_order_of_transactions_that_took_turns_or_warns() {
     let tracking = tracking().start().unwrap();
     for (postgres, id, is_known) in
