@@ -35,28 +35,29 @@ pub(super) fn rustdoc() -> Result<()> {
 
 /// Fails if some selection of packages would compile a dependency with other features than the whole workspace does.
 pub(super) fn features() -> Result<()> {
-    let all = dependencies_of(&["--workspace"])?;
-    let shared = dependencies_of(&["--package", TEST_FEATURES])?;
+    let all = features_of(&["--workspace"])?;
+    let shared = features_of(&["--package", TEST_FEATURES])?;
     let missing = Vec::from_iter(&all - &shared);
     ensure!(
         missing.is_empty(),
-        "xtask/test-features/Cargo.toml must also enable these packages and features, directly or indirectly:\n{}",
+        "xtask/test-features/Cargo.toml must also enable these features, directly or indirectly:\n{}",
         missing.join("\n")
     );
     Ok(())
 }
 
-/// Returns each dependency of the selected packages and of their tests, with its features.
-fn dependencies_of(selection: &[&str]) -> Result<BTreeSet<String>> {
-    let arguments = ["tree", "--locked", "--prefix", "depth", "--format", " {p} {f}", "--color", "never"];
+/// Returns one line for each feature of each dependency of the selected packages and of their tests.
+fn features_of(selection: &[&str]) -> Result<BTreeSet<String>> {
+    let arguments = ["tree", "--locked", "--prefix", "depth", "--format", "|{p}|{f}|"];
     let tree = text_of(cargo().args(arguments).args(selection))?;
-    let mut dependencies = BTreeSet::new();
-    for line in tree.lines() {
-        if let Some((depth, package)) = line.split_once(' ')
+    let mut lines = BTreeSet::new();
+    for row in tree.lines() {
+        if let [depth, package, features, _] = row.split('|').collect::<Vec<_>>()[..]
             && depth != "0"
         {
-            dependencies.insert(package.trim_end_matches("(*)").trim().to_owned());
+            lines.extend(features.split_terminator(',').map(|feature| format!("{package}: {feature}")));
         }
     }
-    Ok(dependencies)
+    ensure!(!lines.is_empty(), "`cargo tree` lists no features; has its format changed?");
+    Ok(lines)
 }
