@@ -95,6 +95,14 @@ fn generates_completions_and_manual_pages() {
 }
 
 #[test]
+fn prints_the_inbox_the_codes_and_the_schema_without_a_configuration() {
+    assert_eq!(walpost(&["config", "inbox"], &[]).output, walpost_inbox::SCHEMA);
+    assert!(walpost(&["config", "codes"], &[]).output.contains("`slot_busy`"));
+    let schema: serde_json::Value = walpost(&["config", "schema"], &[]).output.parse().unwrap();
+    assert!(schema["properties"]["outbox"].is_object(), "{schema}");
+}
+
+#[test]
 fn prints_the_package_version() {
     let CommandOutput { code, output, .. } = walpost(&["--version"], &[]);
     assert_eq!((code, output.trim()), (0, concat!("walpost ", env!("CARGO_PKG_VERSION"))));
