@@ -1,4 +1,6 @@
-//! Measures the cost per row of decoding, routing (for each value format) and ledger tracking. Run with `cargo bench`.
+//! Measures the cost per row of decoding, routing (for each value format) and ledger tracking.
+//!
+//! Run it with `cargo bench --bench hot_path`.
 //! It needs no database, broker or clock.
 
 use std::hint::black_box;

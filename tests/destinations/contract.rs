@@ -7,7 +7,7 @@ use walpost_testkit::relay::Says as _;
 use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::{Shop, TOPIC};
 
-/// Runs the tests below for a type of sink. The default tests deliver through an outage and a crash in WAL mode, and
+/// Runs the tests below for a type of sink. The quick test delivers through an outage and a crash in WAL mode, and
 /// the attribute applies to all the others.
 macro_rules! contract {
     ($(#[$slow:meta])? $sink:ident) => {

@@ -26,7 +26,7 @@ use replay::SoloRunner;
 /// The environment variable that selects a single case.
 const CASE_VARIABLE: &str = "WALPOST_CASE";
 
-/// The default tests run one in this many cases.
+/// The quick test runs one in this many cases.
 const SAMPLE_INTERVAL: usize = 10;
 
 /// The number of relays that run concurrently, each with its own database.
