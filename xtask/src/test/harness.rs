@@ -18,7 +18,7 @@ use crate::interrupt;
 const THREADS_VARIABLE: &str = "RUST_TEST_THREADS";
 
 /// Most server tests wait for timers and servers, so several of them share a CPU.
-const TESTS_PER_CPU: usize = 4;
+const TESTS_PER_CPU: usize = 3;
 
 /// More tests at once would overload the shared broker.
 const MAX_THREADS: usize = 32;
