@@ -85,7 +85,7 @@ fn further_checks(suite: Suite, run: &mut Run<'_>) -> Result<()> {
 }
 
 fn doc_tests(run: &mut Run<'_>) -> Result<()> {
-    let arguments = ["test", "--quiet", "--locked", "--workspace", "--no-fail-fast", "--doc"];
+    let arguments = ["test", "--locked", "--workspace", "--no-fail-fast", "--doc"];
     run.summary.step("doc tests", "cargo test --workspace --doc", || run_cargo(&arguments, &[]))
 }
 

@@ -19,8 +19,8 @@
 //! action was tried four times without success, if no prune removed a row, or if over a tenth of the rounds are
 //! `UNFINISHED`. A round is unfinished if a relay still refuses to run at its end, or if the harness itself fails.
 //!
-//! The default tests run two seeds, and the suite `chaos` a third. The rounds do not cover broker faults, exactly-once
-//! delivery, compacted topics, failover slots, the guard, or transaction ID wraparound.
+//! The suite `chaos` runs a few seeds. The rounds do not cover broker faults, exactly-once delivery, compacted topics,
+//! failover slots, the guard, or transaction ID wraparound.
 
 mod action;
 mod administrator;

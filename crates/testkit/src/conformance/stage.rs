@@ -160,7 +160,7 @@ impl Run<'_> {
                 return true;
             }
             if quiet.is_check_due() {
-                // `tests/fixtures/conformance/recorded.jsonl` stores this text, so changing it changes a recorded outcome.
+                // The fixture `recorded.jsonl` stores this text, so changing it changes a recorded outcome.
                 let stuck = || format!("stuck: the task runs, and nothing has come for {} s", STUCK.as_secs());
                 trace = failure(stage, prefix).or_else(|| is_quiet.then(stuck));
             }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::cache::lock;
 use super::examples::GO_TOOLCHAIN;
-use super::install::install_dependencies;
+use super::install::{install_dependencies, is_program};
 use super::process::run;
 use super::scratch::{create_dir, write_file};
 use super::{Error, Need, Result, Scratch, services_folder};
@@ -168,6 +168,10 @@ impl Tool {
         let package = self.package;
         match self.source {
             Source::Conda(version) => {
+                if !is_program("micromamba") {
+                    let answer = "it needs micromamba on the PATH (mamba.readthedocs.io)".to_owned();
+                    return Err(Error::Refused { doing: format!("cannot install {package}"), answer });
+                }
                 // All of micromamba's installations share one cache of packages.
                 let _lock = lock("micromamba")?;
                 let create = ["create", "-q", "-y", "-c", "conda-forge", &format!("{package}=={version}"), "-p"];
