@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::suite::Suite;
 use crate::cargo::{TEST_FEATURES, cargo};
-use crate::files::output_of;
+use crate::files::{self, output_of};
 use crate::interrupt;
 
 /// A target whose tests cargo compiles into one executable.
@@ -47,11 +47,14 @@ impl Program {
     }
 
     fn of_target(package: &Value, target: &Value, is_product: bool) -> Result<Option<Self>> {
-        let root = text(&target["src_path"])?.into();
+        let root = PathBuf::from(text(&target["src_path"])?);
         let is_tested = target["test"] == true;
         let target = match target["kind"][0].as_str() {
             Some("lib") => Target::Library,
             Some("bin") if is_tested => Target::Binary(text(&target["name"])?),
+            Some("bin") if files::read(&root)?.contains("#[cfg(test)]") => {
+                bail!("the tests in {} would not run; remove `test = false` from its target", root.display())
+            }
             Some("test") => Target::Test(text(&target["name"])?),
             _ => return Ok(None),
         };

@@ -140,7 +140,11 @@ impl<'a> Run<'a> {
     /// Prints the summary, and fails if anything did or if no test ran.
     pub(super) fn finish(self) -> Result<()> {
         let outcome = self.summary.ensure_passed();
-        ensure!(outcome.is_err() || self.passed > 0, "no test's name contains {}", self.filters.join(" or "));
+        ensure!(
+            outcome.is_err() || self.passed > 0,
+            "no test of the selected suites has a name that contains {}",
+            self.filters.join(" or ")
+        );
         self.summary.print();
         say!("{} passed, {} failed", self.passed, self.failed);
         outcome
