@@ -10,7 +10,7 @@ use walpost_testkit::servers::Need;
 
 use crate::cargo::{run_cargo, workspace};
 use crate::interrupt;
-use crate::packages::install_packages;
+use crate::packages::install_or_warn;
 
 /// In the default target directory, the `dist` profile would share its directory with the packages.
 const TARGET_DIRECTORY: &str = "target/optimized";
@@ -20,7 +20,7 @@ const NEEDS: &[Need] = &[Need::Build, Need::Postgres, Need::Kafka, Need::Java, N
 
 pub(crate) fn run(options: &[&str]) -> Result<()> {
     let only_renders = options.iter().any(|option| option.starts_with("--render"));
-    install_packages(if only_renders { &[Need::Build] } else { NEEDS })?;
+    install_or_warn(if only_renders { &[Need::Build] } else { NEEDS });
     if !options.iter().any(|option| option.starts_with("--walpost") || option.starts_with("--render")) {
         build("walpost", "all-destinations")?;
     }

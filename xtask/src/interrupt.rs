@@ -163,6 +163,10 @@ fn start(command: &mut Command) -> Result<(String, Child)> {
 
 fn finish(child: &Child) -> Result<(), Interrupted> {
     process_groups().retain(|leader| *leader != child.id());
+    if check().is_err() {
+        // A descendant may have ignored SIGTERM. The call fails if none is left.
+        let _ = signal_group(child.id(), Signal::Kill);
+    }
     check()
 }
 

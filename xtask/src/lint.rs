@@ -13,7 +13,7 @@ pub(crate) use self::rust::clippy_with_tests;
 use crate::cargo::run_cargo;
 use crate::cli::name_of;
 use crate::dependencies;
-use crate::packages::install_packages;
+use crate::packages::install_or_warn;
 use crate::summary::Summary;
 
 /// The lints, in the order in which they run. The doc comments on the variants are their help text.
@@ -51,7 +51,7 @@ pub(crate) enum Lint {
 pub(crate) fn run(named: &[Lint]) -> Result<()> {
     let lints = if named.is_empty() { Lint::value_variants() } else { named };
     let needs: Vec<Need> = lints.iter().flat_map(|lint| lint.needs()).copied().collect();
-    install_packages(&needs)?;
+    install_or_warn(&needs);
     let may_skip = named.is_empty() && env::var_os("CI").is_none();
     let mut summary = Summary::default();
     for lint in lints {

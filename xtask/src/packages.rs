@@ -38,6 +38,13 @@ pub(crate) fn install_packages(needs: &[Need]) -> Result<()> {
     Ok(())
 }
 
+/// Like [`install_packages`], for a command of which only the parts that need a missing package will fail.
+pub(crate) fn install_or_warn(needs: &[Need]) {
+    if let Err(error) = install_packages(needs) {
+        say!("warning: {error:#}");
+    }
+}
+
 fn install_with_apt(packages: &[&str]) -> Result<()> {
     if !is_root()? {
         // sudo asks for the password here, and remembers it for the next commands.

@@ -73,7 +73,8 @@ impl Batch<'_> {
         })?;
         let ended = format!("the test program of {} ended early ({status})", self.program.package);
         results.fail_running(&ended);
-        let is_complete = status.success() && results.passed == self.tests.len();
+        results.not_run = self.tests.len().saturating_sub(results.passed + results.failed.len());
+        let is_complete = status.success() && results.not_run == 0;
         ensure!(is_complete || !results.failed.is_empty(), ended);
         Ok(results)
     }

@@ -108,12 +108,15 @@ pub(super) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub(super) fn new(pass: Pass, all: &'a [Program], filters: &'a [&'a str]) -> Result<Self> {
+        let names = names_in(filters);
         let mut programs = Vec::new();
         let mut needs = BTreeSet::new();
         for program in all {
-            let mut is_needed = false;
+            // Without a filter, a program runs even if its sources show no test.
+            let mut is_needed = names.is_empty()
+                && matches!(&pass, Pass::Quick(suites) | Pass::Suites(suites) if program.belongs_to(suites));
             for test in sources::declarations(&program.root)? {
-                if (filters.is_empty() || filters.iter().any(|filter| test.may_match(filter)))
+                if (names.is_empty() || names.iter().any(|name| test.may_match(name)))
                     && let Some(own_needs) = pass.needs_of(program, &test)?
                 {
                     needs.extend(own_needs);
@@ -135,12 +138,25 @@ impl<'a> Plan<'a> {
         for (program, executable) in self.programs.iter().zip(executables) {
             let all = harness::list(&executable, &[])?;
             ensure_declared(program, &all)?;
-            let mut tests = self.pass.select(program, &executable, &all)?;
-            tests.retain(|test| self.filters.is_empty() || self.filters.iter().any(|filter| test.contains(filter)));
+            let matching = harness::list(&executable, self.filters)?;
+            let tests = &self.pass.select(program, &executable, &all)? & &matching;
             batches.push(Batch { program, executable, tests });
         }
         Ok(batches)
     }
+}
+
+/// Returns the filters without the options of the test harness that may be among them, such as `--skip NAME`.
+pub(super) fn names_in<'a>(filters: &[&'a str]) -> Vec<&'a str> {
+    let mut names = Vec::new();
+    let mut is_value = false;
+    for filter in filters {
+        if !is_value && !filter.starts_with('-') {
+            names.push(*filter);
+        }
+        is_value = matches!(*filter, "--skip" | "--test-threads");
+    }
+    names
 }
 
 /// Fails if a filter would miss one of a program's tests.
@@ -176,6 +192,18 @@ mod tests {
         let all = Program::all().unwrap();
         let plan = Plan::new(Pass::Quick(Suite::DEFAULT.into()), &all, &[]).unwrap();
         assert_eq!(plan.needs, [Need::Build, Need::Postgres, Need::Kafka, Need::Procps]);
+    }
+
+    #[test]
+    fn full_run_builds_every_program() {
+        let all = Program::all().unwrap();
+        let plan = Plan::new(Pass::Suites(Suite::value_variants().into()), &all, &[]).unwrap();
+        assert_eq!(plan.programs.len(), all.len());
+    }
+
+    #[test]
+    fn options_of_the_harness_are_not_names() {
+        assert_eq!(names_in(&["a", "--skip", "b", "--exact", "c"]), ["a", "c"]);
     }
 
     #[test]

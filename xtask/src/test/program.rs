@@ -56,6 +56,7 @@ impl Program {
                 bail!("the tests in {} would not run; remove `test = false` from its target", root.display())
             }
             Some("test") => Target::Test(text(&target["name"])?),
+            _ if is_tested => bail!("xtask cannot run the tests in {}; move them to a test target", root.display()),
             _ => return Ok(None),
         };
         let mut directory = PathBuf::from(text(&package["manifest_path"])?);
@@ -77,6 +78,11 @@ impl Program {
         self.suite.is_none()
     }
 
+    /// Returns whether all its tests belong to one of these suites.
+    pub(super) fn belongs_to(&self, suites: &[Suite]) -> bool {
+        self.suite.is_some_and(|suite| suites.contains(&suite))
+    }
+
     /// Returns the suite of one of its tests or modules.
     pub(super) fn suite_of(&self, path: &str) -> Result<Suite> {
         let directory = path.split("::").next().unwrap_or_default();
@@ -92,7 +98,7 @@ impl Program {
             Target::Test(name) => format!("--test={name}"),
         };
         let mut options = vec![format!("--package={}", self.package), target];
-        if self.package == "shop" {
+        if self.package == "shop" && matches!(self.target, Target::Test(_)) {
             // Its test runs walpost, which cargo builds only for the tests of walpost's own package.
             options.extend(["--package=walpost".to_owned(), "--test=integration".to_owned()]);
         }

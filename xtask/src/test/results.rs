@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+const START_OF_EVENT: &str = r#"{ "type": "#;
+
 /// The number of slow tests to report, and the duration in seconds at which a test counts as slow.
 const MAX_SLOWEST: usize = 5;
 const SLOW: f64 = 5.0;
@@ -18,6 +20,8 @@ pub(super) struct Results {
     pub(super) passed: usize,
     /// The start of each failed test's message.
     pub(super) failed: BTreeMap<String, String>,
+    /// The number of tests that did not start, because their program ended early.
+    pub(super) not_run: usize,
     running: BTreeSet<String>,
     slow: Vec<(f64, String)>,
 }
@@ -25,12 +29,15 @@ pub(super) struct Results {
 impl Results {
     /// Records a line of a program's output, and returns the text to print for it.
     pub(super) fn read(&mut self, line: &str) -> Option<String> {
-        let event: Value = serde_json::from_str(line).unwrap_or_default();
-        match event["type"].as_str() {
+        // Output without a final line break precedes the event on its line.
+        let (output, event) = line.split_at(line.rfind(START_OF_EVENT).unwrap_or_default());
+        let event: Value = serde_json::from_str(event).unwrap_or_default();
+        let text = match event["type"].as_str() {
             Some("test") => self.read_test(&event),
             Some("suite") => None,
-            _ => Some(line.to_owned()),
-        }
+            _ => return Some(line.to_owned()),
+        };
+        if output.is_empty() { text } else { Some(format!("{output}\n{}", text.unwrap_or_default())) }
     }
 
     fn read_test(&mut self, event: &Value) -> Option<String> {
@@ -68,6 +75,7 @@ impl Results {
 
     pub(super) fn add(&mut self, other: Self) {
         self.passed += other.passed;
+        self.not_run += other.not_run;
         self.failed.extend(other.failed);
         self.slow.extend(other.slow);
     }
@@ -82,9 +90,11 @@ impl Results {
 
 /// Returns the first lines of a test's panic message, because thousands of lines can precede and follow it.
 fn start_of_panic(output: &str) -> String {
-    let message = output.lines().skip_while(|line| !line.contains(" panicked at "));
+    // A test can also fail without a panic, by returning an error. That ends its output.
+    let last_lines = output.lines().count().saturating_sub(LINES);
+    let start = output.lines().position(|line| line.contains(" panicked at ")).unwrap_or(last_lines);
     let mut lines: Vec<String> = Vec::new();
-    for line in message.take(LINES) {
+    for line in output.lines().skip(start).take(LINES) {
         if line.starts_with("stack backtrace") || line.starts_with("note: run with") {
             break;
         }
@@ -117,6 +127,19 @@ mod tests {
         assert_eq!(results.passed, 2);
         assert_eq!(Vec::from_iter(results.failed.keys()), ["slower"]);
         assert_eq!(results.slowest(), ["61 s: slower", "7 s: slow"]);
+    }
+
+    #[test]
+    fn event_counts_after_output_without_a_line_break() {
+        let mut results = Results::default();
+        let printed = results.read(r#"x{ "type": "test", "name": "a", "event": "ok" }"#);
+        assert_eq!(printed.unwrap(), "x\ntest a ... ok (0.0 s)");
+        assert_eq!(results.passed, 1);
+    }
+
+    #[test]
+    fn returned_error_is_the_message() {
+        assert_eq!(start_of_panic("Error: no\n"), "Error: no");
     }
 
     #[test]

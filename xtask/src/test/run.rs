@@ -8,13 +8,13 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use walpost_testkit::servers::{self, KAFKA_VARIABLE, Need, PROGRAMS_VARIABLE, postgres_of, start_shared_kafka};
 
 use super::harness::{self, Batch, Environment};
-use super::pass::{Pass, Plan};
+use super::pass::{Pass, Plan, names_in};
 use super::program::Program;
 use super::results::Results;
 use super::suite::Suite;
 use crate::cargo::{run_cargo, target_directory};
 use crate::interrupt;
-use crate::packages::install_packages;
+use crate::packages::{install_or_warn, install_packages};
 use crate::summary::{Failure, Summary};
 
 /// The variable that replaces the binary under test.
@@ -37,6 +37,8 @@ pub(super) struct Run<'a> {
     /// Whether the caller has asked for the memory tests, whose release build takes minutes.
     pub(super) wants_memory_tests: bool,
     pub(super) summary: Summary,
+    /// The filters that no test has matched so far.
+    unmatched: Vec<&'a str>,
     passed: usize,
     failed: usize,
 }
@@ -44,7 +46,7 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     pub(super) fn new(filters: &'a [&'a str]) -> Self {
         let wants_memory_tests = filters.iter().any(|filter| filter.starts_with("memory::"));
-        Self { filters, wants_memory_tests, ..Self::default() }
+        Self { filters, wants_memory_tests, unmatched: names_in(filters), ..Self::default() }
     }
 
     /// Installs the system packages of all these passes, and then runs each.
@@ -55,10 +57,11 @@ impl<'a> Run<'a> {
             plans.push(Plan::new(pass, &programs, self.filters)?);
         }
         let needs: Vec<Need> = plans.iter().flat_map(|plan| plan.needs.clone()).collect();
-        match install_packages(&needs) {
+        if self.filters.is_empty() {
+            install_packages(&needs)?;
+        } else {
             // The needs are those of whole suites, so the matching tests may do without.
-            Err(error) if !self.filters.is_empty() => say!("warning: {error:#}"),
-            outcome => outcome?,
+            install_or_warn(&needs);
         }
         plans.iter().try_for_each(|plan| self.run(plan))
     }
@@ -83,6 +86,9 @@ impl<'a> Run<'a> {
 
     fn build_and_test(&mut self, plan: &Plan<'_>) -> Result<Results> {
         let mut batches = self.build(plan)?;
+        for test in batches.iter().flat_map(|batch| &batch.tests) {
+            self.unmatched.retain(|filter| !test.contains(filter));
+        }
         self.leave_out_stray_memory_tests(&mut batches);
         let count = count(&batches);
         if count == 0 {
@@ -133,7 +139,8 @@ impl<'a> Run<'a> {
             batch.tests.retain(|test| !measures_memory(batch.program, test));
         }
         if count(batches) < before {
-            self.summary.skip("memory tests", "they need a release build; add --suite memory to run them");
+            self.summary
+                .skip("memory tests", "they need a release build; select them with a filter that starts with memory::");
         }
     }
 
@@ -146,6 +153,12 @@ impl<'a> Run<'a> {
             self.filters.join(" or ")
         );
         self.summary.print();
+        // After a failed build, the names of the tests are unknown.
+        if self.passed > 0 {
+            for filter in &self.unmatched {
+                say!("warning: no test matches {filter}");
+            }
+        }
         say!("{} passed, {} failed", self.passed, self.failed);
         outcome
     }
@@ -185,7 +198,10 @@ fn failure_of(pass: &Pass, results: &Results) -> Option<Failure> {
             lines.extend(message.lines().map(|line| format!("    {line}")));
         }
     }
-    let rerun = if names.len() > MAX_FAILURES { own_command() } else { pass.rerun(&names) };
+    if results.not_run > 0 {
+        lines.push(format!("tests that did not start: {}", results.not_run));
+    }
+    let rerun = if names.len() > MAX_FAILURES || results.not_run > 0 { own_command() } else { pass.rerun(&names) };
     Some(Failure { cause: lines.join("\n"), rerun })
 }
 

@@ -81,7 +81,7 @@ impl Suite {
     fn own_needs(self) -> &'static [Need] {
         match self {
             Self::Polling | Self::Upkeep | Self::Connections | Self::Records | Self::Testkit => &[Need::PgBouncer],
-            Self::Destinations => &[Need::Python],
+            Self::Destinations => &[Need::Java, Need::Python],
             Self::Code => &[Need::Git],
             _ => &[],
         }
@@ -91,7 +91,7 @@ impl Suite {
         match self {
             Self::DeadLetters => &[Need::Git],
             Self::Commands => &[Need::Debezium],
-            Self::Setup | Self::Destinations => &[Need::Java],
+            Self::Setup => &[Need::Java],
             Self::Upkeep => &[Need::PostgresVersions],
             Self::Compat | Self::Records => &[Need::Java, Need::Python],
             Self::Chaos => &[Need::Java, Need::Python, Need::PgBouncer],
