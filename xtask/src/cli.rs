@@ -97,7 +97,8 @@ pub(crate) enum Command {
     },
     /// Run the unit tests, and the default tests against PostgreSQL and Kafka
     ///
-    /// Installs and starts the servers. A filter, a suite or a version of PostgreSQL also selects slow tests.
+    /// The default suites are unit, delivery, outages, dead-letters and commands. A filter, a suite or a version of
+    /// PostgreSQL also selects slow tests. Installs and starts the servers that the selected tests need.
     Test {
         /// Run only the tests whose names contain one of these
         #[arg(value_name = "FILTER")]
@@ -120,7 +121,7 @@ pub(crate) enum Command {
     },
     /// Run the formatters' checks, the linters and the type checkers of all languages
     Lint {
-        /// Run only these
+        /// Run only these lints
         #[arg(value_name = "NAME")]
         lints: Vec<crate::lint::Lint>,
     },

@@ -5,7 +5,7 @@ mod scripts;
 
 use std::env;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use walpost_testkit::servers::{Example, Language, Library, Need, is_program};
 
@@ -23,7 +23,7 @@ pub(crate) enum Lint {
     Format,
     /// Clippy on all code and tests, and on a build without Kafka
     Clippy,
-    /// rustdoc's warnings, and new public items
+    /// rustdoc's warnings, and a check that no crate has gained a public item
     Rustdoc,
     /// All test builds enable the same features
     Features,
@@ -90,7 +90,9 @@ impl Lint {
 
     fn run(self) -> Result<()> {
         match self {
-            Self::Format => run_cargo(&["fmt", "--all", "--check"], &[]),
+            Self::Format => {
+                run_cargo(&["fmt", "--all", "--check"], &[]).context("to format the code, run `cargo fmt --all`")
+            }
             Self::Clippy => rust::clippy(),
             Self::Rustdoc => rust::rustdoc(),
             Self::Features => rust::features(),

@@ -80,7 +80,7 @@ impl<'a> Run<'a> {
             }
             Err(error) => Some(Failure { cause: format!("{error:#}"), rerun: own_command() }),
         };
-        self.summary.record(&plan.pass.to_string(), since.elapsed(), failure);
+        self.summary.record(&format!("build and {}", plan.pass), since.elapsed(), failure);
         Ok(())
     }
 
@@ -149,8 +149,8 @@ impl<'a> Run<'a> {
         let outcome = self.summary.ensure_passed();
         ensure!(
             outcome.is_err() || self.passed > 0,
-            "no test of the selected suites has a name that contains {}",
-            self.filters.join(" or ")
+            "no test matches {:?}; a filter is part of a name such as protocol::lsn::tests::rejects_malformed_lsn",
+            self.filters.join(" ")
         );
         self.summary.print();
         // After a failed build, the names of the tests are unknown.

@@ -24,7 +24,7 @@ pub(crate) enum Suite {
     Setup,
     /// The tables, locks, schedules and functions of poll mode
     Polling,
-    /// The proofs behind pruning and fills, the guard, and the load on the database
+    /// Pruning and repairs while the database changes, and the limits on its load and its WAL
     Upkeep,
     /// Authentication, TLS, poolers and the replication engines
     Connections,
