@@ -1,10 +1,11 @@
 //! Handles Ctrl-C and SIGTERM: terminates the running child processes, then lets the caller unwind, which stops the
 //! servers and removes their data.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, PipeReader};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, thread};
@@ -16,6 +17,9 @@ use walpost_testkit::servers::{Signal, signal_group, wait_until};
 
 /// How long child processes have to exit before they are killed.
 const GRACE: Duration = Duration::from_secs(10);
+
+/// How long the output of a command that has exited may pause before xtask stops reading it.
+const OUTPUT_PAUSE: Duration = Duration::from_secs(2);
 
 /// The signal that was received, or 0.
 static RECEIVED: AtomicI32 = AtomicI32::new(0);
@@ -100,11 +104,37 @@ pub(crate) fn run_with_output(command: &mut Command, mut on_line: impl FnMut(&st
     let (name, mut child) = start(command)?;
     // The pipe reaches its end only when the command has let go of its copy.
     command.stdout(Stdio::null());
-    let lines = BufReader::new(reader).split(b'\n');
-    lines.map_while(Result::ok).for_each(|line| on_line(&String::from_utf8_lossy(&line)));
+    let lines = lines_of(reader);
+    let mut has_exited = false;
+    loop {
+        match lines.recv_timeout(OUTPUT_PAUSE) {
+            Ok(line) => on_line(&line),
+            Err(RecvTimeoutError::Disconnected) => break,
+            // A process that the command has left behind keeps the pipe open.
+            Err(RecvTimeoutError::Timeout) if has_exited => {
+                say!("warning: {name} has left a process behind");
+                let _ = signal_group(child.id(), Signal::Kill);
+                break;
+            }
+            Err(RecvTimeoutError::Timeout) => has_exited = !matches!(child.try_wait(), Ok(None)),
+        }
+    }
     let status = child.wait();
     finish(&child)?;
     status.with_context(|| format!("cannot wait for {name}"))
+}
+
+/// Reads the lines of a pipe in a thread of their own.
+fn lines_of(pipe: PipeReader) -> Receiver<String> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        for line in BufReader::new(pipe).split(b'\n').map_while(Result::ok) {
+            if sender.send(String::from_utf8_lossy(&line).into_owned()).is_err() {
+                break;
+            }
+        }
+    });
+    receiver
 }
 
 /// The result of [`race`].
@@ -201,6 +231,14 @@ mod tests {
             lines.push(line.to_owned());
         });
         assert_eq!((lines.join("|").as_str(), status.unwrap().code()), ("one|two \u{fffd}|three", Some(3)));
+    }
+
+    #[test]
+    fn leaked_process_does_not_block_the_run() {
+        let mut lines = Vec::new();
+        let status = run_with_output(&mut shell("sleep 600 & echo done"), |line| lines.push(line.to_owned()));
+        assert!(status.unwrap().success());
+        assert_eq!(lines, ["done"]);
     }
 
     #[test]
