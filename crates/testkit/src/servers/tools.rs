@@ -134,6 +134,9 @@ impl Tool {
     }
 
     pub(crate) fn path(self) -> Result<PathBuf> {
+        if matches!(self.source, Source::Debian) && !is_program("apt-get") {
+            return self.on_search_path();
+        }
         let (version, programs) = match self.source {
             Source::Conda(version) | Source::PyPi(version) | Source::Go { version, .. } => (version, "bin"),
             Source::Debian => ("debian", "usr/bin"),
@@ -151,6 +154,16 @@ impl Tool {
             }
         }
         Ok(root.join(programs).join(self.program))
+    }
+
+    /// Finds a Debian package's program on a system without apt.
+    fn on_search_path(self) -> Result<PathBuf> {
+        let search_path = std::env::var_os("PATH").unwrap_or_default();
+        let mut candidates = std::env::split_paths(&search_path).map(|directory| directory.join(self.program));
+        candidates.find(|path| path.is_file()).ok_or_else(|| Error::Refused {
+            doing: format!("cannot install {}", self.package),
+            answer: format!("this system has no apt-get; put {} on the PATH", self.program),
+        })
     }
 
     fn interpreter(self) -> Result<PathBuf> {
