@@ -149,7 +149,8 @@ impl<'a> Run<'a> {
         let outcome = self.summary.ensure_passed();
         ensure!(
             outcome.is_err() || self.passed > 0,
-            "no test matches {:?}; a filter is part of a name such as protocol::lsn::tests::rejects_malformed_lsn",
+            "no test matches {:?}; a filter is part of a name such as protocol::lsn::tests::rejects_malformed_lsn. For \
+             the tests of optional features such as kerberos, add --suite features",
             self.filters.join(" ")
         );
         self.summary.print();
