@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use walpost_testkit::servers::services_folder;
+use walpost_testkit::servers::{export_commit, services_folder};
 
 use crate::cargo::{cargo, run_cargo, target_directory, workspace};
 use crate::interrupt;
@@ -66,13 +66,7 @@ fn check_out_baseline(checkout: &Path) -> Result<()> {
         fs::remove_dir_all(checkout)?;
     }
     fs::create_dir_all(checkout)?;
-    let archive = checkout.join("source.tar");
-    let mut git = Command::new("git");
-    git.current_dir(workspace()).args(["archive", BASELINE, "--output"]).arg(&archive);
-    ensure!(interrupt::run(&mut git)?.success(), "cannot export {BASELINE}; this check needs the git history");
-    let mut tar = Command::new("tar");
-    tar.current_dir(checkout).arg("-xf").arg(&archive);
-    ensure!(interrupt::run(&mut tar)?.success(), "cannot extract {}", archive.display());
+    export_commit(BASELINE, checkout)?;
     let path = checkout.join("Cargo.toml");
     let current = fs::read_to_string(workspace().join("Cargo.toml"))?;
     fs::write(&path, shared_manifest(&fs::read_to_string(&path)?, &current)?)?;

@@ -22,7 +22,7 @@ pub fn released_binary(commit: &str) -> Result<PathBuf> {
     }
     eprintln!("building walpost {commit} into {}", binary.display());
     let source = Scratch::new("release")?;
-    export(commit, source.path())?;
+    export_commit(commit, source.path())?;
     let built = build(source.path())?;
     let partial = binary.with_extension("partial");
     fs::copy(built, &partial).map_err(Error::io(format_args!("write {}", partial.display())))?;
@@ -30,7 +30,12 @@ pub fn released_binary(commit: &str) -> Result<PathBuf> {
     Ok(binary)
 }
 
-fn export(commit: &str, directory: &Path) -> Result<()> {
+/// Writes the files of a commit into an existing directory.
+///
+/// # Errors
+///
+/// Fails if the clone lacks the commit.
+pub fn export_commit(commit: &str, directory: &Path) -> Result<()> {
     let archive = directory.join("source.tar");
     let mut git = Command::new("git");
     git.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
