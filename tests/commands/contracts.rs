@@ -7,7 +7,8 @@ use std::process::Command;
 use serde_json::Value;
 use walpost_testkit::relay::{Config, Says as _, Walpost, toml_string};
 
-use crate::support::dlq::{open, stop, wait_for_open};
+use crate::support::dlq::{open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, WALPOST};
 
 const VALID: &str = r#"{"order_id": 1, "items": [], "total": {"cents": 12345678901234567890123, "currency": "EUR"}}"#;

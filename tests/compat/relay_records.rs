@@ -7,7 +7,8 @@ use walpost_testkit::relay::Says as _;
 
 use super::relocation::{catch_up, dump, insert, restore, rig_with_outbox};
 use super::{fixtures, save_json};
-use crate::support::dlq::{stop, wait_for_open};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, eventually};
 
 const FILE: &str = "relay_records.json";

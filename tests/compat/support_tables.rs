@@ -8,7 +8,8 @@ use serde_json::Value;
 use super::relocation::{catch_up, drop_slot, dump, ids_of, insert, prune, restore, rig_with_outbox};
 use super::stored::assert_includes;
 use super::{fixtures, save_json};
-use crate::support::dlq::{stop, wait_for_open};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::stop;
 use crate::support::rig::{Rig, eventually};
 
 /// The number of rows in the interrupted replay, which sends five a second.

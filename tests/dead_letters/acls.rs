@@ -7,7 +7,8 @@ use walpost_testkit::servers::{KafkaUser, Operation, Resource};
 
 use super::topic::small_topics_rig;
 use crate::support::credentials::{guarded_kafka, log_in};
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::{assert_reported, readiness, value, wait_until_ready, wait_until_unready};
 

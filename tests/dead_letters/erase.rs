@@ -11,7 +11,8 @@ use walpost_testkit::servers::shared_kafka;
 
 use super::topic::small_topics_rig;
 use super::*;
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig};
 
 const PERSON: &str = "person-1017";

@@ -8,7 +8,8 @@ use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_kafka;
 
 use super::topic::small_topics_rig;
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::wait_until_ready;
 use crate::support::wording;

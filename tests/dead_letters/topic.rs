@@ -13,7 +13,8 @@ use walpost_testkit::relay::{Says, toml_string};
 use walpost_testkit::servers::{KafkaEndpoint, shared_kafka};
 
 use super::*;
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually, sleep_for};
 use crate::support::telemetry::{value, wait_for_value, wait_until_ready, wait_until_unready};
 use crate::support::wording;

@@ -6,7 +6,8 @@ use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Schema, StubRegistry};
 
 use crate::memory::{MB, stated, use_release_binary};
-use crate::support::dlq::{stop, wait_for_open};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, numbered};
 
 const PAYLOAD_BYTES: u64 = 8_000_000;

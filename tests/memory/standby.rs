@@ -4,7 +4,8 @@ use walpost_testkit::proxy::Direction;
 use walpost_testkit::servers::shared_postgres;
 
 use super::{assert_peak_within, base_bytes, stated, use_release_binary};
-use crate::support::dlq::{insert_large, stop};
+use crate::support::dlq::insert_large;
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, breakable_kafka, eventually};
 use crate::support::telemetry::wait_for_value;
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use walpost_testkit::consumer::Received;
 use walpost_testkit::servers::{Schema, StubRegistry, Tool, shared_kafka};
 
-use crate::support::dlq::stop;
+use crate::support::events::stop;
 use crate::support::registry::{Events, Mode, read_with};
 use crate::support::rig::WALPOST;
 

@@ -8,7 +8,8 @@ use walpost_testkit::consumer::{Consumer, Received};
 use walpost_testkit::relay::{Relay, toml_string};
 use walpost_testkit::servers::shared_kafka;
 
-use crate::support::dlq::{open, stop, wait_for_open};
+use crate::support::dlq::{open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::rig::{LIMIT, Rig, eventually};
 
 const MARKER: &str = "opal";

@@ -1,9 +1,8 @@
 //! Causes dead letters, and waits for them.
 
 use serde_json::Value;
-use walpost_testkit::relay::Relay;
 
-use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::rig::{Rig, eventually};
 
 #[track_caller]
 pub(crate) fn insert_large(rig: &Rig, key: &str, seq: i64, bytes: usize) {
@@ -25,8 +24,4 @@ pub(crate) fn open(rig: &Rig, options: &[&str]) -> Vec<Value> {
 #[track_caller]
 pub(crate) fn wait_for_open(rig: &Rig, expected: usize) {
     eventually(&format!("{expected} open dead letters"), || open(rig, &[]).len() == expected);
-}
-
-pub(crate) fn stop(relay: Relay) {
-    relay.stop(LIMIT).unwrap().assert_success();
 }

@@ -4,7 +4,8 @@
 use walpost_testkit::proxy::Direction;
 
 use super::*;
-use crate::support::dlq::{insert_large, stop, wait_for_open};
+use crate::support::dlq::{insert_large, wait_for_open};
+use crate::support::events::stop;
 use crate::support::wording;
 
 /// The size of each record from another relay.

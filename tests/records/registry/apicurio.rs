@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 use serde_json::{Value, json};
 use walpost_testkit::servers::{Apicurio, Schema, Tool};
 
-use crate::support::dlq::{stop, wait_for_open};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, framed, numbered, read_with};
 
 /// Tests share the registry, so each uses its own subjects.

@@ -3,7 +3,7 @@
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use walpost_testkit::servers::{Certificates, Scratch, StubRegistry};
 
-use crate::support::dlq::stop;
+use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held};
 use crate::support::rig::LIMIT;
 

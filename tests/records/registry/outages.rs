@@ -3,7 +3,7 @@
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Outage, StubRegistry};
 
-use crate::support::dlq::stop;
+use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held, wait_until_ready};
 use crate::support::rig::{LIMIT, eventually};
 

@@ -3,7 +3,8 @@
 use serde_json::json;
 use walpost_testkit::servers::{Schema, StubRegistry};
 
-use crate::support::dlq::{stop, wait_for_open};
+use crate::support::dlq::wait_for_open;
+use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, framed, numbered, wait_until_held, wait_until_ready};
 
 #[test]

@@ -5,7 +5,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Relay;
 use walpost_testkit::servers::{Postgres, shared_kafka};
 
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::lost_slot::{assert_complete, drop_slot, stopped_on, tracking};
 use crate::support::rig::{LIMIT, PARTITIONS, Rig, eventually};
 use crate::support::wording;

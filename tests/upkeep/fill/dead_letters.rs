@@ -4,7 +4,8 @@ use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::shared_kafka;
 
-use crate::support::dlq::{insert_large, open, stop, wait_for_open};
+use crate::support::dlq::{insert_large, open, wait_for_open};
+use crate::support::events::stop;
 use crate::support::lost_slot::{drop_slot, tracking};
 use crate::support::rig::{LIMIT, Rig, eventually};
 
