@@ -27,7 +27,7 @@ pub(crate) use destination::{Destination, SinkSettings};
 pub(crate) use guard::Guard;
 pub(crate) use http_token::HttpToken;
 pub(crate) use outboxes::Backfill;
-use outboxes::OutboxSettings;
+use outboxes::{OutboxList, OutboxSettings};
 pub(crate) use retention::{Reconcile, Retention};
 use walpost_core::delivery::throttle::RateLimit;
 use walpost_core::dlq::{Keep, Policy};
@@ -45,7 +45,7 @@ pub use crate::compat::in_config_settings::*;
 pub struct Settings {
     name: String,
     source: Source,
-    outboxes: OutboxSettings,
+    outboxes: OutboxList,
     is_polling: bool,
     poll: poll::Options,
     checkpoint: Checkpoint,

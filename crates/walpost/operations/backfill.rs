@@ -73,7 +73,7 @@ pub(crate) async fn pending(
         return Ok(vec![Err(Finding::error("walpost.backfill", message, remedy))]);
     }
     let mut found = Vec::new();
-    for (backfill, outbox) in settings.backfills().iter().filter_map(|backfill| {
+    for (backfill, outbox) in settings.backfills().into_iter().filter_map(|backfill| {
         Some((backfill, settings.outboxes().iter().find(|outbox| outbox.table == backfill.table)?))
     }) {
         let stored = match may_write {

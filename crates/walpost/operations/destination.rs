@@ -81,7 +81,7 @@ fn sink_change(settings: &Settings, previous: Option<Destination>) -> Option<Fin
 /// A backfill keeps its progress, so the new sink lacks the rows that it has already published.
 fn backfill_remedy(settings: &Settings) -> String {
     let restart = |configured: &Backfill| backfill::restart_statement(settings, &configured.table);
-    let statements: Vec<String> = settings.backfills().iter().map(restart).collect();
+    let statements: Vec<String> = settings.backfills().into_iter().map(restart).collect();
     if statements.is_empty() {
         return String::new();
     }

@@ -14,9 +14,6 @@ use walpost_postgres::snapshot::Selection;
 use super::Settings;
 use crate::registry::Registry;
 
-/// The pipeline of each configured outbox, by its name. A pipeline without steps is not attached to its router.
-type Pipelines = Vec<(TableName, Arc<Pipeline<Registry>>)>;
-
 /// An `[outbox.backfill]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Backfill {
@@ -24,44 +21,80 @@ pub(crate) struct Backfill {
     pub(crate) selection: Selection,
 }
 
+/// Everything that one `[[outbox]]` section says.
 #[derive(Debug, Clone)]
 pub(super) struct OutboxSettings {
-    all: Outboxes,
-    /// The outboxes that name one table.
-    tables: Outboxes,
-    backfills: Vec<Backfill>,
-    time_columns: Vec<(TableName, String)>,
-    /// The tables with `layout = "walpost"`.
-    walpost_layouts: Vec<TableName>,
-    pipelines: Pipelines,
+    pub(super) outbox: Outbox,
+    pub(super) backfill: Option<Backfill>,
+    pub(super) time_column: Option<String>,
+    /// Whether it has `layout = "walpost"`.
+    pub(super) has_walpost_layout: bool,
+    /// Its contracts, redaction and encoding. A pipeline without steps is not attached to the router.
+    pub(super) pipeline: Option<Arc<Pipeline<Registry>>>,
 }
 
 impl OutboxSettings {
-    pub(super) fn new(
-        all: Vec<Outbox>,
-        backfills: Vec<Backfill>,
-        time_columns: Vec<(TableName, String)>,
-        walpost_layouts: Vec<TableName>,
-        pipelines: Pipelines,
-    ) -> Self {
-        let tables = all.iter().filter(|outbox| outbox.input() == Input::Table).cloned().collect();
-        Self { all: all.into(), tables, backfills, time_columns, walpost_layouts, pipelines }
+    /// Returns the settings of a table that matches this pattern. The pattern keeps the pipeline for all of them.
+    fn for_table(&self, table: &TableName) -> Option<Self> {
+        let mut extensions = self.outbox.router.extensions().clone();
+        extensions.input = Input::Table;
+        // Only a changed regex router can be rejected.
+        let router = self.outbox.router.clone().with_extensions(extensions).ok()?;
+        let outbox = Outbox { table: table.clone(), router };
+        Some(Self { outbox, has_walpost_layout: false, pipeline: None, ..self.clone() })
+    }
+
+    fn without_transforms(&self) -> Self {
+        let Outbox { table, router } = self.outbox.clone();
+        Self { outbox: Outbox { table, router: router.without_transform() }, pipeline: None, ..self.clone() }
     }
 }
 
 /// Two routers are equal if their options are equal.
 impl PartialEq for OutboxSettings {
     fn eq(&self, other: &Self) -> bool {
-        let parts = |Outbox { table, router }: &Outbox| {
-            (table.clone(), router.options().clone(), router.connector().options().clone(), router.extensions().clone())
-        };
-        self.all.iter().map(parts).eq(other.all.iter().map(parts))
-            && (&self.backfills, &self.time_columns) == (&other.backfills, &other.time_columns)
-            && self.pipelines == other.pipelines
+        let Self { outbox: Outbox { table, router }, backfill, time_column, has_walpost_layout, pipeline } = self;
+        let other_router = &other.outbox.router;
+        *table == other.outbox.table
+            && router.options() == other_router.options()
+            && router.connector().options() == other_router.connector().options()
+            && router.extensions() == other_router.extensions()
+            && *backfill == other.backfill
+            && *time_column == other.time_column
+            && *has_walpost_layout == other.has_walpost_layout
+            && *pipeline == other.pipeline
     }
 }
 
-impl Eq for OutboxSettings {}
+/// The settings of each outbox, in file order.
+#[derive(Debug, Clone)]
+pub(super) struct OutboxList {
+    settings: Arc<[OutboxSettings]>,
+    /// Their outboxes, as the sessions share them.
+    all: Outboxes,
+    /// Those that name one table.
+    tables: Outboxes,
+}
+
+impl OutboxList {
+    pub(super) fn new(settings: Vec<OutboxSettings>) -> Self {
+        let all: Outboxes = settings.iter().map(|settings| settings.outbox.clone()).collect();
+        let tables = all.iter().filter(|outbox| outbox.input() == Input::Table).cloned().collect();
+        Self { settings: settings.into(), all, tables }
+    }
+
+    fn of(&self, table: &TableName) -> Option<&OutboxSettings> {
+        self.settings.iter().find(|settings| settings.outbox.table == *table)
+    }
+}
+
+impl PartialEq for OutboxList {
+    fn eq(&self, other: &Self) -> bool {
+        self.settings == other.settings
+    }
+}
+
+impl Eq for OutboxList {}
 
 impl Settings {
     /// Returns the outboxes that name one table, in file order. No table appears twice.
@@ -78,10 +111,12 @@ impl Settings {
 
     /// Returns these settings without some tables. At least one outbox must remain.
     pub(crate) fn without_tables(&self, tables: &[TableName]) -> Self {
-        let OutboxSettings { all, mut backfills, time_columns, walpost_layouts, pipelines, .. } = self.outboxes.clone();
-        let all = all.iter().filter(|outbox| !tables.contains(&outbox.table)).cloned().collect();
-        backfills.retain(|backfill| !tables.contains(&backfill.table));
-        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, pipelines), ..self.clone() }
+        let remaining = self.outboxes.settings.iter().filter(|settings| !tables.contains(&settings.outbox.table));
+        self.with_outboxes(remaining.cloned().collect())
+    }
+
+    fn with_outboxes(&self, outboxes: Vec<OutboxSettings>) -> Self {
+        Self { outboxes: OutboxList::new(outboxes), ..self.clone() }
     }
 
     /// Returns whether any outbox has this kind of input.
@@ -98,18 +133,18 @@ impl Settings {
         self.all_outboxes().iter().map(name).collect::<Vec<_>>().join(", ")
     }
 
-    pub(crate) fn backfills(&self) -> &[Backfill] {
-        &self.outboxes.backfills
+    pub(crate) fn backfills(&self) -> Vec<&Backfill> {
+        self.outboxes.settings.iter().filter_map(|settings| settings.backfill.as_ref()).collect()
     }
 
     /// Returns whether an outbox has the layout of the table for polling.
     pub(crate) fn has_walpost_layout(&self, table: &TableName) -> bool {
-        self.outboxes.walpost_layouts.contains(table)
+        self.outboxes.of(table).is_some_and(|settings| settings.has_walpost_layout)
     }
 
     /// Returns an outbox's `time_column`.
     pub(crate) fn time_column(&self, table: &TableName) -> Option<&str> {
-        self.outboxes.time_columns.iter().find(|(name, _)| name == table).map(|(_, column)| column.as_str())
+        self.outboxes.of(table)?.time_column.as_deref()
     }
 
     /// Returns the `time_zone` of a table's own outbox, or else of the pattern that it matches. PostgreSQL's
@@ -122,17 +157,18 @@ impl Settings {
 
     /// Returns each configured outbox with its pipeline.
     pub(crate) fn pipelines(&self) -> impl Iterator<Item = (&Outbox, &Pipeline<Registry>)> {
-        self.outboxes.pipelines.iter().filter_map(|(name, pipeline)| {
-            Some((self.all_outboxes().iter().find(|outbox| outbox.table == *name)?, &**pipeline))
-        })
+        self.outboxes.settings.iter().filter_map(|settings| Some((&settings.outbox, settings.pipeline.as_deref()?)))
     }
 
     /// Returns the name of each outbox that has redaction rules, and their counters.
     pub(crate) fn redaction_matches(&self) -> Vec<(String, Matches)> {
-        let pipelines = self.outboxes.pipelines.iter();
-        pipelines
-            .filter_map(|(name, pipeline)| Some((name.to_string(), pipeline.redactor.as_ref()?.matches().clone())))
-            .collect()
+        let mut matches = Vec::new();
+        for (outbox, pipeline) in self.pipelines() {
+            if let Some(redactor) = &pipeline.redactor {
+                matches.push((outbox.table.to_string(), redactor.matches().clone()));
+            }
+        }
+        matches
     }
 
     /// Returns the router and the redaction rules of a table, if it has any rules.
@@ -159,27 +195,17 @@ impl Settings {
 
     /// Returns these settings without contracts, redaction and encoding.
     pub(crate) fn without_transforms(&self) -> Self {
-        let OutboxSettings { all, backfills, time_columns, walpost_layouts, .. } = self.outboxes.clone();
-        let plain = |Outbox { table, router }: Outbox| Outbox { table, router: router.without_transform() };
-        let all = all.iter().cloned().map(plain).collect();
-        Self {
-            outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, Vec::new()),
-            ..self.clone()
-        }
+        self.with_outboxes(self.outboxes.settings.iter().map(OutboxSettings::without_transforms).collect())
     }
 
     /// Returns these settings with an outbox for each of these tables that matches a pattern.
     pub(crate) fn with_matching(&self, tables: &[TableName]) -> Self {
-        let OutboxSettings { all, backfills, mut time_columns, walpost_layouts, pipelines, .. } = self.outboxes.clone();
-        let mut all = all.to_vec();
-        for (table, pattern) in tables.iter().filter_map(|table| Some((table, self.pattern_of(table)?))) {
-            let mut extensions = pattern.router.extensions().clone();
-            extensions.input = Input::Table;
-            // Only a changed regex router can be rejected.
-            let router = pattern.router.clone().with_extensions(extensions);
-            all.extend(router.map(|router| Outbox { table: table.clone(), router }));
-            time_columns.extend(self.time_column(&pattern.table).map(|column| (table.clone(), column.to_owned())));
+        let mut outboxes = self.outboxes.settings.to_vec();
+        for table in tables {
+            if let Some(pattern) = self.pattern_of(table).and_then(|pattern| self.outboxes.of(&pattern.table)) {
+                outboxes.extend(pattern.for_table(table));
+            }
         }
-        Self { outboxes: OutboxSettings::new(all, backfills, time_columns, walpost_layouts, pipelines), ..self.clone() }
+        self.with_outboxes(outboxes)
     }
 }

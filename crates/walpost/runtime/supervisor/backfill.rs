@@ -233,7 +233,7 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     let has_condition = |backfill: &Backfill| backfill.table == *table && backfill.selection.condition.is_some();
     if !claim.is_partial {
         coverage::backfilled(sql, settings, table, *started_at).await?;
-    } else if !settings.backfills().iter().any(has_condition) {
+    } else if !settings.backfills().into_iter().any(has_condition) {
         events::warning(&format!(
             "[backfill_where_removed] the backfill of {table} began with a `where` condition, and has not published the \
              rows that it excluded until then; to publish all rows, run this and restart the relay: {}",
@@ -248,7 +248,7 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     if !claim.save(sql, &cursor, true).await? {
         return Ok(AttemptEnd::CheckpointMoved);
     }
-    if let Some(backfill) = settings.backfills().iter().find(|backfill| backfill.table == *table) {
+    if let Some(backfill) = settings.backfills().into_iter().find(|backfill| backfill.table == *table) {
         Audit::new(settings, None, &[]).add_backfill(backfill, cursor.rows).await;
     }
     tracing::info!(code = "backfill_finished", %table, rows = cursor.rows, "the backfill has finished");

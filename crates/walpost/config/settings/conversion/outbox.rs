@@ -8,7 +8,7 @@ use walpost_core::router::{Extensions, Input, Router};
 use walpost_core::table::TableName;
 use walpost_postgres::snapshot::Selection;
 
-use super::super::{Backfill, OutboxSettings, adapters};
+use super::super::{Backfill, OutboxList, OutboxSettings, adapters};
 use super::dead_letter::has_kafka_dlq;
 use super::events::{Context, Keys};
 use super::{Conversion, pairs};
@@ -23,7 +23,7 @@ use walpost_import::options::DECIDE_PREFIX;
 type Key = Field<Option<Text>>;
 
 impl Conversion<'_> {
-    pub(super) fn outboxes(&mut self, file: &raw::File, keys: &Keys) -> Option<OutboxSettings> {
+    pub(super) fn outboxes(&mut self, file: &raw::File, keys: &Keys) -> Option<OutboxList> {
         if file.outboxes.is_empty() {
             if !self.findings.has_error_for("outbox") {
                 let reason = "[config_missing_key] no outbox table is configured; \
@@ -32,43 +32,59 @@ impl Conversion<'_> {
             }
             return None;
         }
-        let (mut seen, mut outboxes, mut backfills, mut time_columns) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (mut walpost_layouts, mut pipelines) = (Vec::new(), Vec::new());
-        let default_layout = if file.source.mode.value == Mode::Poll { Layout::Walpost } else { Layout::Debezium };
+        let mut seen = Vec::new();
+        let mut sections = Vec::new();
+        // Each section is validated even after an error, so that all errors are reported at once.
         for (section, steps) in file.outboxes.iter().zip(&file.steps) {
-            let layout = section.layout.value.unwrap_or(default_layout);
             let source = self.input(section, &mut seen);
-            let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
-            if input == Input::Messages && file.dead_letter.keep.value == Keep::Reference {
-                let reason = "[config_conflict] a message has no row that a dead letter could reference; set \
-                              keep = \"row\" under [dead_letter]";
-                self.error(&section.message_prefix, reason);
-            }
-            let requires_reference = self.requires_reference(file, steps, input);
-            let mut router = self.router(file, section, source.as_ref(), layout, requires_reference);
-            let selection = self.backfill(&section.backfill, input);
-            let context = router.as_ref().map(|router| Context { file, keys, router });
-            let pipeline = context.map(|context| Arc::new(self.pipeline(steps, context)));
-            if let Some(router) = &router {
-                self.check_keyless(section, router);
-                if let Some(redactor) = pipeline.as_ref().and_then(|pipeline| pipeline.redactor.as_ref()) {
-                    self.check_redacted_fields(section, router, redactor);
-                }
-            }
-            if let Some(pipeline) = pipeline.clone().filter(|pipeline| !pipeline.is_empty()) {
-                router = router.map(|router| router.with_transform(pipeline));
-            }
-            pipelines.extend(source.as_ref().map(|(table, _)| table.clone()).zip(pipeline));
-            let (table, time_column) = (source.map(|(table, _)| table), self.column(&section.time_column));
-            backfills.extend(table.clone().zip(selection).map(|(table, selection)| Backfill { table, selection }));
-            walpost_layouts.extend(table.clone().filter(|_| layout == Layout::Walpost));
-            time_columns.extend(table.clone().zip(time_column));
-            outboxes.push(table.zip(router).map(|(table, router)| Outbox { table, router }));
+            sections.push(self.outbox(file, keys, section, steps, source));
         }
-        let outboxes: Vec<Outbox> = outboxes.into_iter().collect::<Option<_>>()?;
+        let settings: Vec<OutboxSettings> = sections.into_iter().collect::<Option<_>>()?;
+        let outboxes: Vec<Outbox> = settings.iter().map(|settings| settings.outbox.clone()).collect();
         self.check_rules_of_patterns(file, &outboxes);
-        Some(OutboxSettings::new(outboxes, backfills, time_columns, walpost_layouts, pipelines))
+        Some(OutboxList::new(settings))
+    }
+
+    /// `source` is the outbox's name and the kind of its input, unless those are invalid.
+    fn outbox(
+        &mut self,
+        file: &raw::File,
+        keys: &Keys,
+        section: &raw::Outbox,
+        steps: &Steps,
+        source: Option<(TableName, Input)>,
+    ) -> Option<OutboxSettings> {
+        let default_layout = if file.source.mode.value == Mode::Poll { Layout::Walpost } else { Layout::Debezium };
+        let layout = section.layout.value.unwrap_or(default_layout);
+        let input = source.as_ref().map_or(Input::Table, |(_, input)| *input);
+        if input == Input::Messages && file.dead_letter.keep.value == Keep::Reference {
+            let reason = "[config_conflict] a message has no row that a dead letter could reference; set \
+                          keep = \"row\" under [dead_letter]";
+            self.error(&section.message_prefix, reason);
+        }
+        let requires_reference = self.requires_reference(file, steps, input);
+        let router = self.router(file, section, source.as_ref(), layout, requires_reference);
+        let selection = self.backfill(&section.backfill, input);
+        let time_column = self.column(&section.time_column);
+
+        let mut router = router?;
+        let pipeline = Arc::new(self.pipeline(steps, Context { file, keys, router: &router }));
+        self.check_keyless(section, &router);
+        if let Some(redactor) = &pipeline.redactor {
+            self.check_redacted_fields(section, &router, redactor);
+        }
+        if !pipeline.is_empty() {
+            router = router.with_transform(pipeline.clone());
+        }
+
+        let (table, _) = source?;
+        Some(OutboxSettings {
+            backfill: selection.map(|selection| Backfill { table: table.clone(), selection }),
+            outbox: Outbox { table, router },
+            time_column,
+            has_walpost_layout: layout == Layout::Walpost,
+            pipeline: Some(pipeline),
+        })
     }
 
     /// Returns whether an outbox is redacted and has its dead letters in Kafka, where no whole row may go.
