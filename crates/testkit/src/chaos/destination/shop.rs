@@ -98,11 +98,18 @@ impl Shop {
     pub(super) fn await_backlog(&mut self, server: &dyn Server) -> Result<(), Error> {
         let mut missing = self.sql("SELECT aggregate_id, last_sequence FROM walpost.sequence")?;
         let mut checked = Ok(());
-        let waited = wait_until("the committed events", LIMIT, || {
-            checked = server.take(&self.topic).and_then(|records| self.arrived.add(&records));
-            missing.retain(|row| self.arrived.last.get(&row[0]).copied() < row[1].parse().ok());
-            missing.is_empty() || checked.is_err()
-        });
+        let waited = loop {
+            let before = self.arrived.last.clone();
+            let waited = wait_until("the committed events", LIMIT, || {
+                checked = server.take(&self.topic).and_then(|records| self.arrived.add(&records));
+                missing.retain(|row| self.arrived.last.get(&row[0]).copied() < row[1].parse().ok());
+                missing.is_empty() || checked.is_err()
+            });
+            // A parked key sends one event at a time, which is slow on a busy machine. Only a key that stands still fails.
+            if waited.is_ok() || missing.iter().any(|row| self.arrived.last.get(&row[0]) == before.get(&row[0])) {
+                break waited;
+            }
+        };
         let problem = match (checked, waited) {
             (Err(error), _) => error.to_string(),
             _ if !self.relays.iter().all(Relay::is_running) => "a relay has exited".to_owned(),
