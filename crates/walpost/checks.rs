@@ -11,12 +11,14 @@ mod poll;
 mod records;
 mod rows;
 mod servers;
+mod setup;
 mod slot;
 mod wal;
 
 use std::pin::Pin;
 
 pub(crate) use context::{Context, Position};
+pub(crate) use setup::exposed_dead_letters;
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
@@ -138,6 +140,8 @@ list! {
     poll::progress: Poll, Health, [Check, Status];
     servers::functions: Database, Setup, [Check, Status, Start];
     records::tables: Database, Setup, [Check, Status, Start];
+    setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
+    setup::foreign_code: Database, Setup, [Check, Status, Start];
     records::changes: Database, Setup, [Check, Status];
     records::active_instance: Wal, Setup, [Check, Status, Wait];
     rows::trial: Database, Setup, [Check, Status];
@@ -208,9 +212,12 @@ pub(crate) async fn run(context: &Context, server: Server) -> Report {
             }
             Err(error) => {
                 report.failure = Some(error);
-                break;
+                return report;
             }
         }
+    }
+    if server == Server::Postgres && matches!(context.user, User::Check | User::Status) {
+        report.failure = setup::merge_missing(context, &mut report.findings).await.err();
     }
     report
 }

@@ -8,6 +8,7 @@ mod compare;
 mod config_path;
 mod contract;
 mod dlq;
+mod effect;
 mod events;
 mod execute;
 mod help;
@@ -34,7 +35,7 @@ use walpost_core::time::Timestamp;
 
 use crate::exit::Exit;
 use crate::operations::destination;
-use crate::operations::setup::Extras;
+use crate::operations::wanted::Extras;
 use crate::{commands, config, debezium, output, telemetry};
 
 const CONFIG_NEW_EXAMPLES: &str = "\
@@ -73,9 +74,9 @@ enum Command {
     Run(Run),
     /// Create the tables, and in WAL mode the publication and slot
     ///
-    /// Creates whatever is missing, in this order: the publication, the checkpoint and dead-letter tables, the
-    /// replication slot, and the first checkpoint. Existing objects are kept, so it is safe to run again, for example
-    /// after adding an outbox.
+    /// Creates whatever is missing, in this order: the relay's tables, the publication, the replication slot, and the
+    /// first checkpoint. Existing objects and their owners are kept, so it is safe to run again, for example after
+    /// adding an outbox.
     Init(Init),
     /// Check that the relay can run; changes nothing
     Check(ConfigFile),
@@ -267,8 +268,7 @@ impl Init {
         if let Some(table) = &self.accept_gap {
             return commands::accept_gap(settings, table.0.clone()).await;
         }
-        let options = commands::Init { with_outbox: self.setup.with_outbox, is_dry_run: self.dry_run };
-        commands::init_with(settings, options, self.setup.extras()).await
+        commands::init_with(settings, self.setup.extras(), self.dry_run).await
     }
 }
 
@@ -303,8 +303,8 @@ struct Setup {
 
 impl Setup {
     fn extras(&self) -> Extras {
-        let Self { partitioned: is_partitioned, with_coverage, with_enqueue, .. } = *self;
-        Extras { is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
+        let Self { partitioned: is_partitioned, with_outbox, with_coverage, with_enqueue, .. } = *self;
+        Extras { with_outbox, is_partitioned, with_coverage, with_enqueue, grant_to: self.grant_to.clone() }
     }
 }
 
@@ -425,6 +425,7 @@ enum Config {
 #[must_use]
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> Exit {
     match Cli::try_parse_from(leading_config::move_to_subcommand(&Cli::command(), arguments)) {
+        Ok(cli) if effect::has_doubtful_target(&cli.command) => Exit::Configuration,
         Ok(cli) => perform(cli.command),
         Err(error) => {
             let printed = error.print();
@@ -506,7 +507,7 @@ fn perform(command: Command) -> Exit {
         Command::Config(Config::New(new)) => finish(commands::config_new(new.into_options())),
         Command::Config(Config::Sql(setup)) => {
             execute::with_settings_for(config::Purpose::Migration, &setup.config, async |settings| {
-                commands::config_sql(&settings, setup.with_outbox, setup.extras())
+                commands::config_sql(&settings, &setup.extras())
             })
         }
         Command::Config(Config::Check { config, without_secrets }) => check_config(&config.path, without_secrets),

@@ -40,6 +40,7 @@ pub use environment::{Environment, Process};
 pub use finding::{Error, Finding, Place};
 use finding::{Findings, MAX_ERRORS};
 use overrides::Overrides;
+pub(crate) use overrides::empty_selector;
 use raw::File;
 use reader::TomlReader;
 pub use settings::Settings;

@@ -48,3 +48,4 @@ pub(crate) mod status_words;
 pub(crate) mod support;
 pub(crate) mod switch;
 pub(crate) mod trial;
+pub(crate) mod wanted;

@@ -1,4 +1,4 @@
-//! `walpost init` leaves the same objects, owners and grants as in the releases.
+//! `walpost init` leaves the same objects, owners and grants as in the releases, apart from [`corrected`].
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -58,13 +58,29 @@ impl Setup {
             let catalog = self.catalog(mode);
             save(&file, Vec::from_iter(catalog.clone()).join("\n") + "\n");
             for path in fixture_paths(&file) {
-                let released: BTreeSet<String> = fs::read_to_string(&path).unwrap().lines().map(Into::into).collect();
+                let text = fs::read_to_string(&path).unwrap();
+                let released: BTreeSet<String> = text.lines().flat_map(|line| corrected(line, self.role)).collect();
                 let missing = &released - &catalog;
                 let added = &catalog - &released;
                 assert!(catalog == released, "{}\nmissing: {missing:#?}\nadded: {added:#?}", path.display());
             }
         }
     }
+}
+
+/// Version 0.3.0 gave the schema and the relay's tables to the application's owner. They now stay with the role that runs
+/// `init`, and that owner gets privileges instead.
+fn corrected(line: &str, creator: &str) -> Vec<String> {
+    let Some((object, owner)) = line.split_once(": owner ").filter(|(_, owner)| *owner != creator) else {
+        return vec![line.to_owned()];
+    };
+    let privileges = match object {
+        "schema walpost" => "CREATE, USAGE",
+        _ if object.starts_with("table walpost.") => "DELETE, INSERT, SELECT, UPDATE",
+        _ if object.starts_with("sequence walpost.") && object.ends_with("_id_seq") => "SELECT, UPDATE",
+        _ => return vec![line.to_owned()],
+    };
+    vec![format!("{object}: owner {creator}"), format!("{object}: grant {privileges} to {owner}")]
 }
 
 #[test]

@@ -26,6 +26,11 @@ fn postgres_19_decodes_at_the_default_wal_level_and_an_excepted_outbox_is_refuse
     shop.sql(Role::Administrator, "CREATE PUBLICATION most FOR ALL TABLES WITH (publish = 'insert')").unwrap();
     shop.configure(|config| config.set("source", "publication", "'most'")).unwrap();
     shop.call(&["init"]).unwrap().assert_success();
+    let except_another = "CREATE TABLE other (); ALTER PUBLICATION most SET ALL TABLES EXCEPT (TABLE other)";
+    shop.sql(Role::Administrator, except_another).unwrap();
+    shop.call(&["check"]).unwrap().assert_said(0, &["[publication_has_exceptions]"]);
+    shop.sql(Role::Administrator, "ALTER PUBLICATION most SET ALL TABLES").unwrap();
+    assert!(!shop.call(&["check"]).unwrap().output.contains("[publication_has_exceptions]"));
     shop.sql(Role::Administrator, "ALTER PUBLICATION most SET ALL TABLES EXCEPT (TABLE outbox)").unwrap();
     for (command, code) in [("check", 5), ("run", 4), ("init", 4)] {
         shop.call(&[command]).unwrap().assert_said(code, &["[outbox_not_published]"]);

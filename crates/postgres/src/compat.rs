@@ -107,3 +107,22 @@ mod snapshot_rows_methods {
         }
     }
 }
+
+/// Re-exported by `admin::setup`.
+pub(crate) mod in_admin_setup {
+    pub use crate::set_up::released::additions::*;
+    pub use crate::set_up::released::wal::*;
+    pub use crate::set_up::{Applied, Unpublished, reference_table};
+}
+
+/// Re-exported by `admin::patroni`.
+pub(crate) mod in_patroni {
+    pub use crate::set_up::released::patroni::replace_slot;
+}
+
+/// Re-exported by `poll::setup`.
+pub(crate) mod in_poll_setup {
+    pub use crate::objects::outboxes::REFERENCE_COLUMNS;
+    pub use crate::set_up::polled_table_sql as reference_table;
+    pub use crate::set_up::released::poll::*;
+}

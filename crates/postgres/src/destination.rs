@@ -1,9 +1,9 @@
 //! Stores in `walpost.destination` where the events of a slot or a polled table go.
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::objects::RelayTable;
 
 const FORMAT_VERSION: i32 = 1;
 
@@ -21,7 +21,7 @@ pub struct Destination {
 /// # Errors
 /// The session has ended.
 pub async fn load(session: &Session, source: &str) -> Result<Option<Destination>, Error> {
-    if !SupportTable::Destination.is_usable(session).await? {
+    if !RelayTable::Destination.is_usable(session).await? {
         return Ok(None);
     }
     let rows = session.query("SELECT sink, place FROM walpost.destination WHERE source = $1", &[&source]).await?;
@@ -34,7 +34,7 @@ pub async fn load(session: &Session, source: &str) -> Result<Option<Destination>
 /// # Errors
 /// The session has ended, or the table is locked.
 pub async fn store(session: &Session, source: &str, destination: &Destination) -> Result<(), Error> {
-    if !SupportTable::Destination.is_usable(session).await? {
+    if !RelayTable::Destination.is_usable(session).await? {
         return Ok(());
     }
     let source = quote_literal(source);

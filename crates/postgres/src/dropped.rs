@@ -15,11 +15,11 @@ use walpost_core::protocol::pgoutput::{Message, Relation, Tuple};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::erased::{hash, hash_sql, is_of_table, may_read};
+use crate::objects::RelayTable;
 use crate::snapshot::Table;
 use crate::xid;
 
@@ -86,7 +86,7 @@ impl Owner {
     /// # Errors
     /// The session has ended.
     pub async fn record(&self, session: &Session, rows: &[DroppedRow]) -> Result<(), Error> {
-        if rows.is_empty() || !SupportTable::Dropped.is_usable(session).await? {
+        if rows.is_empty() || !RelayTable::Dropped.is_usable(session).await? {
             return Ok(());
         }
         let insert = format!(
@@ -115,7 +115,7 @@ impl Owner {
                    is_erased, dropped_at
             FROM walpost.dropped WHERE relay = $2
             ON CONFLICT DO NOTHING";
-        if SupportTable::Dropped.is_usable(session).await? {
+        if RelayTable::Dropped.is_usable(session).await? {
             session.query(COPY, &[&self.relay, &relay]).await?;
         }
         Ok(())
@@ -236,7 +236,7 @@ impl Drops {
         is_archived: bool,
         keep: Duration,
     ) -> Result<(), Error> {
-        if !SupportTable::Dropped.is_usable(session).await? {
+        if !RelayTable::Dropped.is_usable(session).await? {
             return Ok(());
         }
         let selection = &self.selection;

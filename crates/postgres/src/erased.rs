@@ -10,11 +10,11 @@ use walpost_core::position::{Identity, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
 use crate::json_fields::event_id;
+use crate::objects::RelayTable;
 use crate::snapshot::Table;
 
 const FORMAT_VERSION: i32 = 1;
@@ -192,7 +192,7 @@ pub async fn condition(session: &Session, table: &Table, id_column: &str) -> Res
 /// # Errors
 /// The session has ended.
 pub async fn follow_renames(session: &Session) -> Result<(), Error> {
-    for records in [SupportTable::Erased, SupportTable::Dropped] {
+    for records in [RelayTable::Erased, RelayTable::Dropped] {
         if records.is_usable(session).await? {
             let update = format!(
                 "{BACKGROUND_WRITE};

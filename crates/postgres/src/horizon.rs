@@ -7,10 +7,10 @@ use walpost_core::position::SystemIdentifier;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::sql::{Session, field, lsn};
+use crate::objects::RelayTable;
 use crate::{origin, xid};
 
 /// The format version of a row. A row of another version proves nothing.
@@ -65,7 +65,7 @@ pub async fn sample(session: &Session) -> Result<Sample, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn load(session: &Session, relay: &str, system: SystemIdentifier) -> Result<Option<Horizon>, Error> {
-    if !SupportTable::Horizon.is_usable(session).await? {
+    if !RelayTable::Horizon.is_usable(session).await? {
         return Ok(None);
     }
     let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION, &system.0.to_string()]).await?;
@@ -80,7 +80,7 @@ pub async fn load(session: &Session, relay: &str, system: SystemIdentifier) -> R
 /// # Errors
 /// The session has ended, or the table is locked.
 pub async fn store(session: &Session, relay: &str, server: &ServerState, horizon: &Horizon) -> Result<(), Error> {
-    if !SupportTable::Horizon.is_usable(session).await? {
+    if !RelayTable::Horizon.is_usable(session).await? {
         return Ok(());
     }
     let name = quote_literal(relay);
@@ -108,7 +108,7 @@ pub async fn store(session: &Session, relay: &str, server: &ServerState, horizon
 /// # Errors
 /// The session has ended, or the table is locked.
 pub async fn forget_file(session: &Session, file: u32) -> Result<(), Error> {
-    if !SupportTable::Horizon.is_usable(session).await? {
+    if !RelayTable::Horizon.is_usable(session).await? {
         return Ok(());
     }
     let update = "UPDATE walpost.horizon SET files = array_remove(files, $1) WHERE $1 = ANY (files)";

@@ -1,6 +1,5 @@
 //! Unstable: only the walpost binary may use this module, and any release can change it.
 
-pub use crate::admin::handover::Handover;
 pub use crate::admin::inspect::table::table_shape;
 pub use crate::admin::removal::Removal;
 pub use crate::client::connection::url_reload::with_url_reload;
@@ -103,9 +102,10 @@ pub mod json_fields {
     pub use crate::json_fields::{column_path, filter_condition, has_functions, needs_functions};
 }
 
-/// The setup as one migration.
-pub mod migration {
-    pub use crate::migration::Migration;
+/// The objects that walpost can create.
+pub mod objects {
+    pub use crate::objects::outboxes::REFERENCE_COLUMNS;
+    pub use crate::objects::{Functions, Object, RelayTable};
 }
 
 /// The newest rows of a table.
@@ -118,9 +118,14 @@ pub mod long_reads {
     pub use crate::client::long_reads::*;
 }
 
-/// The tables that protect a relay's events.
-pub mod support {
-    pub use crate::admin::support::*;
+/// The plan that creates a relay's objects, and the one that drops them.
+pub mod setup {
+    pub use crate::set_up::access::foreign_code::foreign_code;
+    pub use crate::set_up::access::{Access, exposed_dead_letters};
+    pub use crate::set_up::enqueue::installed::ambiguous_enqueue;
+    pub use crate::set_up::enqueue::stale::broken_enqueue;
+    pub use crate::set_up::removal::{Installed, Uninstallation};
+    pub use crate::set_up::*;
 }
 
 /// The proof on which pruning relies, and the steps of a prune that the released types lack.

@@ -7,9 +7,6 @@ use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::Session;
 
-pub(crate) const FUNCTIONS: &str = include_str!("../../../migrations/0021_json_text.sql");
-pub(crate) const PURPOSE: &str = "creates the function walpost.json_text, which reads JSON fields in SQL";
-
 /// Separates the steps of a [`column_path`]. No name in PostgreSQL contains it.
 const SEPARATOR: &str = "\0";
 

@@ -7,8 +7,8 @@
 //! - [`snapshot`] reads outbox rows directly from their tables, and [`backfill`] stores the progress of a backfill.
 //! - [`poll`] reads and marks the rows of a polled outbox, and keeps the leases.
 //! - [`retention`] removes published rows.
-//! - [`admin`] inspects the server, runs preflight checks, creates missing objects and analyzes gaps after WAL was
-//!   lost.
+//! - [`admin`] inspects the server, runs preflight checks and analyzes gaps after WAL was lost.
+//! - [`objects`] lists what walpost can create, and [`set_up`] plans and creates it.
 //!
 //! This crate neither decides what to publish nor reconnects a stream. `walpost-core` makes those decisions, and the
 //! driver carries them out.
@@ -27,7 +27,7 @@ mod horizon;
 #[doc(hidden)]
 pub mod internal;
 mod json_fields;
-mod migration;
+mod objects;
 mod origin;
 mod outbox_records;
 pub mod poll;
@@ -36,6 +36,8 @@ pub mod retention;
 mod row_state;
 mod sample;
 mod sequences;
+// The name `setup` is a released path.
+mod set_up;
 pub mod snapshot;
 mod statistics;
 pub mod wal;

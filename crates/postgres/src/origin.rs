@@ -9,11 +9,11 @@ use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::ServerState;
 
 use crate::admin::inspect;
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
+use crate::objects::RelayTable;
 use crate::xid;
 
 const FORMAT_VERSION: i32 = 1;
@@ -106,5 +106,5 @@ pub async fn record(session: &Session, relay: &str, server: &ServerState, statem
 }
 
 async fn is_usable(session: &Session) -> Result<bool, Error> {
-    Ok(SupportTable::Origin.is_usable(session).await? && SupportTable::Horizon.is_usable(session).await?)
+    Ok(RelayTable::Origin.is_usable(session).await? && RelayTable::Horizon.is_usable(session).await?)
 }

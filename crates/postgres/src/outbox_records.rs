@@ -15,11 +15,11 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, table_name};
+use crate::objects::RelayTable;
 use crate::retention::coverage::{Period, Periods};
 use crate::xid::NEXT;
 
@@ -83,7 +83,7 @@ pub struct OutboxRecords<'a> {
 impl OutboxRecords<'_> {
     /// Returns the records, in the order of their names.
     pub async fn load(self) -> Result<Vec<OutboxRecord>, Error> {
-        if !SupportTable::Publisher.is_usable(self.session).await? {
+        if !RelayTable::Publisher.is_usable(self.session).await? {
             return Ok(Vec::new());
         }
         // A release that stores no profile is assumed to lack the tables that were added to its publication.
@@ -115,7 +115,7 @@ impl OutboxRecords<'_> {
              WHERE source = 'slot ' || $1::text AND NOT xmax = '0'
                AND NOT pg_visible_in_snapshot(({NEXT} + (id::int8 - {NEXT})::bit(32)::int4)::text::xid8, pg_current_snapshot())"
         );
-        while SupportTable::Publisher.is_usable(self.session).await?
+        while RelayTable::Publisher.is_usable(self.session).await?
             && !self.session.query(&query, &[&self.slot.as_str(), &xids]).await?.is_empty()
         {
             sleep(COMMIT_INTERVAL).await;

@@ -54,8 +54,7 @@ mod prune;
 mod read;
 mod rejected;
 mod removals;
-pub mod setup;
-mod sql;
+pub(crate) mod sql;
 mod sweep;
 mod time;
 mod write;
@@ -74,6 +73,11 @@ use walpost_core::router::outbox::Outbox;
 
 use crate::admin::inspect::Table;
 use crate::row_state::StateSql;
+
+/// Finds what a database lacks for poll mode, and creates it.
+pub mod setup {
+    pub use crate::compat::in_poll_setup::*;
+}
 
 /// The names of the columns that hold a row's state.
 #[derive(Debug, Clone, PartialEq, Eq)]

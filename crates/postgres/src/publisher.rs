@@ -4,10 +4,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::objects::RelayTable;
 
 const FORMAT_VERSION: i32 = 1;
 
@@ -124,7 +124,7 @@ pub fn slot_source(slot: &SlotName) -> String {
 /// # Errors
 /// The session has ended.
 pub async fn observed<T: DeserializeOwned>(session: &Session, source: &str, name: &str) -> Result<Option<T>, Error> {
-    if !SupportTable::Publisher.is_usable(session).await? {
+    if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(None);
     }
     let query = "SELECT (observed -> $2::text)::text FROM walpost.publisher WHERE source = $1 AND observed ? $2::text";
@@ -154,14 +154,14 @@ pub async fn other_profiles(session: &Session, source: &str) -> Result<Vec<Strin
     const OTHERS: &str = "
         SELECT profile::text FROM walpost.publisher
         WHERE source <> $1 AND source IN (SELECT 'slot ' || slot_name FROM pg_replication_slots)";
-    if !SupportTable::Publisher.is_usable(session).await? {
+    if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(Vec::new());
     }
     session.query_values(OTHERS, &[&source]).await
 }
 
 async fn first(session: &Session, condition: &str) -> Result<Option<Publisher>, Error> {
-    if !SupportTable::Publisher.is_usable(session).await? {
+    if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(None);
     }
     let query = format!("{SELECT} WHERE format_version = {FORMAT_VERSION} AND {condition}");
@@ -169,7 +169,7 @@ async fn first(session: &Session, condition: &str) -> Result<Option<Publisher>, 
 }
 
 async fn write(session: &Session, statement: &str) -> Result<(), Error> {
-    if !SupportTable::Publisher.is_usable(session).await? {
+    if !RelayTable::Publisher.is_usable(session).await? {
         return Ok(());
     }
     session.execute_batch(&format!("{BACKGROUND_WRITE}; {statement}")).await

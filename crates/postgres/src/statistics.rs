@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use crate::admin::inspect;
 use crate::admin::repair::Outbox;
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::objects::RelayTable;
 use crate::xid;
 
 const FORMAT_VERSION: i32 = 1;
@@ -71,7 +71,7 @@ impl Statistics {
             updated_before_reset: BTreeSet::new(),
             is_stored: false,
         };
-        if SupportTable::Statistics.is_usable(session).await?
+        if RelayTable::Statistics.is_usable(session).await?
             && let Some(row) = session.query(LOAD, &[&relay, &FORMAT_VERSION]).await?.first()
         {
             statistics.first_xid = field(row, "first_xid")?;
@@ -124,7 +124,7 @@ impl Statistics {
     /// The session has ended, or the table is locked.
     pub async fn store(&self, session: &Session, relay: &str, outboxes: &[Outbox]) -> Result<(), Error> {
         let is_current = self.is_stored && outboxes.iter().all(|outbox| self.unchanged_since(outbox) != NEVER);
-        if is_current || !SupportTable::Statistics.is_usable(session).await? {
+        if is_current || !RelayTable::Statistics.is_usable(session).await? {
             return Ok(());
         }
         let next: i64 = session.query_value(&format!("SELECT {}", xid::NEXT), &[]).await?;

@@ -57,6 +57,15 @@ impl Error {
         }
     }
 
+    /// Returns whether the checkpoint topic does not exist yet.
+    pub(crate) fn is_missing_topic(&self) -> bool {
+        match self {
+            #[cfg(feature = "kafka")]
+            Self::Kafka(CheckpointError::Read(walpost_kafka::ReadError::Missing { .. })) => true,
+            _ => false,
+        }
+    }
+
     /// Returns whether a retry can help.
     #[must_use]
     pub fn is_retried(&self) -> bool {

@@ -14,7 +14,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
-use walpost_postgres::poll::setup::Plan;
+use walpost_postgres::internal::setup::Caller;
 use walpost_postgres::poll::{PolledTable, Summary};
 
 use super::User;
@@ -24,9 +24,10 @@ use crate::backends::{checkpoint, factory};
 use crate::config::Settings;
 use crate::operations::gap::unfinished::start_state;
 use crate::operations::patterns;
-use crate::operations::polled::Polled;
+use crate::operations::polled::{Inspected, Polled};
 use crate::operations::rows::coverage;
 use crate::operations::trial::Trial;
+use crate::operations::wanted::Extras;
 
 /// `status` must answer soon, even while a table is locked.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,7 +51,7 @@ pub(crate) struct Context {
     inspection: OnceCell<Inspection>,
     position: OnceCell<Position>,
     dlq: OnceCell<DlqStatus>,
-    plan: OnceCell<Plan>,
+    inspected: OnceCell<Inspected>,
     summary: OnceCell<Summary>,
     pub(super) trial: OnceCell<Trial>,
 }
@@ -82,7 +83,7 @@ impl Context {
             inspection: OnceCell::new(),
             position: OnceCell::new(),
             dlq: OnceCell::new(),
-            plan: OnceCell::new(),
+            inspected: OnceCell::new(),
             summary: OnceCell::new(),
             trial: OnceCell::new(),
         }
@@ -143,14 +144,16 @@ impl Context {
         Polled::of(&self.configured).ok_or(PostgresError::Unexpected { what: "the mode", value: "wal".to_owned() })
     }
 
-    pub(super) async fn plan(&self) -> Result<&Plan, PostgresError> {
-        let read = async { self.polled()?.plan(self.sql().await?, false).await };
-        self.plan.get_or_try_init(|| read).await
+    pub(super) async fn inspected(&self) -> Result<&Inspected, PostgresError> {
+        // An administrator's `init` must not run the table's constraints, as a relay would.
+        let caller = if self.user == User::Init { Caller::Operator } else { Caller::Check };
+        let read = async { self.polled()?.inspect(self.sql().await?, caller, &Extras::default()).await };
+        self.inspected.get_or_try_init(|| read).await
     }
 
     /// Returns the polled table, if it is set up.
     pub(crate) async fn table(&self) -> Result<Option<PolledTable>, PostgresError> {
-        Ok(self.polled()?.table_of(self.plan().await?))
+        Ok(self.polled()?.table_of(self.inspected().await?))
     }
 
     /// Counts the unsent rows of the polled table, if it is set up.

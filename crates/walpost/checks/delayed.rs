@@ -5,7 +5,7 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::{codes, deferral};
 use walpost_postgres::internal::dlq::{WaitingRows, waiting_rows};
 use walpost_postgres::internal::history;
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 
 use super::{Checked, Context};
 use crate::config::Settings;
@@ -62,7 +62,7 @@ pub(super) async fn retired_outboxes(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let records = added_outboxes::records(sql, settings).load().await?;
     let mut findings = Vec::new();
-    if records.is_empty() || !SupportTable::History.is_usable(sql).await? {
+    if records.is_empty() || !RelayTable::History.is_usable(sql).await? {
         return Ok(findings);
     }
     for outbox in settings.all_outboxes().iter() {

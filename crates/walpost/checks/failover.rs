@@ -9,8 +9,8 @@ use walpost_core::internal::codes;
 use walpost_core::internal::fill::{self, CommitTimes, Effect, Facts, TableFacts};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::standby::{self, Server, SlotCopy};
-use walpost_postgres::internal::support::SupportTable;
 
 use super::{Checked, Context};
 use crate::operations::gap::facts::{self, OutboxAnalysis};
@@ -52,7 +52,7 @@ impl Outlook {
         let settings = context.expanded().await?;
         let facts = Facts {
             is_automatic: settings.source().fills_lost_slot(),
-            has_horizon: SupportTable::Horizon.is_usable(sql).await?,
+            has_horizon: RelayTable::Horizon.is_usable(sql).await?,
             commit_times: if tracks_commits { CommitTimes::Complete } else { CommitTimes::Off },
             ..facts::configured(settings)
         };

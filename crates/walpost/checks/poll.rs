@@ -33,9 +33,9 @@ const LIST_ROWS: &str = "to see why, run: walpost dlq list";
 
 pub(super) async fn setup(context: &Context) -> Checked {
     let polled = context.polled()?;
-    let plan = context.plan().await?;
-    let mut findings = polled.plan_findings(plan, polled.settings.source().may_create());
-    if let Some(shape) = &plan.table {
+    let inspected = context.inspected().await?;
+    let mut findings = polled.findings(inspected, polled.settings.source().may_create());
+    if let Some(shape) = &inspected.table {
         findings.extend(local_time::of_table(context.sql().await?, polled.settings, polled.outbox, shape).await?);
     }
     if let Some(table) = context.table().await? {
@@ -45,12 +45,12 @@ pub(super) async fn setup(context: &Context) -> Checked {
 }
 
 pub(super) async fn statuses(context: &Context) -> Checked {
-    let Some(shape) = &context.plan().await?.table else { return Ok(Vec::new()) };
+    let Some(shape) = &context.inspected().await?.table else { return Ok(Vec::new()) };
     statuses::findings(context.sql().await?, context.polled()?, shape, context.page_limit()).await
 }
 
 pub(super) async fn dead_rows(context: &Context) -> Checked {
-    let Some(shape) = &context.plan().await?.table else { return Ok(Vec::new()) };
+    let Some(shape) = &context.inspected().await?.table else { return Ok(Vec::new()) };
     Ok(Vec::from_iter(statuses::dead_rows(context.sql().await?, context.polled()?, shape).await?))
 }
 

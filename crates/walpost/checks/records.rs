@@ -1,11 +1,12 @@
 //! Checks what the relay stores beside its position, and compares the configuration with it.
 
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::poll::internal::ambiguous_enqueue;
+use walpost_postgres::internal::objects::{Object, RelayTable};
+use walpost_postgres::internal::setup::{ambiguous_enqueue, broken_enqueue};
 
 use super::{Checked, Context};
 use crate::operations::rows::origin;
-use crate::operations::{backfill, destination, support, switch};
+use crate::operations::{backfill, destination, support, switch, wanted};
 
 pub(super) async fn tables(context: &Context) -> Checked {
     if !is_set_up(context).await? {
@@ -15,6 +16,9 @@ pub(super) async fn tables(context: &Context) -> Checked {
     let settings = context.expanded().await?;
     let mut findings = support::findings(sql, settings).await?;
     findings.extend(ambiguous_enqueue(sql, settings.outboxes()).await?);
+    for outbox in wanted::with_enqueue(&context.configured) {
+        findings.extend(broken_enqueue(sql, outbox).await?);
+    }
     findings.extend(origin::sequence_findings(sql).await?);
     findings.extend(backfill::changed_conditions(sql, settings).await?);
     Ok(findings)
@@ -33,7 +37,10 @@ pub(super) async fn active_instance(context: &Context) -> Checked {
     Ok(Vec::from_iter(switch::active_instance(context.sql().await?, &context.configured).await?))
 }
 
-/// Without a slot, other checks already ask for `walpost init`.
+/// Without a slot or without leases, other checks already ask for `walpost init`.
 async fn is_set_up(context: &Context) -> Result<bool, PostgresError> {
-    Ok(context.configured.is_polling() || context.inspection().await?.slot.is_some())
+    if context.configured.is_polling() {
+        return Ok(!context.inspected().await?.plan.creates(&Object::Table(RelayTable::Leases)));
+    }
+    Ok(context.inspection().await?.slot.is_some())
 }

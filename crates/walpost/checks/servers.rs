@@ -82,12 +82,7 @@ pub(super) async fn destination(context: &Context) -> Checked {
         #[cfg(feature = "kafka")]
         SinkSettings::Kafka(kafka) => {
             let mut findings = walpost_kafka::check(kafka, &topics).await;
-            if let AnyStore::Kafka(topic) = factory::store(settings) {
-                findings.extend(topic.check().await);
-            }
-            if settings.dead_letter().is_used() {
-                findings.extend(AnyDlq::new(settings).check().await);
-            }
+            findings.extend(own_topics(context).await);
             findings
         }
         #[cfg(not(feature = "kafka"))]
@@ -97,6 +92,27 @@ pub(super) async fn destination(context: &Context) -> Checked {
     findings
         .retain(|finding| context.user == User::Check || !codes::DESTINATION_UNTESTED.is_code_of(&finding.sentence));
     Ok(findings)
+}
+
+/// Checks the topics for checkpoints and dead letters. Before the first `init`, another finding asks for that command,
+/// which creates them.
+#[cfg(feature = "kafka")]
+async fn own_topics(context: &Context) -> Vec<Finding> {
+    let settings = &context.configured;
+    let mut findings = Vec::new();
+    if let AnyStore::Kafka(topic) = factory::store(settings) {
+        findings.extend(topic.check().await);
+    }
+    if settings.dead_letter().is_used() {
+        findings.extend(AnyDlq::new(settings).check().await);
+    }
+    if context.user == User::Check
+        && context.connected().is_some()
+        && super::setup::is_new(context).await.unwrap_or(false)
+    {
+        findings.retain(|finding| !codes::TOPIC_MISSING.is_code_of(&finding.sentence));
+    }
+    findings
 }
 
 /// Warns about each topic that had another number of partitions when the relay last published to it.

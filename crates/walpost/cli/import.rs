@@ -66,6 +66,13 @@ pub(super) struct ImportDebezium {
     first_start: bool,
 }
 
+impl ImportDebezium {
+    /// Returns whether the command replaces the relay's checkpoint.
+    pub(super) fn has_position(&self) -> bool {
+        self.checkpoint || self.offsets.is_some()
+    }
+}
+
 pub(super) fn run(options: ImportDebezium) -> Exit {
     let ImportDebezium { files, output, config, debezium_version, checkpoint, offsets, first_start } = options;
     let slot = checkpoint.then_some(commands::Position::Slot);

@@ -74,6 +74,10 @@ pub(super) struct Repair {
 }
 
 impl Repair {
+    pub(super) fn has_recovery_option(&self) -> bool {
+        self.adopt_slot || self.recreate || self.fill
+    }
+
     pub(super) fn perform(self) -> Exit {
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();

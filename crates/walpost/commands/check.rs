@@ -40,9 +40,7 @@ pub async fn check(settings: Settings) -> Outcome {
             }
         }
     }
-    // On a new database, the hint for a missing outbox also creates everything else that is missing.
-    findings
-        .sort_by_key(|finding| Reverse((finding.severity, codes::OUTBOX_TABLE_MISSING.is_code_of(&finding.sentence))));
+    findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
         output::report(&output::finding(severity_name(finding.severity), finding));
     }

@@ -82,7 +82,15 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         with_backfill: options.with_backfill,
         is_polling: options.is_polling || needs_polling(&sql).await?,
     };
-    let init = init_step(&sql, &request).await?;
+    let role = inspect::role(&sql).await?;
+    if !request.is_polling && !role.may_replicate {
+        complain!(
+            "note: [role_lacks_replication] the file uses WAL mode, for which the role \"{}\" needs the REPLICATION \
+             attribute; if you cannot get it, add --poll",
+            role.name
+        );
+    }
+    let init = init_step(&role, &request);
     let Some((name, table)) = found else {
         let mut draft = file::starter(&request);
         file::sink(&mut draft, &options.sink, true);
@@ -175,14 +183,13 @@ async fn try_rows(sql: &sql::Session, text: &str) {
 }
 
 /// Returns the end of the next step: the `init` that works with this role.
-async fn init_step(sql: &sql::Session, request: &Request<'_>) -> Result<String, SetupError> {
-    let role = inspect::role(sql).await?;
+fn init_step(role: &inspect::Role, request: &Request<'_>) -> String {
     let password = if request.has_password { "put the password into the variable PGPASSWORD, " } else { "" };
     if role.may_create && (role.may_replicate || request.is_polling) {
-        return Ok(format!("{password}and run: walpost init"));
+        return format!("{password}and run: walpost init");
     }
     let role = support::role_argument(&role.name);
-    Ok(format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: walpost init --grant-to {role}"))
+    format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: walpost init --grant-to {role}")
 }
 
 fn print_next_step(draft: &Draft, init: &str) {

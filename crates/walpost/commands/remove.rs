@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use walpost_core::dlq::admin::State;
 use walpost_postgres::admin::{inspect, repair};
-use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::Removal;
 use walpost_postgres::internal::retention::has_live_pollers;
+use walpost_postgres::internal::setup::{Installed, Uninstallation, script};
 
 use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -23,6 +23,7 @@ use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::rows::discarded;
+use crate::operations::setup::refuse_foreign_code;
 use crate::operations::{added_outboxes, publisher, slot_copy};
 
 #[derive(Debug, clap::Args)]
@@ -41,6 +42,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let sql = &settings.connect(STATEMENT_TIMEOUT).await?;
     // A standby refuses this.
     sql.execute_batch("BEGIN READ WRITE; COMMIT").await?;
+    refuse_foreign_code(sql).await?;
     let removal = Removal { session: sql, relay: settings.name(), source: publisher::source(settings) };
     if let Some(other) = removal.namesakes().await?.first() {
         let message = format!("[remove_refused] this would remove a part of {other}; correct name or source.slot");
@@ -165,21 +167,19 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
         report!("The DLQ topic remains. If no relay uses it, run: kafka-topics.sh --delete --topic {topic}");
     }
     report!("The outbox tables remain, because applications may still write to them.");
-    let mut prefix = "";
+    let publications = if settings.is_polling() { &[] } else { settings.source().publications() };
+    let roles = removal.roles(&settings.outbox_names()).await?;
+    let rest = Uninstallation::plan(&Installed::read(removal.session).await?, publications, &roles);
+    for note in &rest.kept {
+        report!("note: {}", note.without_severity());
+    }
+    report!("To start afresh, run: {}", crate::hint::command("init"));
     if removal.has_neighbours().await? {
         report!("Another relay or subscriber may use the rest. Once it is gone too, an administrator can run:");
-        prefix = "-- ";
+        say!("{}", script::comment(&rest.script()).trim_end());
     } else {
-        report!("To remove the rest, run this SQL as an administrator:");
-    }
-    for name in settings.source().publications().iter().filter(|_| !settings.is_polling()) {
-        say!("{prefix}DROP PUBLICATION IF EXISTS {};", quote_identifier(name));
-    }
-    say!("-- Applications may still use walpost.enqueue and its event numbers.");
-    say!("-- The schema also has the history, and the records of drops and erasures.");
-    say!("{prefix}DROP SCHEMA IF EXISTS walpost CASCADE;");
-    for role in removal.roles(&settings.outbox_names()).await? {
-        say!("{prefix}DROP OWNED BY {role}; DROP ROLE {role};");
+        report!("To uninstall walpost from this database instead, run this SQL as an administrator:");
+        say!("{}", rest.script());
     }
     Ok(Exit::Success)
 }

@@ -41,6 +41,25 @@ pub(super) fn define_an_outbox(env: &dyn Environment) -> bool {
     env.variable_names().iter().any(|name| name.starts_with("WALPOST_OUTBOX__"))
 }
 
+/// Returns a variable that is set but empty, and whose key selects the database, the relay or one of its tables.
+pub(crate) fn empty_selector(env: &dyn Environment) -> Option<String> {
+    let mut names = env.variable_names();
+    names.retain(|name| name.starts_with(PREFIX) && name.contains(SEPARATOR) && is_selector(&path_of(name)));
+    names.into_iter().find(|name| env.variable(name).is_some_and(|value| value.is_empty()))
+}
+
+fn is_selector(path: &[String]) -> bool {
+    let path: Vec<&str> = path.iter().map(String::as_str).collect();
+    matches!(
+        path.as_slice(),
+        ["name"]
+            | ["source", "url" | "slot" | "publication" | "mode"]
+            | ["outbox", .., "table" | "table_pattern"]
+            | ["checkpoint" | "dead_letter", "store" | "topic" | "path"]
+            | ["sink", "kafka", "bootstrap.servers"]
+    )
+}
+
 /// The variables that were applied, in the order of their positions.
 #[derive(Default)]
 pub(super) struct Overrides {

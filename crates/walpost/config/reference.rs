@@ -70,6 +70,7 @@ the router uses `$` for regex groups: `\"route.topic.replacement\" = \"${env:TOP
 
 An environment variable can set any key, and overrides the file. Its name is `WALPOST_`, the section, two underscores and
 the key. walpost reads only names that contain `__`, and ignores empty values. Values are literal, without expansion.
+A command that deletes something refuses an empty variable that selects its database, relay or table.
 
 | variable | key |
 |---|---|

@@ -1,17 +1,14 @@
 //! Follows the [records](walpost_postgres::internal::outbox_records) of a relay's outboxes, and the rows that have
 //! missed the stream because an instance's file lacked their table.
 
-use walpost_core::internal::codes;
 use walpost_core::internal::deferral::UnlistedTable;
-use walpost_core::router::{Input, outbox};
+use walpost_core::router::outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::preflight::Coverage;
-use walpost_postgres::admin::setup::{Plan, Step, StepKind};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::outbox_records::{OutboxRecord, OutboxRecords, record_sql};
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::outbox_records::{OutboxRecord, OutboxRecords};
 
 use crate::backends::factory;
 use crate::config::Settings;
@@ -68,29 +65,6 @@ pub(crate) async fn awaited(sql: &sql::Session, settings: &Settings) -> Result<V
     tables.retain(|table| published.values().all(|other| other != table));
     tables.retain(|table| periods.iter().all(|period| period.table != *table));
     Ok(tables)
-}
-
-/// Adds the step that records the outboxes, if any lacks a record.
-pub(super) async fn extend(sql: &sql::Session, settings: &Settings, plan: &mut Plan) -> Result<(), PostgresError> {
-    let recorded = records(sql, settings).load().await?;
-    // After a rollback of the file, the advice to narrow the publication would lose the added table's rows.
-    if recorded.iter().any(|record| !is_listed(settings, &record.columns.table)) {
-        plan.differences.retain(|difference| !codes::PUBLICATION_EXTRA_TABLES.is_code_of(&difference.sentence));
-    }
-    let mut outboxes = settings.all_outboxes().to_vec();
-    outboxes.retain(|outbox| outbox.input() != Input::Messages);
-    outboxes.retain(|outbox| recorded.iter().all(|record| record.columns.table != outbox.table));
-    let is_created = plan.steps.iter().any(|step| SupportTable::Publisher.is_created_by(step));
-    if outboxes.is_empty() || !(is_created || SupportTable::Publisher.is_usable(sql).await?) {
-        return Ok(());
-    }
-    let step = Step {
-        kind: StepKind::Schema,
-        sql: record_sql(settings.name(), settings.slot(), &outboxes),
-        reason: "records the outboxes, so that no instance skips one unnoticed".to_owned(),
-    };
-    plan.steps.insert(plan.steps.partition_point(|step| step.kind == StepKind::Schema), step);
-    Ok(())
 }
 
 /// Returns the skipped rows that nobody has sent or given up.

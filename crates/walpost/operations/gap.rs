@@ -16,11 +16,12 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_postgres::admin::setup::Facts;
-use walpost_postgres::admin::{failover, inspect, preflight, setup};
+use walpost_postgres::admin::{failover, inspect, preflight};
 use walpost_postgres::client::connection::Endpoint;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::Horizon;
+use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::setup::Facts;
 
 use crate::backends::checkpoint::AnyStore;
 use crate::backends::factory;
@@ -28,6 +29,7 @@ use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::rows::coverage::{self, Occasion};
 use crate::operations::rows::origin;
+use crate::operations::wanted;
 
 /// Long, because counting the rows of a large outbox table is slow.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -80,7 +82,7 @@ pub(crate) struct Diagnosis {
 impl Diagnosis {
     /// Returns the reason why the stream would miss rows of an outbox, if there is one.
     pub(crate) fn publication_problem(&self, settings: &Settings) -> Option<Finding> {
-        let dropped = self.facts.tables.iter().filter(|table| table.found.is_none());
+        let dropped = self.facts.outboxes.iter().filter(|table| table.found.is_none());
         let missing: Vec<TableName> = dropped.map(|table| table.subject.table.clone()).collect();
         preflight::gap(&self.facts.publications, &missing, &factory::subject(settings))
     }
@@ -96,12 +98,12 @@ impl Diagnosis {
             Some(endpoint) => sql::Session::connect_to(connection, endpoint, STATEMENT_TIMEOUT).await?,
             None => sql::Session::connect(connection, STATEMENT_TIMEOUT).await?,
         };
-        let setup = factory::setup(settings, false);
-        let mut facts = setup::facts(&sql, &setup).await?;
+        let wanted = wanted::by_check(settings);
+        let mut facts = Facts::read(&sql, &wanted).await?;
         facts.role = inspect::verified_role(&sql, connection).await?;
         let slot = inspect::slot_state(&sql, settings.slot()).await?;
         let mut store = factory::store(settings);
-        let can_store_checkpoint = !setup.with_checkpoint_table || facts.has_checkpoint_table;
+        let can_store_checkpoint = !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint);
         let (stored, stale_warning) = match can_store_checkpoint {
             true => store.peek().await?,
             false => (None, None),

@@ -12,7 +12,7 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::history::{self, Start};
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
 use crate::config::settings::Backfill;
@@ -66,7 +66,7 @@ impl<'a> Audit<'a> {
     pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64) {
         let add = async {
             let sql = connect(self.settings.connection()).await?;
-            if !SupportTable::History.is_usable(&sql).await? {
+            if !RelayTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
             history::add_to_today(&sql, start, events).await
@@ -84,7 +84,7 @@ impl<'a> Audit<'a> {
     pub(super) async fn write(&self, start: Start<'_>) -> Entry {
         let write = async {
             let sql = connect(self.settings.connection()).await?;
-            if SupportTable::History.is_usable(&sql).await? {
+            if RelayTable::History.is_usable(&sql).await? {
                 return history::begin(&sql, start).await.map(Ok);
             }
             Ok(Err(not_recorded().cause("the table is missing or not writable").hint(support::remedy(&sql).await?)))
@@ -130,7 +130,7 @@ pub(crate) async fn connect(connection: &ConnectionSettings) -> Result<sql::Sess
 
 /// Returns the time before which a recorded prune may have removed rows of a table.
 pub(crate) async fn pruned_before(sql: &sql::Session, table: &TableName) -> Result<Option<Timestamp>, PostgresError> {
-    if !SupportTable::History.is_usable(sql).await? {
+    if !RelayTable::History.is_usable(sql).await? {
         return Ok(None);
     }
     history::pruned_before(sql, &table.to_string()).await
@@ -142,7 +142,7 @@ pub(crate) async fn backfill_differs(
     settings: &Settings,
     backfill: &Backfill,
 ) -> Result<bool, PostgresError> {
-    if !SupportTable::History.is_usable(sql).await? {
+    if !RelayTable::History.is_usable(sql).await? {
         return Ok(false);
     }
     let last = history::latest(sql, settings.name(), BACKFILL, &format!("{}, ", backfill.table)).await?;

@@ -36,10 +36,19 @@ pub(crate) async fn expand_to(
     Ok(settings.clone().with_matching(&published))
 }
 
+/// Returns the existing tables that match a pattern.
+pub(crate) async fn matching_tables(sql: &sql::Session, settings: &Settings) -> Result<Vec<TableName>, PostgresError> {
+    if !settings.reads(Input::Pattern) {
+        return Ok(Vec::new());
+    }
+    let mut tables = inspect::all_tables(sql).await?;
+    tables.retain(|table| settings.pattern_of(table).is_some());
+    Ok(tables)
+}
+
 /// Returns the matching tables that are published under their names, and the others.
 async fn matching(sql: &sql::Session, settings: &Settings) -> Result<(Vec<TableName>, Vec<TableName>), PostgresError> {
-    let mut matching = inspect::all_tables(sql).await?;
-    matching.retain(|table| settings.pattern_of(table).is_some());
+    let matching = matching_tables(sql, settings).await?;
     let names: BTreeSet<&str> = matching.iter().map(|table| table.table.as_str()).collect();
     let publications = inspect::publications_of(sql, settings.source().publications(), &Vec::from_iter(names)).await?;
     let inserts = publications.iter().filter(|publication| publication.inserts);
@@ -77,7 +86,8 @@ pub(crate) async fn unpublished(sql: &sql::Session, settings: &Settings) -> Resu
             format!("outbox {table}"),
             "[pattern_table_skipped] the table matches a table_pattern, but the publication does not send its rows \
              under its name, so walpost skips them",
-            "make it an ordinary, logged table; for a partitioned table, set publish_via_partition_root = true",
+            "make it an ordinary, logged table that no EXCEPT clause names; for a partitioned table, set \
+             publish_via_partition_root = true",
         )
     };
     Ok(skipped.iter().filter(|table| existing.contains(*table)).map(finding).collect())

@@ -9,9 +9,9 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::support::{self, Wanted};
+use walpost_postgres::internal::objects::Object;
+use walpost_postgres::internal::setup::{self, Action, Batch, Caller, Facts, Plan, Source, Step};
 use walpost_postgres::poll::internal::{Conflict, Running, SharedSettings, profiles, records_settings};
-use walpost_postgres::poll::setup::{Plan, Target};
 use walpost_postgres::poll::{Options, PolledTable};
 
 use crate::config::Settings;
@@ -21,6 +21,7 @@ use crate::operations::profile::Profile;
 use crate::operations::rows::tables;
 use crate::operations::schema_check;
 use crate::operations::schema_check::local_time;
+use crate::operations::wanted::{self, Extras};
 
 pub(crate) const STOP_ALL: &str = "to change this setting, stop all instances first";
 
@@ -32,6 +33,14 @@ pub(crate) struct Polled<'a> {
     pub(crate) options: &'a Options,
 }
 
+/// The polled table as it is, and what it lacks.
+#[derive(Debug)]
+pub(crate) struct Inspected {
+    /// The table, if it exists.
+    pub(crate) table: Option<inspect::Table>,
+    pub(crate) plan: Plan,
+}
+
 impl<'a> Polled<'a> {
     /// Returns `None` in WAL mode.
     pub(crate) fn of(settings: &'a Settings) -> Option<Self> {
@@ -40,24 +49,32 @@ impl<'a> Polled<'a> {
     }
 
     /// Plans the setup, and adds the router's errors that the plan would not fix.
-    pub(crate) async fn plan(self, sql: &sql::Session, with_outbox: bool) -> Result<Plan, PostgresError> {
-        let mut plan = Plan::new(sql, self.outbox, self.options, with_outbox).await?;
-        if let Some(shape) = plan.table.as_ref().filter(|shape| shape.kind_of(&self.options.columns.id).is_none()) {
-            let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
-            let mut options = self.options.clone();
-            options.order_column = time.map(str::to_owned);
-            plan = Plan::new(sql, self.outbox, &options, with_outbox).await?;
+    pub(crate) async fn inspect(
+        self,
+        sql: &sql::Session,
+        caller: Caller,
+        extras: &Extras,
+    ) -> Result<Inspected, PostgresError> {
+        let mut wanted = wanted::of(self.settings, caller, extras);
+        let facts = Facts::read(sql, &wanted).await?;
+        let Some(table) = facts.table(&self.outbox.table) else {
+            return Ok(Inspected { table: None, plan: setup::plan(&wanted, &facts) });
+        };
+        let lacks_id = table.kind_of(&self.options.columns.id).is_none();
+        if lacks_id && let Source::Poll(source) = &mut wanted.source {
+            let time = tables::time_column(self.settings, self.outbox, table, None).unwrap_or_default();
+            source.options.order_column = time.map(str::to_owned);
         }
-        let Some(table) = &plan.table else { return Ok(plan) };
+        let mut plan = setup::plan(&wanted, &facts);
         // Refuse before the existing rows are numbered in the wrong order.
-        if table.kind_of(&self.options.columns.id).is_none() {
+        if lacks_id {
             plan.findings.extend(self.time_column_error(table));
         }
         // The router can be bound only once the plan has added its columns.
         if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
             plan.findings.extend(schema_check::of_outbox(self.outbox, table, &[]));
         }
-        Ok(plan)
+        Ok(Inspected { table: Some(table.clone()), plan })
     }
 
     pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
@@ -65,10 +82,10 @@ impl<'a> Polled<'a> {
         Some(Finding::error("outbox.time_column", message, ""))
     }
 
-    /// Returns the table of a plan, unless a relay cannot poll it.
-    pub(crate) fn table_of(self, plan: &Plan) -> Option<PolledTable> {
-        refuse_errors(&self.plan_findings(plan, false)).ok()?;
-        let shape = plan.table.as_ref()?;
+    /// Returns the table, unless a relay cannot poll it.
+    pub(crate) fn table_of(self, inspected: &Inspected) -> Option<PolledTable> {
+        refuse_errors(&self.findings(inspected, false)).ok()?;
+        let shape = inspected.table.as_ref()?;
         let time = tables::time_column(self.settings, self.outbox, shape, None).unwrap_or_default();
         Some(PolledTable::new(self.outbox.clone(), self.options.clone(), shape.clone(), time))
     }
@@ -95,11 +112,11 @@ impl<'a> Polled<'a> {
 
     /// Opens the table, or fails with the reasons why a relay cannot poll it. `by` overrides its time column.
     pub(crate) async fn open(self, sql: &sql::Session, by: Option<&str>) -> Result<PolledTable, SetupError> {
-        let plan = self.plan(sql, false).await?;
-        refuse_errors(&self.plan_findings(&plan, false))?;
+        let inspected = self.inspect(sql, Caller::Check, &Extras::default()).await?;
+        refuse_errors(&self.findings(&inspected, false))?;
         refuse_errors(local_time::unknown_zone(sql, self.settings, self.outbox).await?.as_slice())?;
         let shape =
-            plan.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
+            inspected.table.ok_or(PostgresError::Unexpected { what: "the outbox table", value: "none".to_owned() })?;
         let time = tables::time_column(self.settings, self.outbox, &shape, by).map(|time| time.map(str::to_owned));
         let time = time.map_err(CommandError::usage)?;
         Ok(PolledTable::new(self.outbox.clone(), self.options.clone(), shape, time.as_deref()))
@@ -107,35 +124,35 @@ impl<'a> Polled<'a> {
 
     /// Creates walpost's own tables, for `source.create`. Only `walpost init` changes the outbox table.
     pub(crate) async fn create(self, sql: &sql::Session) -> Result<(), PostgresError> {
-        for step in self.plan(sql, false).await?.steps.iter().filter(|step| step.target == Target::Own) {
-            tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
-            step.apply(sql).await?;
+        let mut steps = self.inspect(sql, Caller::Relay, &Extras::default()).await?.plan.steps;
+        steps.retain(is_created_by_relay);
+        for step in &steps {
+            tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
         }
-        for step in self.support(None).steps(sql, false).await? {
-            tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
-            support::apply(sql, &step).await?;
+        for batch in Batch::of(steps) {
+            batch.apply(sql).await?;
         }
         Ok(())
     }
 
-    /// Returns the tables that protect the relay's events.
-    pub(crate) fn support(self, grant_to: Option<String>) -> Wanted {
-        Wanted { tables: super::support::tables(self.settings, false), grant_to, ..Wanted::default() }
-    }
-
     /// Returns the plan's findings, and an error if it has steps that a relay cannot run without.
-    pub(crate) fn plan_findings(self, plan: &Plan, may_create: bool) -> Vec<Finding> {
-        let all = plan.findings.iter().chain(&plan.missing_privileges);
+    pub(crate) fn findings(self, inspected: &Inspected, may_create: bool) -> Vec<Finding> {
+        let plan = &inspected.plan;
+        let all = plan.findings.iter().chain(&plan.missing_relay_privileges);
         let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
-        let is_needed = |target| target != Target::Optional && !(may_create && target == Target::Own);
+        let needs_init = plan.steps.iter().any(|step| step.is_required && !(may_create && is_created_by_relay(step)));
         let needs_operator = findings.iter().any(|finding| codes::POLL_STATE_LOST.is_code_of(&finding.sentence));
-        if plan.table.is_some() && !needs_operator && plan.steps.iter().any(|step| is_needed(step.target)) {
+        if inspected.table.is_some() && needs_init && !needs_operator {
             let message = "[poll_not_set_up] columns, indexes or lease tables for poll mode are missing";
             let remedy = "run: walpost init (with --dry-run, it prints the SQL)";
             findings.push(Finding::error(format!("outbox {}", self.outbox.table), message, remedy));
         }
         findings
     }
+}
+
+fn is_created_by_relay(step: &Step) -> bool {
+    step.action == Action::Create && matches!(step.object, Object::Schema | Object::Table(_))
 }
 
 pub(crate) fn describe(Conflict { instance, difference, .. }: &Conflict) -> String {

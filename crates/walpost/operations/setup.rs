@@ -1,11 +1,9 @@
-//! Creates what a relay needs: the publication, the slot, its own tables and topics, and the first checkpoint.
+//! Creates what a relay needs in WAL mode: the publication, the slot, its own tables and topics, and the first checkpoint.
 
-mod extras;
 pub(super) mod writers;
 
 use std::time::Duration;
 
-pub(crate) use extras::Extras;
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::{Finding, Severity};
@@ -13,17 +11,15 @@ use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::Input;
-use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::setup::{Additions, Applied, Difference, Facts, Need, Plan, StepKind};
-use walpost_postgres::admin::{failover, inspect, patroni, setup};
+use walpost_postgres::admin::{failover, inspect, patroni};
 use walpost_postgres::checkpoint::at_slot;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::Handover;
-use walpost_postgres::internal::support::Wanted;
+use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::setup::{self, Applied, Caller, Facts, Plan, Source, Wanted};
 
 use crate::backends::checkpoint::{AnyStore, Error as CheckpointError, SETTLE_LIMIT};
 use crate::backends::dlq::AnyDlq;
@@ -34,6 +30,7 @@ use crate::operations::error::{SetupError, start_error};
 use crate::operations::rows::coverage;
 use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
+use crate::operations::wanted::{self, Extras};
 use crate::operations::{added_outboxes, backfill, destination, patterns, schema_check, support, switch};
 use crate::telemetry::events;
 
@@ -47,7 +44,7 @@ const INSUFFICIENT_PRIVILEGE: &str = "42501";
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied. The caller decides whether to retry.
 pub async fn create(settings: &Settings) -> Result<(), SetupError> {
-    let mut preparation = Preparation::inspect(settings, Caller::Relay, needs_repair).await?;
+    let mut preparation = Preparation::inspect(settings, Caller::Relay, &Extras::default(), needs_repair).await?;
     // With nothing to create, the start reports the same problems.
     if !preparation.plan.steps.is_empty() {
         preparation.review(settings).await?;
@@ -61,7 +58,8 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied.
 pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
-    create_prepared(settings, Preparation::inspect(settings, Caller::Relay, |_| false).await?).await
+    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?).await?;
+    create_prepared(settings, Preparation::inspect(settings, Caller::Relay, &Extras::default(), |_| false).await?).await
 }
 
 async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> Result<(), SetupError> {
@@ -75,9 +73,9 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
         return if preparation.is_topic_missing { preparation.create_checkpoint_topic().await } else { Ok(()) };
     }
     for step in &preparation.plan.steps {
-        tracing::info!(code = "creating", sql = step.sql, reason = step.reason, "creating");
+        tracing::info!(code = "creating", sql = step.sql, reason = step.reason(), "creating");
     }
-    let (applied, _) = preparation.apply(settings, None).await?;
+    let (applied, _) = preparation.apply(settings).await?;
     for warning in older_rows(settings, &applied) {
         events::warning(&warning);
     }
@@ -85,6 +83,12 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
         events::warning(&warning);
     }
     Ok(())
+}
+
+/// Fails if an administrator's use of the relay's tables would run another role's code.
+pub(crate) async fn refuse_foreign_code(sql: &sql::Session) -> Result<(), SetupError> {
+    let Some(finding) = setup::foreign_code(sql, Severity::Error).await? else { return Ok(()) };
+    Err(refusal([&finding]).into())
 }
 
 /// Reports the rows that are older than a new slot, unless a backfill will publish them.
@@ -99,28 +103,13 @@ pub(crate) fn needs_repair(state: &StartState) -> bool {
     state.start().is_none() && !matches!(state, StartState::Fresh { .. } | StartState::SlotBusy { .. })
 }
 
-/// The caller that requested the setup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Caller {
-    /// An operator running `init`, who reads the errors and may ask for the outbox tables to be created.
-    Operator { with_outbox: bool },
-    /// A starting relay. It waits for a free replication slot, because base backups and subscriptions use slots
-    /// temporarily and the server reports when none is free.
-    Relay,
-}
-
 /// The inspected state of the database, and the plan derived from it.
 pub(crate) struct Preparation {
     sql: sql::Session,
     pub(crate) store: AnyStore,
-    setup: setup::SetupSettings,
-    additions: Additions,
-    support: Wanted,
-    caller: Caller,
+    wanted: Wanted,
     facts: Facts,
-    checkpoint: Option<Checkpoint>,
     pub(crate) plan: Plan,
-    has_checkpoint: bool,
     /// Whether the checkpoint topic still has to be created.
     is_topic_missing: bool,
 }
@@ -130,76 +119,54 @@ impl Preparation {
     pub(crate) async fn inspect(
         settings: &Settings,
         caller: Caller,
+        extras: &Extras,
         is_refused: fn(&StartState) -> bool,
     ) -> Result<Self, SetupError> {
-        Self::inspect_with(settings, (caller, Extras::default()), is_refused).await
+        let sql = sql::Session::connect(settings.connection(), STATEMENT_TIMEOUT).await?;
+        let mut wanted = wanted::of(settings, caller, extras);
+        if let (Source::Wal(source), Caller::Operator) = (&mut wanted.source, caller) {
+            source.matching_tables = patterns::matching_tables(&sql, settings).await?;
+        }
+        let mut facts = read_facts(&sql, settings, &wanted).await?;
+        let mut store = factory::store(settings);
+        let mut is_topic_missing = false;
+        if !wanted.requires(RelayTable::Checkpoint) || facts.has(RelayTable::Checkpoint) {
+            (facts.checkpoint, is_topic_missing) = load_checkpoint(&mut store).await?;
+        }
+        let is_first = store.keeps_a_checkpoint() && !facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
+        if caller == Caller::Operator && is_first && patroni::has_created(&sql, settings.slot()).await? {
+            facts.has_unused_slot = true;
+            facts.slot = None;
+        }
+        let plan = setup::plan(&wanted, &facts);
+        let mut preparation = Self { sql, store, wanted, facts, plan, is_topic_missing };
+        preparation.check_start(settings, is_refused).await?;
+        Ok(preparation)
     }
 
-    pub(crate) async fn inspect_with(
+    async fn check_start(
+        &mut self,
         settings: &Settings,
-        (caller, extras): (Caller, Extras),
         is_refused: fn(&StartState) -> bool,
-    ) -> Result<Self, SetupError> {
-        let connection = settings.connection();
-        let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-        let setup = factory::setup(settings, caller == Caller::Operator { with_outbox: true });
-        let mut facts = setup::facts(&sql, &setup).await?;
-        facts.role = inspect::verified_role(&sql, connection).await?;
-        if caller == Caller::Relay {
-            facts.no_room = None;
-        }
-        let mut store = factory::store(settings);
-        let is_readable = !setup.with_checkpoint_table || facts.has_checkpoint_table;
-        let (checkpoint, is_topic_missing) =
-            if is_readable { load_checkpoint(&mut store).await? } else { (None, false) };
-        let replaces_slot = caller != Caller::Relay
-            && store.keeps_a_checkpoint()
-            && !checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
-            && patroni::has_created(&sql, &setup.slot).await?;
-        if replaces_slot {
-            (facts.slot, facts.no_room) = (None, None);
-        }
-        let server = inspect::server_state(&sql, connection).await?;
-        let mut plan = setup::plan_for_database(&setup, &facts, checkpoint.as_ref(), &server.database);
-        if replaces_slot {
-            patroni::replace_slot(&mut plan, &setup.slot);
-        }
-        let additions = extras.additions(settings, &setup, facts.slot.is_none());
-        additions.extend(&sql, &mut plan, (&setup, &facts)).await?;
-        let support = wanted_support(&sql, settings, &additions).await?;
-        support.extend(&sql, &mut plan).await?;
-        // A relay that has nothing to create must not be refused for what a review finds.
-        if caller != Caller::Relay || !plan.steps.is_empty() {
-            added_outboxes::extend(&sql, settings, &mut plan).await?;
-        }
+    ) -> Result<(), SetupError> {
+        let server = inspect::server_state(&self.sql, settings.connection()).await?;
         let expected = factory::wanted(settings);
-        let mut state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
-        if is_refused(&state) && store.can_be_hidden() && !is_topic_missing {
-            let checkpoint = load_after_open_transactions(&mut store).await?;
-            state = startup::compare(&server, facts.slot.as_ref(), checkpoint.as_ref(), &expected);
+        let slot = self.facts.slot.as_ref();
+        let mut state = startup::compare(&server, slot, self.facts.checkpoint.as_ref(), &expected);
+        if is_refused(&state) && self.store.can_be_hidden() && !self.is_topic_missing {
+            let checkpoint = load_after_open_transactions(&mut self.store).await?;
+            state = startup::compare(&server, slot, checkpoint.as_ref(), &expected);
         }
         // The plan does not check the system identifier, so on the wrong server it would only report a missing slot.
-        let is_of_another_system = facts.slot.is_none() && matches!(state, StartState::OtherSystem { .. });
-        if is_of_another_system || is_refused(&state) && plan.obstacles.is_empty() && plan.lacks.is_empty() {
+        let is_of_another_system = slot.is_none() && matches!(state, StartState::OtherSystem { .. });
+        let is_unexplained = self.plan.errors().next().is_none() && self.plan.missing_privileges.is_empty();
+        if is_of_another_system || (is_refused(&state) && is_unexplained) {
             return Err(start_error(&state).into());
         }
-        let has_checkpoint = checkpoint.as_ref().is_some_and(Checkpoint::has_begun);
-        Ok(Self {
-            sql,
-            store,
-            setup,
-            additions,
-            support,
-            caller,
-            facts,
-            checkpoint,
-            plan,
-            has_checkpoint,
-            is_topic_missing,
-        })
+        Ok(())
     }
 
-    /// Adds to the plan the problems that applying it would leave: errors as obstacles, the rest as notes.
+    /// Adds to the plan the problems that applying it would leave.
     pub(crate) async fn review(&mut self, settings: &Settings) -> Result<(), SetupError> {
         let mut findings = setup::review(&self.sql, &factory::subject(settings), &self.facts).await?;
         findings.extend(self.router_errors(settings));
@@ -208,15 +175,10 @@ impl Preparation {
         if settings.reads(Input::Pattern) {
             findings.retain(|finding| !patterns::is_cost_warning(finding));
         }
-        if self.facts.tables.iter().all(|table| table.found.is_some()) {
+        if self.facts.outboxes.iter().all(|table| table.found.is_some()) {
             findings.extend(backfill::pending(&self.sql, settings, true).await?.into_iter().filter_map(Result::err));
         }
-        for finding in findings {
-            match finding.severity {
-                Severity::Error => self.plan.obstacles.push(finding.without_severity()),
-                _ => self.plan.differences.push(Difference { sentence: finding.without_severity(), sql: None }),
-            }
-        }
+        self.plan.findings.extend(findings);
         Ok(())
     }
 
@@ -233,20 +195,21 @@ impl Preparation {
 
     /// Checks each router against its table, or against the reference table if the plan creates it.
     fn router_errors(&self, settings: &Settings) -> Vec<Finding> {
-        let reference = self.setup.with_outbox.then(setup::reference_table);
-        let is_checkable = |(outbox, inspected): &(&Outbox, &inspect::InspectedTable)| {
-            inspected.found.is_some() || !settings.has_walpost_layout(&outbox.table)
-        };
-        let outboxes = settings.outboxes().iter().zip(&self.facts.tables).filter(is_checkable);
-        let tables =
-            outboxes.filter_map(|(outbox, inspected)| Some((outbox, inspected.found.as_ref().or(reference.as_ref())?)));
-        tables.flat_map(|(outbox, table)| schema_check::of_outbox(outbox, table, &self.facts.publications)).collect()
+        let reference = setup::reference_table();
+        let mut findings = Vec::new();
+        for outbox in settings.outboxes().iter() {
+            let gets_reference = self.wanted.with_outbox && !settings.has_walpost_layout(&outbox.table);
+            if let Some(table) = self.facts.table(&outbox.table).or(gets_reference.then_some(&reference)) {
+                findings.extend(schema_check::of_outbox(outbox, table, &self.facts.publications));
+            }
+        }
+        findings
     }
 
     /// Names the rows that may be missed because the applied plan added tables to an existing slot's publication.
     pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<String> {
         let mut warnings = Vec::new();
-        let added = setup::added_tables(&self.setup, &self.facts);
+        let added = &self.plan.added_tables;
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
             let rows = match inspect::count_rows(&self.sql, table).await {
                 Ok(0) => continue,
@@ -260,7 +223,8 @@ impl Preparation {
             );
             warnings.push(message);
         }
-        let created = self.facts.tables.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
+        let created =
+            self.facts.outboxes.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
         let mut new: Vec<String> = added.iter().chain(created).map(TableName::to_string).collect();
         let records = added_outboxes::records(&self.sql, settings).load().await.unwrap_or_default();
         for record in records.iter().filter(|record| !record.is_being_skipped) {
@@ -287,12 +251,14 @@ impl Preparation {
 
     /// Runs the plan's statements, and retries while transactions are writing to tables that it publishes.
     async fn apply_statements(&mut self, settings: &Settings) -> Result<Applied, SetupError> {
+        let source =
+            self.wanted.wal().ok_or(PostgresError::Unexpected { what: "the mode", value: "poll".to_owned() })?;
         let deadline = Instant::now() + writers::LIMIT;
+        let publishes_all_tables = source.needs_all_tables && self.facts.publications.is_empty();
         loop {
-            let added = setup::added_tables(&self.setup, &self.facts);
-            match setup::apply(&mut self.sql, &self.plan, &self.setup).await {
-                Err(error) if !added.is_empty() && writers::is_lock_conflict(&error) => {}
-                Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) && self.publishes_all_tables() => {
+            match setup::apply(&mut self.sql, &self.plan, source).await {
+                Err(error) if !self.plan.added_tables.is_empty() && writers::is_lock_conflict(&error) => {}
+                Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) && publishes_all_tables => {
                     let message = format!(
                         "[publication_all_tables] {}; run this command as a superuser, or as the administrator role \
                          of a managed service",
@@ -302,70 +268,62 @@ impl Preparation {
                 }
                 result => return Ok(result?),
             }
-            let report = |message: &str| match self.caller {
-                Caller::Operator { .. } => crate::output::error_line(message),
-                Caller::Relay => events::warning(message),
-            };
-            writers::wait(&self.sql, &added, deadline, report).await?;
+            let report = if self.wanted.caller == Caller::Relay { events::warning } else { crate::output::error_line };
+            writers::wait(&self.sql, &self.plan.added_tables, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
-            self.facts = setup::facts(&self.sql, &self.setup).await?;
-            self.plan = setup::plan(&self.setup, &self.facts, self.checkpoint.as_ref());
-            self.additions.extend(&self.sql, &mut self.plan, (&self.setup, &self.facts)).await?;
-            self.support.extend(&self.sql, &mut self.plan).await?;
-            added_outboxes::extend(&self.sql, settings, &mut self.plan).await?;
+            let checkpoint = self.facts.checkpoint.take();
+            self.facts = read_facts(&self.sql, settings, &self.wanted).await?;
+            self.facts.checkpoint = checkpoint;
+            self.plan = setup::plan(&self.wanted, &self.facts);
             self.check_obstacles()?;
         }
     }
 
-    fn publishes_all_tables(&self) -> bool {
-        self.additions.needs_all_tables && self.facts.publications.is_empty()
-    }
-
     /// Fails if no role could apply the plan. The error also lists any missing privileges.
     pub(crate) fn check_obstacles(&self) -> Result<(), CommandError> {
-        let Plan { obstacles, lacks, .. } = &self.plan;
-        if obstacles.is_empty() {
+        if self.plan.errors().next().is_none() {
             return Ok(());
         }
-        Err(CommandError::with_messages(Exit::SourceRefused, obstacles.iter().chain(lacks)))
+        let problems = self.plan.errors().chain(&self.plan.missing_privileges);
+        Err(refusal(problems))
     }
 
     /// Fails if this role lacks a privilege that the plan needs.
     pub(crate) fn check_privileges(&self) -> Result<(), CommandError> {
-        if self.plan.lacks.is_empty() {
+        if self.plan.missing_privileges.is_empty() {
             return Ok(());
         }
-        Err(CommandError::with_messages(Exit::SourceRefused, &self.plan.lacks))
+        Err(refusal(&self.plan.missing_privileges))
+    }
+
+    fn has_checkpoint(&self) -> bool {
+        self.facts.checkpoint.as_ref().is_some_and(Checkpoint::has_begun)
     }
 
     /// Applies the plan. If there is no checkpoint yet, writes the first one and also returns its position.
-    pub(crate) async fn apply(
-        &mut self,
-        settings: &Settings,
-        handover: Option<&Handover>,
-    ) -> Result<(Applied, Option<Lsn>), SetupError> {
+    pub(crate) async fn apply(&mut self, settings: &Settings) -> Result<(Applied, Option<Lsn>), SetupError> {
         self.write_placeholder_checkpoint(settings).await?;
         let before_slot = origin::sample(&self.sql, settings).await?;
         let applied = self.apply_statements(settings).await?;
-        // A later change of the publication's owner would end the periods that begin here.
-        if let Some(handover) = handover {
-            handover.finish().await?;
+        if self.wanted.caller == Caller::Operator {
+            // The statements have waited for open transactions, which may have added a trigger.
+            refuse_foreign_code(&self.sql).await?;
         }
-        let is_new_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
+        let is_new_slot = self.plan.creates_slot();
         destination::set_up(&self.sql, settings, is_new_slot).await?;
-        if self.plan.steps.iter().any(|step| step.kind == StepKind::Carry) {
-            failover::carry_over(settings.connection(), self.sql.endpoint(), &self.setup.slot).await?;
+        if self.plan.enables_failover() {
+            failover::carry_over(settings.connection(), self.sql.endpoint(), settings.slot()).await?;
         }
         self.create_checkpoint_topic().await?;
         let server = inspect::server_state(&self.sql, settings.connection()).await?;
-        origin::claim(&self.sql, settings, &server, self.checkpoint.as_ref()).await?;
-        if self.has_checkpoint && settings.dead_letter().is_used() && self.caller != Caller::Relay {
+        origin::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
+        if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
-        if self.has_checkpoint || !self.store.keeps_a_checkpoint() {
+        if self.has_checkpoint() || !self.store.keeps_a_checkpoint() {
             // A relay that is reading the slot keeps the periods itself.
             let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
-            if let Some(checkpoint) = self.checkpoint.as_ref().filter(|_| is_idle) {
+            if let Some(checkpoint) = self.facts.checkpoint.as_ref().filter(|_| is_idle) {
                 let occasion = Occasion::SetUp { position: checkpoint.position, is_first_checkpoint: false };
                 coverage::update(&self.sql, settings, occasion).await?;
             }
@@ -387,8 +345,7 @@ impl Preparation {
     /// interrupted between creating the slot and writing the first checkpoint, this placeholder shows that nothing was
     /// published. It is written with a claim, so that a checkpoint from a concurrent instance keeps its position.
     async fn write_placeholder_checkpoint(&mut self, settings: &Settings) -> Result<(), SetupError> {
-        let creates_slot = self.plan.steps.iter().any(|step| step.kind == StepKind::Slot);
-        if !factory::wanted(settings).is_exactly_once || self.has_checkpoint || !creates_slot {
+        if !factory::wanted(settings).is_exactly_once || self.has_checkpoint() || !self.plan.creates_slot() {
             return Ok(());
         }
         self.create_checkpoint_topic().await?;
@@ -410,19 +367,15 @@ impl Preparation {
     }
 }
 
-async fn wanted_support(
-    sql: &sql::Session,
-    settings: &Settings,
-    additions: &Additions,
-) -> Result<Wanted, PostgresError> {
-    let has_coverage = additions.coverage != Need::No || inspect::may_write(sql, "coverage").await?.is_some();
-    let creates_partitions = !inspect::missing_tables(sql, &factory::subject(settings).outboxes).await?.is_empty();
-    Ok(Wanted {
-        tables: support::tables(settings, has_coverage),
-        is_partitioned: additions.is_partitioned && creates_partitions,
-        reads_json: support::reads_json(settings),
-        grant_to: additions.grant_to.clone(),
-    })
+async fn read_facts(sql: &sql::Session, settings: &Settings, wanted: &Wanted) -> Result<Facts, PostgresError> {
+    let mut facts = Facts::read(sql, wanted).await?;
+    facts.role = inspect::verified_role(sql, settings.connection()).await?;
+    Ok(facts)
+}
+
+fn refusal<'a>(problems: impl IntoIterator<Item = &'a Finding>) -> CommandError {
+    let messages: Vec<String> = problems.into_iter().map(Finding::without_severity).collect();
+    CommandError::with_messages(Exit::SourceRefused, &messages)
 }
 
 /// Creates the DLQ topic if the configuration needs one. Returns a message if this call created it.
@@ -448,10 +401,7 @@ async fn load_checkpoint(store: &mut AnyStore) -> Result<(Option<Checkpoint>, bo
         loaded => loaded,
     };
     match loaded {
-        #[cfg(feature = "kafka")]
-        Err(CheckpointError::Kafka(walpost_kafka::CheckpointError::Read(walpost_kafka::ReadError::Missing {
-            ..
-        }))) => Ok((None, true)),
+        Err(error) if error.is_missing_topic() => Ok((None, true)),
         loaded => Ok((loaded?, false)),
     }
 }

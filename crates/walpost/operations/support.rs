@@ -1,46 +1,24 @@
-//! Chooses the tables that protect a relay's events, and reports those that are missing.
+//! Reports the missing tables and functions that protect a relay's events.
 
 use walpost_core::diagnostics::finding::Finding;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::support::SupportTable;
-use walpost_postgres::internal::{erased, json_fields};
+use walpost_postgres::internal::erased;
+use walpost_postgres::internal::objects::Functions;
+use walpost_postgres::internal::setup::{self, Facts};
 
 use crate::config::Settings;
-
-/// Returns the tables that this relay uses. `has_coverage` is whether `walpost.coverage` exists or is being created.
-pub(crate) fn tables(settings: &Settings, has_coverage: bool) -> Vec<SupportTable> {
-    let mut tables = vec![SupportTable::Destination, SupportTable::Publisher, SupportTable::History];
-    tables.extend((settings.is_polling() || settings.dead_letter().is_used()).then_some(SupportTable::Dropped));
-    if settings.is_polling() {
-        return tables;
-    }
-    if settings.checkpoint().is_beside_the_slot() {
-        tables.extend([SupportTable::Horizon, SupportTable::Origin, SupportTable::Statistics]);
-        tables.extend(has_coverage.then_some(SupportTable::CoverageRange));
-    }
-    tables.extend(settings.dead_letter().is_used().then_some(SupportTable::Erased));
-    tables
-}
-
-/// Returns whether fills and prunes need `walpost.json_text`.
-pub(crate) fn reads_json(settings: &Settings) -> bool {
-    settings.all_outboxes().iter().any(|outbox| json_fields::needs_functions(&outbox.router))
-}
+use crate::operations::wanted;
 
 /// Warns about each table that is missing, or that the role cannot read and write.
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
-    let has_coverage = inspect::may_write(sql, "coverage").await? == Some(true);
-    let mut unusable = Vec::new();
-    for table in tables(settings, has_coverage) {
-        if !table.is_usable(sql).await? {
-            unusable.push(table);
-        }
-    }
+    let wanted = wanted::in_own_schema(settings);
+    let facts = Facts::read(sql, &wanted).await?;
+    let unusable = setup::plan(&wanted, &facts).unusable_tables;
     let mut findings = Vec::new();
-    if reads_json(settings) && !settings.is_polling() && !json_fields::has_functions(sql).await? {
+    if wanted.reads_json && !settings.is_polling() && !facts.has_functions(Functions::Json) {
         let message = "[json_function_missing] the function is missing, so fills, backfills and prunes may fail";
         findings.push(Finding::warning("walpost.json_text", message, remedy(sql).await?));
     }

@@ -31,10 +31,11 @@ use walpost_core::wal::session::{Cause, End, Session, SessionError};
 use walpost_core::wal::startup::StartState;
 use walpost_core::wal::{feedback, session};
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::{inspect, repair, setup};
+use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::internal::history;
 use walpost_postgres::internal::long_reads::end_slot_creation;
 use walpost_postgres::internal::reads::HeldRows;
+use walpost_postgres::internal::setup::Facts;
 use walpost_postgres::snapshot::{NewSlot, Rows, SkippedRows};
 
 use crate::backends::dlq::AnyDlq;
@@ -255,8 +256,8 @@ impl Filling<'_> {
     /// added, updated or truncated rows, or added a tenant or a column.
     async fn analyze_again(&mut self) -> Result<(), CommandError> {
         let settings = patterns::expand(self.diagnosis.configured.clone()).await?;
-        let facts = setup::facts(&self.diagnosis.sql, &factory::setup(&settings, false)).await?;
-        self.diagnosis.facts.tables = facts.tables;
+        let facts = Facts::read(&self.diagnosis.sql, &crate::operations::wanted::by_check(&settings)).await?;
+        self.diagnosis.facts.outboxes = facts.outboxes;
         self.diagnosis.facts.publications = facts.publications;
         let analysis = GapAnalysis::run(&settings, &self.diagnosis, &self.request, Some(&self.analysis)).await?;
         analysis.ensure_possible(&self.request)?;

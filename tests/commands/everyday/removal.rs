@@ -191,3 +191,79 @@ fn rows_with_an_unlisted_status_are_unpublished() {
         .unwrap();
     call(&shop, "remove --yes").assert_said(4, &["[remove_loses_events] … NEW"]);
 }
+
+/// Returns the SQL that `remove --yes` prints, and its notes.
+#[track_caller]
+fn uninstallation(shop: &Ordinary) -> (String, String) {
+    let ended = call(shop, "remove --yes");
+    ended.assert_success();
+    let (notes, sql) = ended.output.split_once("as an administrator:").unwrap();
+    assert!(!sql.contains("CASCADE"), "{sql}");
+    (sql.to_owned(), notes.to_owned())
+}
+
+#[test]
+fn the_printed_sql_spares_what_the_application_needs() {
+    let shop = prepare(Mode::Poll);
+    let application = "
+        CREATE VIEW audit AS SELECT operation FROM walpost.history;
+        CREATE TABLE walpost.notes ();
+        CREATE INDEX by_tenant ON outbox (walpost.json_text(payload, '{tenant}'));
+        CREATE FUNCTION place() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM walpost.enqueue('order', '1', 'T', '1'); END $$";
+    shop.sql(Role::Owner, &format!("{}{application}", include_str!("../../../migrations/0021_json_text.sql"))).unwrap();
+    let (sql, notes) = uninstallation(&shop);
+    for user in ["view public.audit", "table walpost.notes", "index public.by_tenant", "function public.place()"] {
+        assert!(notes.says(&format!("[remove_keeps_object] … {user}")), "{notes}");
+    }
+    shop.sql(Role::Administrator, &sql).unwrap();
+    assert_eq!(shop.value("SELECT to_regclass('walpost.lease') IS NULL").unwrap(), "t");
+    shop.sql(Role::Owner, "SELECT place(); TABLE audit; TABLE walpost.notes; DELETE FROM outbox").unwrap();
+}
+
+#[test]
+fn the_printed_sql_drops_every_kind_of_object() {
+    let mut shop = prepare(Mode::Wal);
+    shop.configure(|config| {
+        config
+            .outbox("public.daily", &[])
+            .outbox_key("json_fields", "{ aggregateid = 'payload:$.id' }")
+            .outbox_key("enqueue_function", "'enqueue_daily'")
+    })
+    .unwrap();
+    let init = ["init", "--with-outbox", "--partitioned", "--with-enqueue", "--grant-to", "walpost"];
+    shop.call_as(Role::Owner, &init).unwrap().assert_success();
+    shop.sql(Role::Owner, "SELECT walpost.watch_partition('daily_default')").unwrap();
+    let (sql, notes) = uninstallation(&shop);
+    assert!(!notes.contains("[remove_keeps_object]"), "{notes}");
+    shop.sql(Role::Administrator, &sql).unwrap();
+    assert_eq!(shop.value("SELECT to_regnamespace('walpost') IS NULL").unwrap(), "t");
+}
+
+#[test]
+fn an_empty_variable_keeps_a_command_from_destroying_anything() {
+    let mut shop = prepare(Mode::Wal);
+    shop.walpost.set_variable("WALPOST_SOURCE__URL", "");
+    for line in [
+        "remove --accept-loss --yes",
+        "prune --older-than 1s --yes",
+        "repair --recreate --accept-gap --yes",
+        "checkpoint forget",
+        "dlq drop --all --yes",
+        "dlq erase --key 1 --yes",
+        "init --retire public.old",
+    ] {
+        call(&shop, line).assert_said(3, &["[config_variable_empty]", "WALPOST_SOURCE__URL"]);
+    }
+    assert_eq!(shop.value(SLOTS).unwrap(), "1");
+    call(&shop, "init").assert_said(0, &["warning: [config_variable_empty]"]);
+    for line in ["run --drain", "check", "dlq list", "repair"] {
+        let ended = call(&shop, line);
+        assert!(ended.status.success() && !ended.log.contains("[config_variable_empty]"), "{ended:?}");
+    }
+
+    shop.walpost.set_variable("WALPOST_SOURCE__URL", &shop.url(Role::Relay));
+    shop.walpost.set_variable("WALPOST_LOG__LEVEL", "");
+    call(&shop, "remove").assert_success();
+    shop.walpost.set_variable("WALPOST_SOURCE__SLOT", "");
+    call(&shop, "remove").assert_said(3, &["WALPOST_SOURCE__SLOT"]);
+}

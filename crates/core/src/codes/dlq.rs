@@ -39,6 +39,9 @@ section! {
             "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
     DLQ_TABLE_MISSING = "dlq_table_missing": "`walpost.dead_letter` does not exist. Run `walpost init`.";
     DLQ_TABLE_DENIED = "dlq_table_denied": "The role lacks privileges on `walpost.dead_letter`. Grant them.";
+    DLQ_EXPOSED = "dlq_exposed":
+        "A role can read the dead letters of [another service](security.md#two-services-in-one-database). Run the printed \
+         SQL.";
     DLQ_TOPIC_CHANGED = "dlq_topic_changed": "The DLQ topic changed unexpectedly, and is reread.";
     DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
     DEAD_LETTERS_OPEN = "dead_letters_open":

@@ -33,6 +33,8 @@ section! {
     CONFIG_DUPLICATE = "config_duplicate": "A key, table or publication is listed twice.";
     CONFIG_CONFLICT = "config_conflict": "Two settings cannot be used together.";
     CONFIG_VARIABLE_UNSET = "config_variable_unset": "A referenced environment variable is not set.";
+    CONFIG_VARIABLE_EMPTY = "config_variable_empty":
+        "A variable that selects the database, the relay or a table is empty. Give it a value, or unset it.";
     CONFIG_REFERENCE_INVALID = "config_reference_invalid": "A `${…}` reference is malformed.";
     CONFIG_FILE_UNREADABLE = "config_file_unreadable": "A file that the configuration names cannot be read.";
     CONFIG_IMPORT_UNDECIDED = "config_import_undecided":

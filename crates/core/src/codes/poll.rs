@@ -74,6 +74,8 @@ section! {
         "A crash or failover would lose the unsent rows. Run `ALTER TABLE … SET LOGGED`.";
     POLL_ROWS_DELETED = "poll_rows_deleted":
         "Rows are deleted before the relay has published them. Stop deleting them, or use WAL mode.";
+    POLL_TRIGGERS_OMITTED = "poll_triggers_omitted":
+        "The new table has no triggers for removed rows, so walpost uses the statistics instead.";
     POLL_ROWS_CASCADE = "poll_rows_cascade":
         "A foreign key with `ON DELETE CASCADE` can delete unsent rows. Drop it, or make it `ON DELETE SET NULL`.";
     POLL_DUE_TIME_UNUSED = "poll_due_time_unused":
@@ -92,6 +94,7 @@ section! {
     NEEDS_WAL_MODE = "needs_wal_mode": "The command or option does not exist in poll mode.";
     ENQUEUE_AMBIGUOUS = "enqueue_ambiguous":
         "The function has forms of two releases, so calls fail. Run `walpost init --with-enqueue`.";
+    ENQUEUE_BROKEN = "enqueue_broken": "The outbox has changed, so calls fail. Run `walpost init --with-enqueue`.";
     ENQUEUE_EXISTS = "enqueue_exists":
         "Replacing the function would redirect or break its callers, or restart their numbers. Follow the message.";
     ENQUEUE_UNSUPPORTED = "enqueue_unsupported":

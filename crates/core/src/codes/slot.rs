@@ -45,6 +45,7 @@ section! {
     ADOPTION_SKIPS_EVENTS = "adoption_skips_events":
         "The checkpoint has moved past events that may be unpublished. Send them with `repair --fill --since TIME`.";
     REMOVE_REFUSED = "remove_refused": "`remove` has changed nothing. See [removal.md](removal.md).";
+    REMOVE_KEEPS_OBJECT = "remove_keeps_object": "The SQL of `remove` leaves out an object that something else needs.";
     REMOVE_LOSES_EVENTS = "remove_loses_events": "The relay has unpublished events, which `--accept-loss` gives up.";
     FAILOVER_KEEPS_SLOT = "failover_keeps_slot": "The standby has the slot, so the relay would resume there.";
     FAILOVER_NEEDS_FILL = "failover_needs_fill": "A failover would lose the slot, and a fill would recover the events.";

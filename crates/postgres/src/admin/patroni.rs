@@ -2,10 +2,10 @@
 
 use walpost_core::diagnostics::finding::Finding;
 
-use crate::admin::setup::{Plan, StepKind};
 use crate::client::error::Error;
-use crate::client::identifier::{SlotName, quote_literal};
+use crate::client::identifier::SlotName;
 use crate::client::sql::Session;
+pub use crate::compat::in_patroni::*;
 
 // Patroni keeps a session open as "Patroni" or "Patroni heartbeat". Every role can see application_name.
 const IS_PATRONI: &str = "
@@ -50,18 +50,4 @@ SELECT EXISTS (SELECT FROM pg_replication_slots
 /// The session has ended.
 pub async fn has_created(session: &Session, slot: &SlotName) -> Result<bool, Error> {
     Ok(is_present(session).await? && session.query_value(IS_UNUSED, &[&slot.as_str()]).await?)
-}
-
-/// Changes a plan that creates the slot into one that replaces Patroni's.
-///
-/// A slot cannot decode WAL that is older than its publication. Advancing it is not enough, because a transaction that
-/// is open at that moment would still be decoded from its start. Both statements go in one request, which leaves
-/// Patroni almost no time to create the slot again in between.
-pub fn replace_slot(plan: &mut Plan, slot: &SlotName) {
-    for step in plan.steps.iter_mut().filter(|step| step.kind == StepKind::Slot) {
-        step.sql = format!("SELECT pg_drop_replication_slot({});\n{}", quote_literal(slot.as_str()), step.sql);
-        step.reason =
-            "replaces the unused slot that Patroni created, because a slot must be newer than its publication"
-                .to_owned();
-    }
 }

@@ -319,6 +319,17 @@ fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<
         );
         found.push(Finding::warning(&subject, publication_sql::ALL_TABLES_COST, remedy));
     }
+    // The members of such a publication are those of its EXCEPT clause.
+    if publication.all_tables && !publication.members.is_empty() {
+        let message = format!(
+            "{} the publication has an EXCEPT clause. If an outbox is in it even briefly, its rows are skipped without \
+             a trace, and a prune removes them",
+            codes::PUBLICATION_HAS_EXCEPTIONS
+        );
+        let remedy =
+            format!("give walpost a publication without exceptions, or run: ALTER PUBLICATION {name} SET ALL TABLES");
+        found.push(Finding::warning(&subject, message, remedy));
+    }
     if !publication.inserts {
         let remedy = format!("run: {}", publication.publish_inserts_sql());
         found.push(Finding::error(

@@ -46,7 +46,7 @@ pub(crate) fn create_for_all_tables(name: &str) -> String {
 
 /// Returns the statements that recreate a publication for only these tables. They run in one transaction, because a
 /// slot cannot decode WAL that was written while its publication did not exist.
-pub(super) fn recreate(name: &str, tables: &[&TableName]) -> String {
+pub(crate) fn recreate(name: &str, tables: &[&TableName]) -> String {
     format!("BEGIN; DROP PUBLICATION {}; {}; COMMIT", quote_identifier(name), create(name, tables))
 }
 
@@ -54,7 +54,7 @@ pub(super) fn recreate(name: &str, tables: &[&TableName]) -> String {
 ///
 /// A slot decodes WAL with the catalog as it was at the time, so the slot must be recreated too. Rows that were
 /// committed in the meantime must be read from the tables.
-pub(super) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
+pub(crate) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
     format!(
         "recreate the publication ({}); the slot cannot be read past the drop, so then run: walpost repair --fill \
          --since TIME, with a TIME before the drop; to accept the gap instead, run: walpost repair --recreate \
@@ -64,10 +64,10 @@ pub(super) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
 }
 
 /// Returns the quoted table names, separated by commas.
-pub(super) fn table_list(tables: &[&TableName]) -> String {
+pub(crate) fn table_list(tables: &[&TableName]) -> String {
     tables.iter().map(|table| quote_table(table)).collect::<Vec<_>>().join(", ")
 }
 
 /// The warning about a publication FOR ALL TABLES.
-pub(super) const ALL_TABLES_COST: &str = "[publication_all_tables] the publication is FOR ALL TABLES, so the server \
+pub(crate) const ALL_TABLES_COST: &str = "[publication_all_tables] the publication is FOR ALL TABLES, so the server \
      decodes and sends the changes of every table, which costs CPU time and bandwidth";

@@ -1,10 +1,10 @@
 //! Finds and deletes the progress that one relay has stored in its database.
 
 use super::inspect;
-use super::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::Session;
+use crate::objects::RelayTable;
 
 /// The tables in which WAL mode stores its progress under the relay's name.
 const OF_RELAY: [&str; 7] = ["backfill", "coverage", "coverage_range", "horizon", "origin", "statistics", "checkpoint"];
@@ -107,7 +107,7 @@ impl Removal<'_> {
     }
 
     async fn relays(&self, condition: &str) -> Result<Vec<String>, Error> {
-        if !SupportTable::Publisher.is_usable(self.session).await? {
+        if !RelayTable::Publisher.is_usable(self.session).await? {
             return Ok(Vec::new());
         }
         let query = format!(

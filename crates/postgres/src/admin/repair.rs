@@ -231,5 +231,5 @@ pub async fn now(session: &Session) -> Result<Timestamp, Error> {
 /// # Errors
 /// The server rejects the statement, or running transactions do not end in time.
 pub async fn create_slot(session: &mut Session, slot: &SlotName, failover: bool) -> Result<(), Error> {
-    crate::admin::setup::create_slot(session, &crate::admin::setup::slot_sql(slot, failover)).await
+    crate::wal::slot::create(session, &crate::wal::slot::creation_sql(slot, failover)).await
 }

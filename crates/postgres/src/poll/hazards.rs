@@ -5,11 +5,11 @@ use walpost_core::diagnostics::finding::Finding;
 use walpost_core::table::TableName;
 
 use super::PolledTable;
-use super::setup::enqueue::function_name;
 use super::sql::{Sql, oid_of, with_partitions};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::Session;
+use crate::objects::functions::enqueue_name;
 
 /// Returns a warning for each hazard. The role must be able to read the table.
 ///
@@ -77,7 +77,7 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
     }
 
     if let Some(zone) = outdated_enqueue_zone(session, table).await? {
-        let function = function_name(&table.outbox);
+        let function = enqueue_name(&table.outbox);
         let message =
             format!("[enqueue_time_zone] walpost.{function} does not write not_before in the time zone {zone}");
         findings.push(Finding::warning(&subject, message, "run: walpost init --with-enqueue"));
@@ -183,7 +183,7 @@ async fn outdated_enqueue_zone<'a>(session: &Session, table: &'a PolledTable) ->
     let exists = format!(
         "SELECT EXISTS (SELECT FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
              WHERE nspname = 'walpost' AND proname = {} AND strpos(prosrc, {}) > 0 AND strpos(prosrc, {}) = 0)",
-        quote_literal(function_name(&table.outbox)),
+        quote_literal(enqueue_name(&table.outbox)),
         quote_literal(&insert),
         quote_literal(&conversion)
     );

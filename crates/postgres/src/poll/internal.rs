@@ -7,6 +7,5 @@ pub use super::old_snapshot::old_snapshot;
 pub use super::progress::{Committed, stuck_row};
 pub use super::rejected::RejectedRows;
 pub use super::removals::{DeleteSurplus, file_of, recorded_removals, records_removals};
-pub use super::setup::enqueue::{ambiguous_enqueue, other_enqueue_target};
 pub use super::time::{default_time_zones, knows_time_zone, latest_local_time};
 pub use super::write::Written;

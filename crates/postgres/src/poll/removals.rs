@@ -6,10 +6,10 @@ use walpost_core::internal::codes;
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of};
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
+use crate::objects::RelayTable;
 use crate::statistics::RESET_AT;
 
 /// The sent rows of a larger table are estimated instead of counted.
@@ -79,7 +79,7 @@ pub async fn records_removals(session: &Session, table: &PolledTable) -> Result<
                  AND has_table_privilege(proowner, 'walpost.history', 'INSERT'))",
         oid_of(&table.outbox.table)
     );
-    Ok(SupportTable::History.is_usable(session).await? && session.query_value(&query, &[]).await?)
+    Ok(RelayTable::History.is_usable(session).await? && session.query_value(&query, &[]).await?)
 }
 
 /// Returns an error for the recorded removals that no operator has accepted.
@@ -87,7 +87,7 @@ pub async fn records_removals(session: &Session, table: &PolledTable) -> Result<
 /// # Errors
 /// The statement failed.
 pub async fn recorded_removals(session: &Session, table: &PolledTable) -> Result<Option<Finding>, Error> {
-    if !SupportTable::History.is_usable(session).await? {
+    if !RelayTable::History.is_usable(session).await? {
         return Ok(None);
     }
     let name = &table.outbox.table;

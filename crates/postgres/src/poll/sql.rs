@@ -40,19 +40,19 @@ pub(super) const NO_SORT: &str = "SET LOCAL enable_sort = off";
 const LOCK_ATTEMPTS: u32 = 30;
 
 #[derive(Debug, Clone)]
-pub(super) struct Sql {
+pub(crate) struct Sql {
     /// The table, without its inheritance children.
     pub(super) table: String,
     /// The table's name in the lease tables, as a literal.
     pub(super) name: String,
     /// The quoted column names.
-    pub(super) columns: Columns,
+    pub(crate) columns: Columns,
     /// The status literals.
     pub(super) statuses: Statuses,
     /// A row's bucket. It ignores the route, because several routes may share a topic.
-    pub(super) bucket: String,
+    pub(crate) bucket: String,
     /// The hash of a row's key, or NULL if it has none. It includes the route, unless routes may share their order.
-    pub(super) key: String,
+    pub(crate) key: String,
     /// The text of a row's event ID, route and key, or NULL if the table has no such column.
     pub(super) texts: [String; 3],
     pub(super) is_open: String,
@@ -64,9 +64,9 @@ pub(super) struct Sql {
     /// A statement that gives the table's triggers the usual search path. It returns no row.
     pub(super) prepare_triggers: String,
     /// The predicates of the three indexes.
-    pub(super) is_ready: String,
-    pub(super) is_timed: String,
-    pub(super) may_block: String,
+    pub(crate) is_ready: String,
+    pub(crate) is_timed: String,
+    pub(crate) may_block: String,
     pub(super) is_parked: String,
     /// The part of `may_block` that blocks under the configured policy.
     pub(super) blocks: String,
@@ -82,7 +82,7 @@ pub(super) struct Sql {
 
 impl Sql {
     /// `shape` is `None` for a reference table that does not exist yet.
-    pub(super) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>) -> Self {
+    pub(crate) fn new(outbox: &Outbox, options: &Options, shape: Option<&Table>) -> Self {
         let (columns, statuses) = (quoted_columns(&options.columns), literals(&options.statuses));
         let Columns { id, status, attempt_count, next_attempt_at: next, .. } = &columns;
         let router = &outbox.router;
@@ -298,7 +298,7 @@ impl State {
 
 /// Returns a statement that resets `search_path` for the transaction, if the table has a trigger. Without one, the path
 /// stays `pg_catalog`, so that no other schema can replace a function of walpost's statements.
-pub(super) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> String {
+pub(crate) fn prepare_triggers(table: &TableName, shape: Option<&Table>) -> String {
     let tables = match shape.is_some_and(|shape| shape.kind == 'p') {
         true => with_partitions(table),
         false => format!("{}::regclass", quote_literal(&quote_table(table))),
@@ -324,7 +324,7 @@ pub(super) fn version(writer: &str) -> String {
 }
 
 /// Returns a subquery for a table's OID. Unlike a cast to `regclass`, it needs no privilege.
-pub(super) fn oid_of(table: &TableName) -> String {
+pub(crate) fn oid_of(table: &TableName) -> String {
     format!(
         "(SELECT c.oid FROM pg_class c \
          WHERE relnamespace = (SELECT n.oid FROM pg_namespace n WHERE nspname = {}::name) AND relname = {}::name)",
@@ -334,7 +334,7 @@ pub(super) fn oid_of(table: &TableName) -> String {
 }
 
 /// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.
-pub(super) fn with_partitions(table: &TableName) -> String {
+pub(crate) fn with_partitions(table: &TableName) -> String {
     format!(
         "WITH RECURSIVE tree (oid) AS (
              SELECT {}

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
+use crate::objects::RelayTable;
 
 /// Up to this many leaves are cheap to update each time.
 const FEW_LEAVES: usize = 16;
@@ -28,7 +28,7 @@ impl Dormancy {
     /// The statement failed.
     pub async fn leaves(&mut self, session: &Session, relay: &str) -> Result<BTreeSet<u32>, Error> {
         let mut dormant = BTreeSet::new();
-        if !SupportTable::CoverageRange.is_usable(session).await? {
+        if !RelayTable::CoverageRange.is_usable(session).await? {
             return Ok(dormant);
         }
         let rows = session.query_prepared(WRITES, &[&relay]).await?;

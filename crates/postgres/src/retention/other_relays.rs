@@ -8,11 +8,11 @@ use walpost_core::wal::startup::ServerState;
 use super::event_id;
 use super::ranges::Ranges;
 use crate::admin::inspect;
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
 use crate::dlq::text;
+use crate::objects::RelayTable;
 use crate::snapshot::Table;
 use crate::statistics::Statistics;
 use crate::{horizon, origin, xid};
@@ -62,7 +62,7 @@ pub async fn other_relays(
 ) -> Result<Vec<OtherRelay>, Error> {
     let mut slots = BTreeMap::<String, Option<SlotName>>::new();
     // A relay has no period while it is being repaired.
-    if SupportTable::CoverageRange.is_usable(session).await? {
+    if RelayTable::CoverageRange.is_usable(session).await? {
         for row in session.query(WITH_RANGES, &[&own_name, &table.id]).await? {
             slots.insert(field(&row, "relay")?, None);
         }
@@ -113,7 +113,7 @@ async fn released_xid(
     // A release that records no origin has run on this server if it has a slot here.
     let is_valid = origin::is_in_history(session, relay, server).await?.unwrap_or(backlog.is_some());
     if is_valid
-        && SupportTable::Horizon.is_usable(session).await?
+        && RelayTable::Horizon.is_usable(session).await?
         && let Some(row) =
             session.query(RELEASED, &[&relay, &horizon::FORMAT_VERSION, &server.system.0.to_string()]).await?.first()
     {

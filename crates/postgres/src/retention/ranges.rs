@@ -16,11 +16,11 @@ use super::event_id;
 use super::leaves::Leaf;
 use super::range::{Range, hashed};
 use crate::admin::inspect;
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
 use crate::dlq::deferred::unlisted_entries;
+use crate::objects::RelayTable;
 
 use crate::xid;
 
@@ -105,7 +105,7 @@ impl<'a> Ranges<'a> {
     /// # Errors
     /// The session has ended.
     pub async fn open(session: &'a Session, relay: &'a str) -> Result<Option<Self>, Error> {
-        Ok(SupportTable::CoverageRange.is_usable(session).await?.then_some(Self { session, relay }))
+        Ok(RelayTable::CoverageRange.is_usable(session).await?.then_some(Self { session, relay }))
     }
 
     pub(super) async fn load(&self, subject: &Subject) -> Result<Vec<Range>, Error> {

@@ -3,10 +3,10 @@
 use walpost_core::table::TableName;
 
 use super::leaves::leaves;
-use crate::admin::support::SupportTable;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field};
+use crate::objects::RelayTable;
 
 const CASCADING_KEY: &str = "
 SELECT conname::text FROM pg_constraint
@@ -30,7 +30,7 @@ impl SideEffects {
         for outbox in outboxes {
             tables.extend(leaves(session, outbox).await?.iter().map(|leaf| leaf.id));
         }
-        if SupportTable::CoverageRange.is_usable(session).await? {
+        if RelayTable::CoverageRange.is_usable(session).await? {
             for row in session.query("SELECT DISTINCT leaf FROM walpost.coverage_range", &[]).await? {
                 tables.insert(field(&row, "leaf")?);
             }

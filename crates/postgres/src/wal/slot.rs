@@ -1,4 +1,6 @@
-//! Reads the state of a replication slot.
+//! Creates a replication slot, and reads its state.
+
+use std::time::Duration;
 
 use tokio_postgres::Row;
 use walpost_core::diagnostics::finding::Finding;
@@ -6,7 +8,7 @@ use walpost_core::internal::codes;
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use crate::client::error::Error;
-use crate::client::identifier::SlotName;
+use crate::client::identifier::{SlotName, quote_literal};
 use crate::client::sql::{Session, field, lsn};
 
 const SLOT: &str = "
@@ -17,6 +19,33 @@ SELECT slot_name::text AS name, slot_type AS kind, temporary, plugin::text AS pl
                 CASE WHEN (to_jsonb(s) ->> 'conflicting')::bool THEN 'conflict with recovery' END,
                 CASE WHEN wal_status = 'lost' THEN 'wal_status is lost' END) AS lost
 FROM pg_replication_slots s WHERE slot_name = $1";
+
+/// The timeout for creating the slot. The server first waits for all running transactions.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Makes the server stop waiting once the client is gone. It would otherwise create the slot of an interrupted command,
+/// and retain WAL for it. Servers on some platforms reject the setting.
+const WATCH_CLIENT: &str = "
+DO $$ BEGIN
+    SET LOCAL client_connection_check_interval = 100;
+EXCEPTION WHEN invalid_parameter_value THEN NULL;
+END $$";
+
+/// Returns the statement that creates the slot, optionally as a failover slot.
+pub(crate) fn creation_sql(slot: &SlotName, failover: bool) -> String {
+    let arguments = if failover { ", false, false, true" } else { "" };
+    format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput'{arguments})", quote_literal(slot.as_str()))
+}
+
+/// Runs a statement that creates a slot, with the longer [`SLOT_TIMEOUT`].
+pub(crate) async fn create(session: &mut Session, sql: &str) -> Result<(), Error> {
+    create_within(session, sql, SLOT_TIMEOUT).await
+}
+
+async fn create_within(session: &mut Session, sql: &str, limit: Duration) -> Result<(), Error> {
+    let timeout = format!("SET LOCAL statement_timeout = {}; {WATCH_CLIENT}", limit.as_millis());
+    session.transact([(timeout.as_str(), None), (sql, Some(limit))]).await
+}
 
 /// Reads the state of the slot. Returns `None` if it does not exist.
 ///
@@ -59,4 +88,19 @@ pub async fn two_phase_finding(session: &Session, slot: &SlotName) -> Result<Opt
                   --fill --since TIME";
     let is_two_phase = !session.query(TWO_PHASE, &[&slot.as_str()]).await?.is_empty();
     Ok(is_two_phase.then(|| Finding::error("source.slot", message, remedy)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::sql::tests::{DONE, scripted};
+
+    #[tokio::test]
+    async fn slot_creation_has_its_own_timeout() {
+        let limit = Duration::from_millis(100);
+        let mut session = scripted(vec![DONE.to_vec(); 2]).await;
+        let error = create_within(&mut session, "SELECT 1", limit).await.expect_err("the server does not answer");
+        // The normal statement timeout is shorter.
+        assert!(matches!(error, Error::Deadline { after, .. } if after > limit), "{error}");
+    }
 }

@@ -5,10 +5,10 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_postgres::Error;
-use walpost_postgres::admin::setup;
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal};
 use walpost_postgres::client::sql::Session;
 use walpost_postgres::internal::discovery::{self, Conditions, Counts};
+use walpost_postgres::internal::setup;
 
 use super::backfill;
 use super::draft::listed;

@@ -2,7 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 
-use walpost_postgres::poll::setup::REFERENCE_COLUMNS;
+use walpost_postgres::internal::objects::REFERENCE_COLUMNS;
 
 use super::choice::sql_name;
 use super::draft::{Draft, listed};

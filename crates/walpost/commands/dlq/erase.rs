@@ -17,7 +17,8 @@ use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::erased;
-use walpost_postgres::internal::support::{self, SupportTable, Wanted};
+use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::setup::{self, Batch, Caller, Facts, Need, Wanted};
 
 use super::{audit, poll, printable};
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -123,10 +124,12 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
     }
     let connection = settings.connection();
     let sql = sql::Session::connect(connection, STATEMENT_TIMEOUT).await?;
-    for step in (Wanted { tables: vec![SupportTable::Erased], ..Wanted::default() }).steps(&sql, false).await? {
-        support::apply(&sql, &step).await?;
+    let wanted =
+        Wanted { caller: Caller::Relay, tables: vec![(RelayTable::Erased, Need::Optional)], ..Wanted::default() };
+    for batch in Batch::of(setup::plan(&wanted, &Facts::read(&sql, &wanted).await?).steps) {
+        batch.apply(&sql).await?;
     }
-    if !SupportTable::Erased.is_usable(&sql).await? {
+    if !RelayTable::Erased.is_usable(&sql).await? {
         let message = format!(
             "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the events \
              could be published later; {}",

@@ -13,7 +13,7 @@ use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::history;
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 
 use crate::commands::resend::Position;
 use crate::config::Settings;
@@ -147,7 +147,7 @@ impl Progress {
             let request = options.request.clone();
             return Ok(Self { request, key_count: count, started_at, position: Position::default() });
         };
-        let stored = match SupportTable::History.is_usable(sql).await? {
+        let stored = match RelayTable::History.is_usable(sql).await? {
             true => history::progress(sql, settings.name(), id).await?,
             false => None,
         };

@@ -12,7 +12,7 @@ use walpost_core::wal::startup::{self, ServerState, SlotState, StartState};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::history;
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 
 use crate::backends::factory;
 use crate::config::Settings;
@@ -47,7 +47,7 @@ async fn failures(
     settings: &Settings,
     checkpoint: &Checkpoint,
 ) -> Result<Option<i64>, PostgresError> {
-    if !SupportTable::History.is_usable(sql).await? {
+    if !RelayTable::History.is_usable(sql).await? {
         return Ok(None);
     }
     history::failures(sql, settings.name(), OPERATION, &progress(checkpoint)).await
@@ -55,7 +55,7 @@ async fn failures(
 
 /// Returns an error if the relay cannot record a fill. It could then neither resume nor count the unfinished ones.
 pub(crate) async fn missing_history(sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
-    if SupportTable::History.is_usable(sql).await? {
+    if RelayTable::History.is_usable(sql).await? {
         return Ok(None);
     }
     let message = "[support_table_missing] the automatic fill needs walpost.history, which is missing or not writable";
@@ -65,7 +65,7 @@ pub(crate) async fn missing_history(sql: &sql::Session) -> Result<Option<Finding
 /// Returns whether a fill is running or was interrupted. Its slot is then ahead of events that are not published.
 pub(crate) async fn exists(sql: &sql::Session, settings: &Settings) -> Result<bool, SetupError> {
     // Reading the checkpoint can be slow, so the last entry comes first.
-    if !SupportTable::History.is_usable(sql).await?
+    if !RelayTable::History.is_usable(sql).await?
         || history::latest(sql, settings.name(), OPERATION, "").await?.is_none_or(|last| last.finished_at.is_some())
     {
         return Ok(false);

@@ -16,8 +16,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::history;
+use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::statistics::{self, Statistics};
-use walpost_postgres::internal::support::SupportTable;
 
 use super::tables;
 use crate::config::Settings;
@@ -72,7 +72,7 @@ impl Changes {
         if deletes == 0 {
             return Ok(if self.statistics.cover(since_xid) { Deleted::No } else { Deleted::Unknown });
         }
-        let is_pruned = SupportTable::History.is_usable(sql).await?
+        let is_pruned = RelayTable::History.is_usable(sql).await?
             && history::explains_deletes(sql, &name.to_string(), deletes).await?;
         Ok(if is_pruned { Deleted::Pruned } else { Deleted::Unexplained })
     }

@@ -11,7 +11,7 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::dropped::{DroppedRow, Drops};
 use walpost_postgres::internal::erased;
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::snapshot::{Table, Time};
 
 use super::changes::Changes;
@@ -94,7 +94,7 @@ pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Setting
         let is_in_table = settings.dead_letter().store() == &DlqStoreKind::Postgres;
         if is_in_table
             && inspect::may_write(sql, "dead_letter").await? == Some(true)
-            && SupportTable::Dropped.is_usable(sql).await?
+            && RelayTable::Dropped.is_usable(sql).await?
         {
             record_earlier_drops(sql, settings).await?;
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::internal::history;
-use walpost_postgres::internal::support::SupportTable;
+use walpost_postgres::internal::objects::RelayTable;
 
 use crate::compare::{Kind, Report};
 use crate::config::Settings;
@@ -39,7 +39,7 @@ impl Unrepaired {
     /// Reads the entry, which another instance may have written or an operator may have deleted.
     pub(super) async fn load(&mut self, settings: &Settings) -> Result<(), PostgresError> {
         let sql = connect(settings.connection()).await?;
-        if !SupportTable::History.is_usable(&sql).await? {
+        if !RelayTable::History.is_usable(&sql).await? {
             return Ok(());
         }
         *self = Self::default();
@@ -65,7 +65,7 @@ impl Unrepaired {
         let is_repaired = self.ids.is_empty();
         self.since = (!is_repaired).then(|| since.postgres_micros());
         let sql = connect(settings.connection()).await?;
-        if self.entry.is_none() && !is_repaired && SupportTable::History.is_usable(&sql).await? {
+        if self.entry.is_none() && !is_repaired && RelayTable::History.is_usable(&sql).await? {
             let subject = format!(
                 "{}, found by a scheduled reconciliation since {}",
                 settings.outbox_names(),

@@ -12,6 +12,7 @@ use super::OutboxSubject;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
 use crate::client::sql::{Session, field, table_name};
+use crate::objects::RelayTable;
 use crate::wal::describe::describe;
 
 /// The result of looking up an outbox.
@@ -201,6 +202,16 @@ WHERE c.relkind IN ('r', 'p', 'f') AND NOT c.relispartition AND c.relpersistence
 pub async fn may_write(session: &Session, name: &str) -> Result<Option<bool>, Error> {
     let table = own_table(session, name, DEAD_LETTER_PRIVILEGES).await?;
     Ok(table.map(|table| table.is_reachable && table.is_writable))
+}
+
+impl RelayTable {
+    /// Returns whether it exists, and the role may read and write it.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub async fn is_usable(self, session: &Session) -> Result<bool, Error> {
+        Ok(may_write(session, self.name()).await? == Some(true))
+    }
 }
 
 async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {

@@ -17,7 +17,7 @@ use super::Parameter;
 use super::Session;
 use super::plans::Plans;
 use crate::client::connection::TEXT_FORMS;
-use crate::client::error::Error;
+use crate::client::error::{Error, Phase};
 
 /// The stores rely on this level, whatever the database's default is.
 const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
@@ -179,6 +179,21 @@ impl TextRow {
 
     pub(crate) fn is_true(&self, index: usize) -> bool {
         self.text(index) == Some("t")
+    }
+
+    /// Returns the value of a named column that must not be NULL.
+    pub(crate) fn string(&self, column: &'static str) -> Result<String, Error> {
+        let value = self.named(column)?.ok_or_else(|| Error::Unexpected { what: column, value: "NULL".to_owned() })?;
+        Ok(value.to_owned())
+    }
+
+    /// Returns whether a named column is true.
+    pub(crate) fn flag(&self, column: &'static str) -> Result<bool, Error> {
+        Ok(self.named(column)? == Some("t"))
+    }
+
+    fn named(&self, column: &str) -> Result<Option<&str>, Error> {
+        self.0.try_get(column).map_err(|error| Error::from_sql(error, Phase::Query))
     }
 
     /// Parses a value that must not be NULL.

@@ -9,13 +9,14 @@ use walpost_core::diagnostics::failure::chain;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
-use walpost_postgres::poll::setup::{Step, Target};
+use walpost_postgres::internal::setup::{Batch, Caller, Step};
 
 use crate::backends::database::STATEMENT_TIMEOUT;
-use crate::commands::init::print_step;
+use crate::commands::init::summary::Summary;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
-use crate::operations::polled::Polled;
+use crate::operations::polled::{Polled, refuse_errors};
+use crate::operations::wanted::Extras;
 
 /// How long one step waits for its lock in total.
 const WAIT_LIMIT: Duration = Duration::from_secs(300);
@@ -30,28 +31,25 @@ const LOCK_NOT_AVAILABLE: &str = "55P03";
 const DEADLOCK_DETECTED: &str = "40P01";
 const QUERY_CANCELED: &str = "57014";
 
-/// Applies a step that locks no existing table.
-pub(super) async fn apply(step: &Step, sql: &sql::Session) -> Result<(), SetupError> {
-    print_step(&step.sql, &step.reason);
-    step.apply(sql).await.map_err(|error| explain(step, error))
-}
-
 /// Applies the steps of a plan. After a canceled step it plans again, because that step may have left an invalid
 /// index, or the table may have a new partition.
-pub(super) async fn apply_plan(
+pub(super) async fn apply(
     polled: Polled<'_>,
     sql: &sql::Session,
     steps: Vec<Step>,
-    with_outbox: bool,
+    extras: &Extras,
 ) -> Result<(), SetupError> {
-    let mut steps = steps.into_iter();
+    let mut batches = Batch::of(steps).into_iter();
+    let mut summary = Summary::default();
     let mut deadline = Instant::now() + WAIT_LIMIT;
-    while let Some(step) = steps.next() {
-        print_step(&step.sql, &step.reason);
-        if apply_patiently(polled, sql, &step, deadline).await? {
+    while let Some(batch) = batches.next() {
+        summary.print(&batch.steps);
+        if apply_patiently(polled, sql, &batch, deadline).await? {
             deadline = Instant::now() + WAIT_LIMIT;
         } else {
-            steps = polled.plan(sql, with_outbox).await?.steps.into_iter();
+            let plan = polled.inspect(sql, Caller::Operator, extras).await?.plan;
+            refuse_errors(&plan.findings)?;
+            batches = Batch::of(plan.steps).into_iter();
         }
     }
     Ok(())
@@ -61,33 +59,33 @@ pub(super) async fn apply_plan(
 async fn apply_patiently(
     polled: Polled<'_>,
     sql: &sql::Session,
-    step: &Step,
+    batch: &Batch,
     deadline: Instant,
 ) -> Result<bool, SetupError> {
     loop {
         let has_given_way = Cell::new(false);
         let result = tokio::select! {
-            result = step.apply(sql) => result,
-            never = give_way(polled, &has_given_way), if step.may_scan() => match never {},
+            result = batch.apply(sql) => result,
+            never = give_way(polled, &has_given_way), if batch.may_scan() => match never {},
         };
         let Err(error) = result else { return Ok(true) };
         match error.sqlstate() {
-            Some(QUERY_CANCELED) if step.may_scan() => {
+            Some(QUERY_CANCELED) if batch.may_scan() => {
                 // Otherwise an operator has canceled it.
                 if !has_given_way.get() {
-                    return Err(explain(step, error));
+                    return Err(explain(batch, error));
                 }
                 complain!("[init_gave_way] a migration is waiting for the table, so this step starts again after it");
                 sleep(PAUSE).await;
                 return Ok(false);
             }
             Some(state @ (LOCK_NOT_AVAILABLE | DEADLOCK_DETECTED | QUERY_CANCELED)) => {
-                wait_for_blockers(sql, step, deadline).await?;
-                if state == QUERY_CANCELED || step.target == Target::Index {
+                wait_for_blockers(sql, batch, deadline).await?;
+                if state == QUERY_CANCELED || batch.is_concurrent() {
                     return Ok(false);
                 }
             }
-            _ => return Err(explain(step, error)),
+            _ => return Err(explain(batch, error)),
         }
     }
 }
@@ -98,10 +96,10 @@ async fn give_way(polled: Polled<'_>, has_given_way: &Cell<bool>) -> Infallible 
         sleep(WATCH_INTERVAL).await;
         // If the server is unreachable, the step reports that itself.
         let Ok(sql) = polled.settings.connect(STATEMENT_TIMEOUT).await else { continue };
-        while let Ok(blocks) = Step::blocks_migration(&sql).await {
+        while let Ok(blocks) = Batch::blocks_migration(&sql).await {
             if blocks {
                 has_given_way.set(true);
-                let _ = Step::give_way(&sql).await;
+                let _ = Batch::give_way(&sql).await;
             }
             sleep(WATCH_INTERVAL).await;
         }
@@ -109,8 +107,8 @@ async fn give_way(polled: Polled<'_>, has_given_way: &Cell<bool>) -> Infallible 
 }
 
 /// Waits until the transactions that are now in a step's way have ended. Watching them blocks nobody.
-async fn wait_for_blockers(sql: &sql::Session, step: &Step, deadline: Instant) -> Result<(), SetupError> {
-    let mut open = step.blockers(sql).await?;
+async fn wait_for_blockers(sql: &sql::Session, batch: &Batch, deadline: Instant) -> Result<(), SetupError> {
+    let mut open = batch.blockers(sql).await?;
     let pids: Vec<i32> = open.iter().map(|(pid, _)| *pid).collect();
     let what = match pids.is_empty() {
         true => "a moment in which the step can finish without delaying writers".to_owned(),
@@ -119,7 +117,7 @@ async fn wait_for_blockers(sql: &sql::Session, step: &Step, deadline: Instant) -
     complain!("[waiting_for_writers] waiting for {what}");
     while Instant::now() < deadline {
         sleep(PAUSE).await;
-        let current = step.blockers(sql).await?;
+        let current = batch.blockers(sql).await?;
         open.retain(|blocker| current.contains(blocker));
         if open.is_empty() {
             return Ok(());
@@ -133,11 +131,11 @@ async fn wait_for_blockers(sql: &sql::Session, step: &Step, deadline: Instant) -
     Err(CommandError::with_message(Exit::SourceRefused, message).into())
 }
 
-fn explain(step: &Step, error: PostgresError) -> SetupError {
+fn explain(batch: &Batch, error: PostgresError) -> SetupError {
     let remedy = match error.sqlstate() {
         Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
         Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
-        Some("23505" | "23502" | "23514") if step.target != Target::Own => {
+        Some("23505" | "23502" | "23514") if batch.changes_existing_table() => {
             "set id under [poll.columns] to a unique or new column"
         }
         Some("42P07") => "another table has an index with that name, so rename that index",

@@ -1,0 +1,35 @@
+//! Brings a database into the state that a relay needs, in three steps:
+//!
+//! 1. [`Facts::read`] reads what exists, and decides nothing.
+//! 2. [`plan()`] compares the facts with the [`Wanted`] [objects](crate::objects), without any I/O.
+//! 3. [`apply()`] or a [`Batch`] runs the steps. [`script`] prints the same steps for a dry run or a migration.
+//!
+//! Setup is idempotent and leaves suitable existing objects alone. It changes no existing owner. It never narrows a
+//! publication, because other subscribers may use it.
+//!
+//! The order matters. A slot that is older than its publication would decode WAL from a time when the publication did
+//! not exist. So the tables and the publication are committed first, and then the slot is created.
+
+pub(crate) mod access;
+mod apply;
+mod batch;
+pub(crate) mod enqueue;
+mod facts;
+mod grants;
+mod plan;
+mod polled_table;
+pub(crate) mod released;
+pub(crate) mod removal;
+mod review;
+pub mod script;
+mod step;
+mod wanted;
+
+pub use apply::{Applied, Unpublished, apply};
+pub use batch::Batch;
+pub use facts::Facts;
+pub use plan::{Difference, Plan, plan};
+pub use polled_table::polled_table_sql;
+pub use review::{reference_table, review};
+pub use step::{Action, Step};
+pub use wanted::{Caller, Need, PollSource, Records, Source, WalSource, Wanted, WantedEnqueue};

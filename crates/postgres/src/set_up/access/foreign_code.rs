@@ -1,0 +1,158 @@
+//! Finds the code of other roles that would run with an administrator's privileges.
+//!
+//! Triggers, rules, defaults and constraints run as the role that writes to their table. `SET ROLE` is no protection,
+//! because the code can reset it. A role is trusted if it already has the session's privileges.
+
+use std::fmt;
+
+use tokio_postgres::Row;
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes;
+use walpost_core::table::TableName;
+
+use crate::client::error::Error;
+use crate::client::sql::{Session, field};
+use crate::objects::RelayTable;
+
+/// A write also reaches a table's children, and the tables whose foreign keys cascade from it.
+///
+/// `pg_depend` omits built-in functions, so the calls are read from the expression trees. Some of those functions run
+/// queries or change settings. They are all volatile, except those that turn tables into XML.
+const FOREIGN_CODE: &str = r"
+WITH RECURSIVE reached (oid) AS (
+    SELECT oid FROM pg_class WHERE relname = ANY ($2::text[]::name[])
+        AND relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name)
+    UNION
+    SELECT child FROM reached JOIN (
+        SELECT inhparent, inhrelid FROM pg_inherits
+        UNION ALL
+        SELECT confrelid, conrelid FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd') OR confdeltype IN ('c', 'n', 'd')
+    ) AS links (parent, child) ON parent = reached.oid
+), parts (relation, kind, name, class, id, number, tree) AS (
+    SELECT tgrelid, 't', tgname, tableoid, oid, 0, concat(':funcid ', tgfoid, ' ', tgqual)
+    FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
+    UNION ALL
+    SELECT ev_class, 'r', rulename, tableoid, oid, 0, concat(ev_qual, ev_action) FROM pg_rewrite
+    UNION ALL
+    SELECT polrelid, 'p', polname, tableoid, oid, 0, concat(polqual, polwithcheck)
+    FROM pg_policy WHERE row_security_active(polrelid)
+    UNION ALL
+    SELECT conrelid, 'c', conname, tableoid, oid, 0, conbin::text FROM pg_constraint WHERE contype = 'c'
+    UNION ALL
+    SELECT adrelid, CASE attgenerated WHEN '' THEN 'd' ELSE 'a' END, attname, pg_attrdef.tableoid, oid, 0, adbin::text
+    FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+    UNION ALL
+    SELECT indrelid, 'i', relname, pg_class.tableoid, oid, 0, concat(indexprs, indpred)
+    FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
+    UNION ALL
+    SELECT attrelid, 'a', attname, 'pg_class'::regclass, attrelid, attnum, '' FROM pg_attribute WHERE attnum > 0
+)
+SELECT DISTINCT ON (relation, kind, name)
+       relation::regclass::text AS relation, kind::text, name::text, author::regrole::text
+FROM reached JOIN pg_class USING (oid) JOIN parts ON relation = reached.oid
+CROSS JOIN LATERAL (
+    SELECT relowner WHERE kind IN ('r', 'p')
+    UNION ALL
+    SELECT unnest(ARRAY[proowner, CASE WHEN is_risky THEN relowner END])
+    FROM regexp_matches(tree, ':(?:op)?funcid (\d+)', 'g') AS call JOIN pg_proc ON pg_proc.oid = call[1]::oid
+    CROSS JOIN LATERAL (
+        SELECT prorettype <> 'trigger'::regtype AND (provolatile = 'v' OR proname ~ '_to_xml')
+            AND proname NOT IN ('nextval', 'clock_timestamp', 'gen_random_uuid', 'uuidv4', 'uuidv7', 'random')
+    ) AS function (is_risky)
+    UNION ALL
+    SELECT typowner FROM pg_depend JOIN pg_type ON (refclassid, refobjid) = (pg_type.tableoid, pg_type.oid)
+    WHERE (classid, objid, objsubid) = (class, id, number) AND typtype <> 'e'
+) AS authors (author)
+WHERE NOT pg_has_role(author, current_user, 'USAGE')
+ORDER BY relation, kind, name";
+
+/// A relay's role runs that code all day. Any role with more privileges counts as an administrator.
+const IS_ADMINISTRATOR: &str = "
+SELECT rolsuper OR rolcreaterole
+    OR EXISTS (SELECT FROM pg_database WHERE datname = current_database() AND pg_has_role(datdba, 'USAGE'))
+    OR EXISTS (SELECT FROM pg_class WHERE relkind IN ('r', 'p') AND pg_has_role(relowner, 'USAGE')
+                   AND relnamespace IS DISTINCT FROM to_regnamespace('walpost'))
+FROM pg_roles WHERE rolname = current_user";
+
+/// A part of a table that runs another role's code.
+#[derive(Debug, Clone)]
+pub(crate) struct ForeignCode {
+    pub(crate) part: Part,
+    name: String,
+    table: String,
+    /// The role that controls the code.
+    author: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Part {
+    Trigger,
+    /// A rule, or the definition of a view.
+    Rule,
+    Policy,
+    Constraint,
+    Default,
+    Index,
+    /// The type of a column, or its generation expression.
+    Column,
+}
+
+impl ForeignCode {
+    fn from_row(row: &Row) -> Result<Self, Error> {
+        let part = match field(row, "kind")? {
+            "t" => Part::Trigger,
+            "r" => Part::Rule,
+            "p" => Part::Policy,
+            "c" => Part::Constraint,
+            "d" => Part::Default,
+            "i" => Part::Index,
+            _ => Part::Column,
+        };
+        Ok(Self { part, name: field(row, "name")?, table: field(row, "relation")?, author: field(row, "author")? })
+    }
+}
+
+impl fmt::Display for ForeignCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let part = match self.part {
+            Part::Trigger => "trigger",
+            Part::Rule => "rule",
+            Part::Policy => "policy",
+            Part::Constraint => "constraint",
+            Part::Default => "default of the column",
+            Part::Index => "index",
+            Part::Column => "column",
+        };
+        write!(f, "code of the role {} (the {part} \"{}\" of {})", self.author, self.name, self.table)
+    }
+}
+
+/// Reports the code of other roles on the relay's tables, if the session's role is an administrator.
+///
+/// # Errors
+/// The session has ended.
+pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Option<Finding>, Error> {
+    let found = find(session, "walpost", &RelayTable::all_names()).await?;
+    let Some(first) = found.first() else { return Ok(None) };
+    let others = match found.len() - 1 {
+        0 => String::new(),
+        count => format!(", and {count} more"),
+    };
+    let message =
+        format!("{} writing to the relay's tables as an administrator would run {first}{others}", codes::FOREIGN_CODE);
+    let remedy = format!("remove that code, or connect as the role {} or as the relay's role", first.author);
+    Ok(Some(Finding::new(severity, "source.url", message, remedy)))
+}
+
+/// Returns the code of other roles on an outbox and its partitions, if the session's role is an administrator.
+pub(crate) async fn of_outbox(session: &Session, table: &TableName) -> Result<Vec<ForeignCode>, Error> {
+    find(session, &table.schema, &[&table.table]).await
+}
+
+async fn find(session: &Session, schema: &str, tables: &[&str]) -> Result<Vec<ForeignCode>, Error> {
+    let rows = session.query(FOREIGN_CODE, &[&schema, &tables]).await?;
+    if rows.is_empty() || !session.query_value::<bool>(IS_ADMINISTRATOR, &[]).await? {
+        return Ok(Vec::new());
+    }
+    rows.iter().map(ForeignCode::from_row).collect()
+}

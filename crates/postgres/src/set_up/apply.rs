@@ -1,0 +1,115 @@
+//! Applies the plan of WAL mode.
+
+use walpost_core::table::TableName;
+use walpost_core::wal::startup::SlotState;
+
+use super::step::Execution;
+use super::{Plan, WalSource};
+use crate::admin::inspect;
+use crate::client::error::Error;
+use crate::client::long_reads;
+use crate::client::sql::Session;
+use crate::wal::slot;
+
+/// The rows that an outbox contained before the slot was created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unpublished {
+    /// The outbox.
+    pub table: TableName,
+    /// The number of rows, or `None` if the role cannot read the table.
+    pub rows: Option<i64>,
+}
+
+/// The result of applying a plan.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Applied {
+    /// The current state of the slot.
+    pub slot: SlotState,
+    /// The rows that were committed before the new slot and will not be published. Empty if the slot already existed.
+    pub unpublished: Vec<Unpublished>,
+}
+
+impl std::fmt::Display for Unpublished {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.rows {
+            Some(1) => {
+                write!(f, "[rows_before_slot] 1 row in {} is older than the slot and will not be published", self.table)
+            }
+            Some(rows) => write!(
+                f,
+                "[rows_before_slot] {rows} rows in {} are older than the slot and will not be published",
+                self.table
+            ),
+            None => write!(
+                f,
+                "[rows_before_slot] any rows in {} that are older than the slot will not be published (counting \
+                 them needs SELECT on the table)",
+                self.table
+            ),
+        }
+    }
+}
+
+/// Applies a plan that has no errors and no missing privileges.
+///
+/// # Errors
+/// The server rejected a statement. The tables and publications are then either unchanged, or complete with only the
+/// slot missing. In both cases `init` can be run again. SQLSTATE 55P03 means that a transaction is still writing to one
+/// of the [`Plan::added_tables`]: retry when it has ended.
+pub async fn apply(session: &mut Session, plan: &Plan, source: &WalSource) -> Result<Applied, Error> {
+    let shared = plan.steps.iter().filter(|step| step.execution == Execution::Shared);
+    let statements: Vec<&str> = shared.map(|step| step.sql.as_str()).collect();
+    let slot = plan.steps.iter().find(|step| step.execution == Execution::Slot);
+    run(session, &statements, slot.map(|step| step.sql.as_str()), source).await
+}
+
+/// Runs `statements` in one transaction, and then the statement that creates the slot.
+pub(super) async fn run(
+    session: &mut Session,
+    statements: &[&str],
+    slot_sql: Option<&str>,
+    source: &WalSource,
+) -> Result<Applied, Error> {
+    session.transact(statements.iter().map(|sql| (*sql, None))).await?;
+    let mut unpublished = Vec::new();
+    if let Some(sql) = slot_sql {
+        long_reads::mark(session).await?;
+        for table in &source.outboxes {
+            let rows = inspect::count_rows(session, table).await.ok();
+            if rows != Some(0) {
+                unpublished.push(Unpublished { table: table.clone(), rows });
+            }
+        }
+        long_reads::unmark(session).await?;
+        slot::create(session, sql).await?;
+    }
+    let slot = inspect::slot_state(session, &source.slot).await?;
+    let slot = slot.ok_or_else(|| Error::Unexpected { what: "the newly created slot", value: "absent".to_owned() })?;
+    Ok(Applied { slot, unpublished })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::error::{Class, Phase};
+    use crate::client::identifier::SlotName;
+    use crate::client::sql::tests::{DONE, scripted};
+
+    /// Applies a plan with two tables against a server that answers only the first `answered` statements.
+    async fn outcome(answered: usize) -> Error {
+        let source = WalSource::new(SlotName::new("walpost").unwrap(), Vec::new(), Vec::new());
+        let mut session = scripted(vec![DONE.to_vec(); answered]).await;
+        let statements = ["CREATE TABLE a ()", "CREATE TABLE b ()"];
+        run(&mut session, &statements, None, &source).await.expect_err("the server does not answer")
+    }
+
+    #[tokio::test]
+    async fn apply_times_out_at_any_statement() {
+        // BEGIN, two tables, COMMIT.
+        let (begin, first, second, commit) = tokio::join!(outcome(0), outcome(1), outcome(2), outcome(3));
+        for error in [begin, first, second, commit] {
+            assert!(matches!(error, Error::Deadline { phase: Phase::Query, .. }), "{error}");
+            assert_eq!(error.class(), Class::Transient);
+        }
+    }
+}

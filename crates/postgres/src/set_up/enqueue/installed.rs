@@ -1,0 +1,58 @@
+//! Checks the function `walpost.enqueue` that a database already has.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+use walpost_core::router::outbox::Outbox;
+
+use crate::client::error::Error;
+use crate::client::identifier::quote_literal;
+use crate::client::sql::Session;
+use crate::objects::functions::enqueue_name;
+use crate::poll::sql::oid_of;
+
+/// Returns a finding if the outbox's function already inserts into another table, whose writers it would redirect.
+pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<Option<Finding>, Error> {
+    let function = enqueue_name(outbox);
+    let query = format!(
+        r#"SELECT target.oid::regclass, string_agg(function.oid::regprocedure::text, ', ')
+           FROM pg_proc AS function, pg_class AS target JOIN pg_namespace AS schema ON schema.oid = relnamespace
+           WHERE pronamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'walpost') AND proname = {}
+               AND relkind IN ('r', 'p') AND target.oid IS DISTINCT FROM {}
+               AND strpos(prosrc, format('INSERT INTO "%s"."%s" (', replace(nspname, '"', '""'), replace(relname, '"', '""'))) > 0
+           GROUP BY 1"#,
+        quote_literal(function),
+        oid_of(&outbox.table)
+    );
+    let Some(row) = session.text_rows(&query).await?.pop() else { return Ok(None) };
+    let message = format!(
+        "[enqueue_exists] walpost.{function} inserts into {}, and its callers would be redirected",
+        row.text(0).unwrap_or_default()
+    );
+    let remedy = format!(
+        "set enqueue_function in [[outbox]] to another name, such as \"enqueue_invoice\". To redirect them, first run: \
+         DROP FUNCTION {}",
+        row.text(1).unwrap_or_default()
+    );
+    Ok(Some(Finding::error(format!("outbox {}", outbox.table), message, remedy)))
+}
+
+/// Returns a finding for each function of these outboxes that has a form of an earlier release beside the current one.
+///
+/// # Errors
+/// The catalog cannot be read.
+pub async fn ambiguous_enqueue(session: &Session, outboxes: &[Outbox]) -> Result<Vec<Finding>, Error> {
+    const AMBIGUOUS: &str = "
+SELECT DISTINCT proname FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
+WHERE nspname = 'walpost' AND 'lock_key' = ANY (proargnames)
+GROUP BY proname, proargtypes[0] HAVING count(*) > 1";
+    let mut findings = Vec::new();
+    for row in session.text_rows(AMBIGUOUS).await? {
+        let Some(name) = outboxes.iter().map(enqueue_name).find(|name| row.text(0) == Some(name)) else { continue };
+        let message = format!(
+            "{} the application's calls fail, because an earlier release has added its own form of the function",
+            codes::ENQUEUE_AMBIGUOUS
+        );
+        findings.push(Finding::error(format!("walpost.{name}"), message, "run: walpost init --with-enqueue"));
+    }
+    Ok(findings)
+}

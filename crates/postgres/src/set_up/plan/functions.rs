@@ -1,0 +1,117 @@
+//! Plans the functions in the schema `walpost`.
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+
+use super::Planner;
+use super::ownership::hand_over;
+use crate::client::identifier::quote_literal;
+use crate::objects::functions::enqueue_name;
+use crate::objects::{Functions, Object, without_schema};
+use crate::set_up::enqueue::{self, Columns};
+use crate::set_up::{Action, Source, Step, WantedEnqueue};
+
+impl Planner<'_> {
+    /// Poll mode's indexes need these functions. WAL mode publishes without them.
+    pub(super) fn json_functions(&mut self) {
+        let is_required = self.wanted.is_polling();
+        if !self.wanted.reads_json || self.facts.has_functions(Functions::Json) {
+            return;
+        }
+        if is_required || self.with_optional {
+            // They may belong to an administrator, so a migration must not replace them.
+            let is_missing = format!(
+                "NOT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('walpost') AND proname = {})",
+                quote_literal(Functions::Json.name())
+            );
+            self.add(Step { is_required, ..creation_of(Functions::Json) }.only_if(is_missing));
+        }
+    }
+
+    /// Prepares the call that adds the first partitions of a new outbox.
+    pub(super) fn partition_functions(&mut self, recipient: Option<&str>) {
+        let object = Object::Functions(Functions::Partitions);
+        if self.plan.steps.iter().any(|step| step.object == object) {
+            return;
+        }
+        let step = creation_of(Functions::Partitions);
+        match self.facts.schema.function(Functions::Partitions.name()) {
+            None => self.add_with_owner(step, recipient, &targets_of(Functions::Partitions)),
+            // Their owner may have changed them, and this role is about to call one.
+            Some(existing) if existing.owner != self.facts.role.name => {
+                let description = format!("replaces {}", step.description);
+                self.add(Step { action: Action::Alter, description, ..step });
+            }
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn partition_drop(&mut self) {
+        let is_wanted = self.with_optional && self.controls_partitions();
+        if is_wanted && !self.facts.has_functions(Functions::PartitionDrop) {
+            self.add(creation_of(Functions::PartitionDrop).optional());
+        }
+    }
+
+    /// Returns whether the functions that add partitions exist after the plan, and the role may act as their owner.
+    pub(super) fn controls_partitions(&self) -> bool {
+        let existing = self.facts.schema.function(Functions::Partitions.name());
+        let is_owned = existing.is_some_and(|function| function.is_owned);
+        let has_source = !matches!(self.wanted.source, Source::None);
+        has_source && (is_owned || self.plan.creates(&Object::Functions(Functions::Partitions)))
+    }
+
+    pub(super) fn enqueue_functions(&mut self) {
+        for wanted in &self.wanted.enqueue {
+            let is_new_table = self.plan.creates(&Object::Outbox(wanted.outbox.table.clone()));
+            if !(wanted.is_required || (is_new_table && self.with_optional)) {
+                continue;
+            }
+            match self.enqueue_sql(wanted) {
+                Ok(sql) => self.enqueue_function(wanted, &sql),
+                Err(finding) if wanted.is_required => self.report(finding),
+                Err(finding) => self.report(Finding { severity: Severity::Note, ..finding }),
+            }
+        }
+    }
+
+    fn enqueue_sql(&self, wanted: &WantedEnqueue) -> Result<String, Finding> {
+        let table = &wanted.outbox.table;
+        if let Some(conflict) = self.facts.enqueue_conflicts.get(table) {
+            return Err(conflict.clone());
+        }
+        if self.facts.is_assumed {
+            return enqueue::assuming(wanted, self.wanted.with_outbox && self.wanted.is_polling());
+        }
+        let columns = Columns::after_setup(wanted, self.facts.table(table), self.wanted.is_polling());
+        enqueue::sql(&wanted.outbox, &columns, &wanted.schedule)
+    }
+
+    fn enqueue_function(&mut self, wanted: &WantedEnqueue, sql: &str) {
+        let table = &wanted.outbox.table;
+        let name = enqueue_name(&wanted.outbox);
+        let exists = self.facts.schema.function(name).is_some();
+        let step = enqueue::step(&wanted.outbox, exists, sql);
+        if exists {
+            // The SQL gives each new form the owner of the one that it replaces.
+            return self.add(step);
+        }
+        let targets = enqueue::signatures(name).map(|signature| format!("FUNCTION {signature}"));
+        self.add_with_owner(step, self.ownership.recipient_of_functions(table), &targets);
+    }
+
+    /// Gives away the trigger function that the step of a new polled table has created.
+    pub(super) fn hand_over_trigger_function(&mut self, recipient: &str) {
+        let functions = Functions::RemovedRows;
+        self.add(hand_over(Object::Functions(functions), recipient, &targets_of(functions)));
+    }
+}
+
+fn creation_of(functions: Functions) -> Step {
+    let declaration = functions.declaration();
+    let description = format!("the functions that {}", declaration.purpose);
+    Step::new(Action::Create, Object::Functions(functions), description, &without_schema(declaration.sql))
+}
+
+fn targets_of(functions: Functions) -> Vec<String> {
+    functions.declaration().names.iter().map(|name| format!("FUNCTION walpost.{name}")).collect()
+}

@@ -1,0 +1,161 @@
+//! Plans poll mode's default table, or completes an existing one.
+
+mod checks;
+mod columns;
+mod indexes;
+mod lost_state;
+mod numbering;
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes;
+use walpost_core::router::outbox::Outbox;
+
+use super::privileges::POLL;
+use super::{Plan, Planner, subject_of};
+use crate::admin::inspect::Table;
+use crate::client::identifier::{quote_identifier, quote_table};
+use crate::objects::outboxes::REFERENCE_COLUMNS;
+use crate::objects::{Functions, Object};
+use crate::poll::Options;
+use crate::set_up::facts::polled::PolledFacts;
+use crate::set_up::polled_table::{AUTOVACUUM, polled_table_sql, triggers_sql};
+use crate::set_up::step::{Execution, Lock};
+use crate::set_up::{Action, PollSource, Step};
+
+/// The plan for an existing table.
+struct TablePlanner<'a> {
+    outbox: &'a Outbox,
+    /// The options, adapted to the table.
+    options: &'a Options,
+    shape: &'a Table,
+    facts: &'a PolledFacts,
+    plan: &'a mut Plan,
+}
+
+impl Planner<'_> {
+    pub(super) fn polled_outbox(&mut self, source: &PollSource) {
+        let Some(inspected) = self.facts.outboxes.first() else { return };
+        if let (Some(shape), Some(facts)) = (&inspected.found, &self.facts.polled) {
+            let options = &source.options.for_table(shape);
+            let planner = TablePlanner { outbox: &source.outbox, options, shape, facts, plan: &mut self.plan };
+            planner.complete(&self.facts.role.name);
+        } else if self.may_create_outbox(inspected) {
+            self.default_table(source);
+        }
+    }
+
+    fn default_table(&mut self, source: &PollSource) {
+        let table = &source.outbox.table;
+        if let Some(error) = mismatch(source) {
+            return self.report(error);
+        }
+        let recipient = self.ownership.recipient_of_outbox(table);
+        let owner = recipient.unwrap_or(&self.facts.role.name);
+        let function = self.facts.schema.function(Functions::RemovedRows.name());
+        let mut sql = polled_table_sql(&source.outbox, &source.options);
+        match function.filter(|function| function.owner != owner) {
+            // The function's owner would see the deleted rows, and the table's owner could run code as that role.
+            Some(function) => {
+                let message = format!(
+                    "{} walpost will not record removed rows, because its trigger function belongs to the role \"{}\"",
+                    codes::POLL_TRIGGERS_OMITTED,
+                    function.owner
+                );
+                self.report(Finding::note(subject_of(table), message, ""));
+            }
+            None => sql += &format!(";\n{}", triggers_sql(table)),
+        }
+        self.create_outbox(table, " with its indexes", &sql, recipient);
+        let creates_function = function.is_none() && self.facts.schema.may_create;
+        if let Some(recipient) = self.ownership.recipient_of_functions(table).filter(|_| creates_function) {
+            self.hand_over_trigger_function(recipient);
+        }
+    }
+}
+
+/// Returns an error if the configuration describes another table than the default one.
+fn mismatch(source: &PollSource) -> Option<Finding> {
+    let reference = Options::default();
+    let is_mapped = source.options.columns != reference.columns || source.options.statuses != reference.statuses;
+    let required = source.outbox.router.required_columns();
+    let other = match required.iter().find(|column| !REFERENCE_COLUMNS.contains(column)) {
+        Some(column) => format!("the column \"{column}\""),
+        None if is_mapped => "what [poll.columns] or [poll.statuses] names".to_owned(),
+        None => return None,
+    };
+    let message = format!("[column_missing] the table that walpost creates in poll mode would not have {other}");
+    Some(Finding::error(subject_of(&source.outbox.table), message, "remove that setting, or create the table yourself"))
+}
+
+impl TablePlanner<'_> {
+    /// Plans what the table lacks, and reports what keeps the relay from polling it as this role.
+    fn complete(mut self, role: &str) {
+        if !matches!(self.shape.kind, 'r' | 'p') {
+            return self.refuse("[outbox_not_a_table] it is a view or a foreign table", "set outbox.table to a table");
+        }
+        self.check_lost_state();
+        self.columns();
+        self.check_sent_rows();
+        self.check_replica_identity();
+        self.check_hazards();
+        self.check_statuses();
+        self.indexes();
+        self.check_privileges(role);
+        if self.facts.has_default_autovacuum && self.shape.is_owned {
+            let description = "makes autovacuum run after 50,000 published rows, whatever the table's size";
+            let sql = format!("ALTER TABLE {} SET ({AUTOVACUUM})", quote_table(&self.outbox.table));
+            self.plan.steps.push(self.alteration(Lock::Maintenance, description, &sql).optional());
+        }
+        if let Some(sequence) = &self.facts.cached_sequence {
+            let message =
+                "[poll_sequence_cached] the ID sequence caches values, so events may be published out of order";
+            self.report(Severity::Warning, message, &format!("run: ALTER SEQUENCE {sequence} CACHE 1"));
+        }
+    }
+
+    fn check_privileges(&mut self, role: &str) {
+        let table = &self.outbox.table;
+        let role = quote_identifier(role);
+        let finding = if !self.facts.may_poll {
+            let remedy = format!(
+                "as the owner, run: GRANT USAGE ON SCHEMA {} TO {role}; GRANT {POLL} ON {} TO {role}",
+                quote_identifier(&table.schema),
+                quote_table(table)
+            );
+            Finding::error(
+                subject_of(table),
+                "[outbox_update_denied] the role cannot read and change the table",
+                remedy,
+            )
+        } else if self.facts.has_row_security {
+            let message = "[outbox_update_denied] row-level security may hide rows from the role";
+            Finding::error(subject_of(table), message, format!("run: ALTER ROLE {role} BYPASSRLS"))
+        } else {
+            return;
+        };
+        self.plan.missing_relay_privileges.push(finding);
+    }
+
+    /// Adds a step that locks the table.
+    fn alter(&mut self, lock: Lock, description: &str, sql: &str) {
+        self.plan.steps.push(self.alteration(lock, description, sql));
+    }
+
+    fn alteration(&self, lock: Lock, description: &str, sql: &str) -> Step {
+        let table = &self.outbox.table;
+        let step = Step::new(Action::Alter, Object::Outbox(table.clone()), description, sql);
+        step.executed(Execution::Locked(table.clone(), lock))
+    }
+
+    fn report(&mut self, severity: Severity, message: &str, remedy: &str) {
+        self.plan.findings.push(Finding::new(severity, subject_of(&self.outbox.table), message, remedy));
+    }
+
+    fn refuse(&mut self, message: &str, remedy: &str) {
+        self.report(Severity::Error, message, remedy);
+    }
+
+    fn has_column(&self, name: &str) -> bool {
+        self.shape.description.column(name).is_some()
+    }
+}

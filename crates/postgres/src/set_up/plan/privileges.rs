@@ -1,0 +1,295 @@
+//! Plans the grants for the relay's role and the application's owner, and finds what the session's role lacks.
+
+use std::collections::BTreeSet;
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
+
+use super::relay_tables::is_in_schema;
+use super::{Difference, Planner, subject_of};
+use crate::client::identifier::{quote_identifier, quote_table};
+use crate::objects::functions::enqueue_name;
+use crate::objects::tables::{ADVANCE_SEQUENCE, EVENT_NUMBERS, READ_AND_WRITE};
+use crate::objects::{Functions, Object, RelayTable};
+use crate::set_up::grants::Grants;
+use crate::set_up::step::Execution;
+use crate::set_up::{Action, Step};
+
+/// What a polling relay needs on its outbox.
+pub(super) const POLL: &str = "SELECT, UPDATE, DELETE";
+
+const AS_OWNER: &str = "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL";
+
+impl<'a> Planner<'a> {
+    /// Returns the grants on the new schema for the application's owner. The grant option lets it admit other roles.
+    pub(super) fn schema_privileges(&mut self) -> Option<Step> {
+        if let Some(name) = self.ownership.excluded() {
+            self.report(self.excluded_owner(name));
+        }
+        let name = self.ownership.sharer()?;
+        let role = quote_identifier(name);
+        let sql = format!(
+            "GRANT USAGE ON SCHEMA walpost TO {role} WITH GRANT OPTION;\nGRANT CREATE ON SCHEMA walpost TO {role}"
+        );
+        Some(grant(name, "lets the application's owner use the schema, and add to it", &sql))
+    }
+
+    fn excluded_owner(&self, name: &str) -> Finding {
+        let role = quote_identifier(name);
+        let message = format!(
+            "{} the role \"{name}\" cannot read the new tables, so its pg_dump fails",
+            codes::OWNER_LACKS_ACCESS
+        );
+        let mut remedy = format!(
+            "run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA walpost TO {role}; \
+             GRANT SELECT ON ALL SEQUENCES IN SCHEMA walpost TO {role}"
+        );
+        for table in self.wanted.outboxes().iter().filter(|table| self.facts.table(table).is_none()) {
+            remedy += &format!("; GRANT SELECT, INSERT ON {} TO {role}", quote_table(table));
+        }
+        Finding::note("schema walpost", message, remedy)
+    }
+
+    /// Plans the grants on the new tables and functions for the applications' owners.
+    pub(super) fn application_privileges(&mut self) {
+        match self.ownership.sharer() {
+            Some(name) => self.share_new_tables(name),
+            None => {
+                for name in self.callers_of_new_functions() {
+                    self.admit_caller(name);
+                }
+            }
+        }
+    }
+
+    /// The privileges exclude TRIGGER and REFERENCES, with which the role could attach its own code.
+    fn share_new_tables(&mut self, name: &str) {
+        let mut tables = Vec::new();
+        let mut sequences = Vec::new();
+        for table in RelayTable::ALL {
+            if self.will_have(table) && !self.facts.has(table) {
+                tables.extend(table.qualified_names());
+                sequences.extend(table.declaration().sequence.map(|sequence| format!("walpost.{sequence}")));
+            }
+        }
+        let plans_enqueue = self.plan.steps.iter().any(|step| matches!(step.object, Object::Enqueue(_)));
+        if plans_enqueue && !self.facts.schema.relations.contains(EVENT_NUMBERS) {
+            tables.push(format!("walpost.{EVENT_NUMBERS}"));
+        }
+        if tables.is_empty() {
+            return;
+        }
+        let role = quote_identifier(name);
+        let mut sql = format!("GRANT {READ_AND_WRITE} ON {} TO {role} WITH GRANT OPTION", tables.join(", "));
+        if !sequences.is_empty() {
+            sql += &format!(";\nGRANT {ADVANCE_SEQUENCE} ON {} TO {role} WITH GRANT OPTION", sequences.join(", "));
+        }
+        self.add(grant(name, "lets the application's owner dump the new tables, and run walpost init", &sql));
+    }
+
+    fn callers_of_new_functions(&self) -> BTreeSet<&'a str> {
+        let mut tables = Vec::new();
+        for enqueue in &self.wanted.enqueue {
+            if self.plan.creates(&Object::Enqueue(enqueue_name(&enqueue.outbox).to_owned())) {
+                tables.push(&enqueue.outbox.table);
+            }
+        }
+        if self.hands_over(Functions::RemovedRows) || self.hands_over(Functions::Partitions) {
+            tables.extend(self.wanted.outboxes().iter().filter(|table| self.facts.table(table).is_none()));
+        }
+        tables.into_iter().filter_map(|table| self.ownership.caller_of_functions(table)).collect()
+    }
+
+    /// Grants one of several services only what its own functions need.
+    fn admit_caller(&mut self, name: &str) {
+        let role = quote_identifier(name);
+        let mut statements = Vec::new();
+        if !self.ownership.creates_in_own_schema(name) {
+            statements.push(format!("GRANT USAGE ON SCHEMA walpost TO {role} WITH GRANT OPTION"));
+        }
+        for functions in Functions::ALL.into_iter().filter(|functions| self.hands_over(*functions)) {
+            for (privileges, table) in functions.declaration().owner_needs {
+                if self.will_have(*table) {
+                    statements.push(format!("GRANT {privileges} ON walpost.{} TO {role}", table.name()));
+                }
+            }
+        }
+        if !statements.is_empty() {
+            let description = format!("lets the role \"{name}\" use the functions of its outbox");
+            self.add(grant(name, &description, &statements.join(";\n")));
+        }
+    }
+
+    fn hands_over(&self, functions: Functions) -> bool {
+        let object = Object::Functions(functions);
+        self.plan.steps.iter().any(|step| step.action == Action::HandOver && step.object == object)
+    }
+
+    /// Plans `--grant-to`.
+    pub(super) fn relay_privileges(&mut self) {
+        let Some(name) = &self.wanted.grant_to else { return };
+        let role = quote_identifier(name);
+        let replicates = self.facts.relays.grantee_replicates;
+        if replicates.is_none() && !self.facts.is_assumed {
+            let attribute = if self.wanted.is_polling() { "" } else { " REPLICATION" };
+            let message = format!("[role_missing] the role \"{name}\" does not exist");
+            let remedy = format!("create it with: CREATE ROLE {role} LOGIN{attribute} PASSWORD '…'");
+            return self.report(Finding::error("--grant-to", message, remedy));
+        }
+        let description = format!("grants the relay's privileges to the role \"{name}\"");
+        self.add(grant(name, &description, &self.relay_grants(name).sql()));
+        if replicates != Some(false) || self.wanted.wal().is_none() {
+            return;
+        }
+        let replication = format!("ALTER ROLE {role} REPLICATION");
+        if self.facts.role.is_superuser {
+            let description = format!("lets the role \"{name}\" read the WAL");
+            self.add(Step::new(Action::Alter, Object::Role(name.clone()), description, &replication).optional());
+        } else {
+            let message = format!(
+                "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; on a managed service, \
+                 grant it the provider's replication role instead"
+            );
+            self.plan.differences.push(Difference { message, sql: Some(replication) });
+        }
+    }
+
+    fn relay_grants<'r>(&self, role: &'r str) -> Grants<'r> {
+        let mut grants = Grants::to(role);
+        grants.connect();
+        let mut tables: Vec<RelayTable> = self.wanted.tables.iter().map(|(table, _)| *table).collect();
+        tables.retain(|table| self.will_have(*table));
+        let functions = self.functions_of_relay();
+        if !tables.is_empty() || !functions.is_empty() {
+            grants.schema("walpost");
+        }
+        for name in tables.iter().flat_map(|table| table.qualified_names()) {
+            grants.table(READ_AND_WRITE, &name);
+        }
+        if tables.iter().any(|table| table.declaration().is_support) {
+            grants.untested(&format!("{ADVANCE_SEQUENCE} ON ALL SEQUENCES IN SCHEMA walpost"));
+        }
+        if !functions.is_empty() {
+            grants.untested(&format!("EXECUTE ON FUNCTION {}", functions.join(", ")));
+        }
+        for table in self.wanted.outboxes() {
+            grants.schema(&table.schema);
+            grants.table(self.privileges_on_outbox(), &quote_table(table));
+        }
+        grants
+    }
+
+    /// Returns the qualified names of the functions that exist after the plan, and that the relay calls.
+    fn functions_of_relay(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for (functions, is_called) in [
+            (Functions::Partitions, self.wanted.wal().is_some()),
+            (Functions::PartitionDrop, self.controls_partitions()),
+        ] {
+            if is_called && (self.facts.has_functions(functions) || self.plan.creates(&Object::Functions(functions))) {
+                names.extend(functions.declaration().called_by_relay.iter().map(|name| format!("walpost.{name}")));
+            }
+        }
+        names
+    }
+
+    fn privileges_on_outbox(&self) -> &'static str {
+        if self.wanted.is_polling() {
+            POLL
+        } else if self.wanted.requires(RelayTable::Coverage) {
+            "SELECT, DELETE"
+        } else {
+            "SELECT"
+        }
+    }
+
+    /// Reports the privileges that the role lacks, so that the server does not reject the plan halfway through.
+    pub(super) fn find_missing_privileges(&mut self) {
+        if self.facts.is_assumed {
+            return;
+        }
+        let mut missing = Vec::from_iter(self.missing_create());
+        missing.extend(self.missing_ownership());
+        let name = &self.facts.role.name;
+        if !self.facts.role.may_replicate && self.plan.creates_slot() {
+            let message = format!("[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute");
+            let remedy = format!(
+                "as a superuser, run: ALTER ROLE {} REPLICATION. If it is the application's role, let it run the SQL \
+                 from walpost config sql instead, and run this command as the relay's role",
+                quote_identifier(name)
+            );
+            missing.push(Finding::error("source.url", message, remedy));
+        }
+        self.plan.missing_privileges = missing;
+    }
+
+    fn missing_create(&self) -> Option<Finding> {
+        let place = self.plan.steps.iter().find_map(|step| self.forbidden_place(step))?;
+        let message =
+            format!("[role_lacks_create] the role \"{}\" lacks the CREATE privilege on {place}", self.facts.role.name);
+        if self.wanted.is_polling() {
+            return Some(Finding::error("source.url", message, AS_OWNER));
+        }
+        let lacks_outbox = self.facts.outboxes.iter().any(|inspected| inspected.found.is_none());
+        let remedy = format!(
+            "let the owner run the SQL from: walpost config sql{} --grant-to {}, with any other options that you gave \
+             init, then run: walpost init",
+            if lacks_outbox { " --with-outbox" } else { "" },
+            quote_identifier(&self.facts.role.name)
+        );
+        Some(Finding::error("source.url", message, remedy))
+    }
+
+    /// Returns where a step creates an object, if the role may not do that.
+    fn forbidden_place(&self, step: &Step) -> Option<String> {
+        let facts = self.facts;
+        match (&step.object, step.action) {
+            (Object::Schema | Object::Publication(_), Action::Create) if !facts.role.may_create => {
+                Some("this database".to_owned())
+            }
+            (Object::Outbox(table), Action::Create) if facts.outbox_schemas.get(&table.schema) == Some(&false) => {
+                Some(format!("the schema {}", quote_identifier(&table.schema)))
+            }
+            (object, Action::Create) if is_in_schema(object) && !facts.schema.may_create => {
+                Some("the schema walpost".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    fn missing_ownership(&self) -> Vec<Finding> {
+        let name = &self.facts.role.name;
+        let mut missing = Vec::new();
+        for table in self.wanted.outboxes() {
+            if self.facts.table(table).is_none_or(|found| found.is_owned) {
+                continue;
+            }
+            let is_altered = self.wanted.is_polling() && self.plan.steps.iter().any(changes_outbox);
+            if is_altered {
+                let message = format!("[role_not_table_owner] the role \"{name}\" does not own {table}");
+                missing.push(Finding::error("source.url", message, AS_OWNER));
+            } else if self.is_unpublished(table) {
+                let message =
+                    format!("[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish it");
+                let remedy =
+                    format!("let the owner run the SQL from: walpost config sql --grant-to {}", quote_identifier(name));
+                missing.push(Finding::error("source.url", message, remedy));
+            }
+            if self.wanted.grant_to.is_some() {
+                // Without ownership, GRANT only prints a warning and grants nothing.
+                let message =
+                    format!("[grant_needs_owner] cannot grant privileges: the role \"{name}\" does not own the table");
+                missing.push(Finding::error(subject_of(table), message, AS_OWNER));
+            }
+        }
+        missing
+    }
+}
+
+fn changes_outbox(step: &Step) -> bool {
+    matches!(step.object, Object::Outbox(_) | Object::Index(_)) && step.execution != Execution::Shared
+}
+
+fn grant(role: &str, description: &str, sql: &str) -> Step {
+    Step::new(Action::Grant, Object::Role(role.to_owned()), description, sql).optional()
+}

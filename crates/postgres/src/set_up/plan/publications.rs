@@ -1,0 +1,239 @@
+//! Plans the publications, and the records of the outboxes in them.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::router::outbox::Outbox;
+use walpost_core::router::{Input, outbox};
+use walpost_core::table::TableName;
+
+use super::{Difference, Planner};
+use crate::admin::inspect::Publication;
+use crate::admin::publication_sql::{self, table_list};
+use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
+use crate::objects::{Object, RelayTable};
+use crate::outbox_records::record_sql;
+use crate::set_up::step::Execution;
+use crate::set_up::{Action, Caller, Facts, Step, WalSource};
+
+/// New writers queue behind a waiting `LOCK TABLE`, so the wait is short. It is also below the default
+/// `deadlock_timeout`, so that this transaction gives up before the server aborts one of the application's.
+const LIMIT_LOCK_WAIT: &str = "SET LOCAL lock_timeout = '500ms';";
+
+const SUBJECT: &str = "source.publication";
+
+impl Planner<'_> {
+    pub(super) fn publications(&mut self, wal: &WalSource) {
+        if self.facts.is_assumed {
+            let name = wal.publications.first().cloned().unwrap_or_default();
+            let sql = for_any_database(wal);
+            return self.add(Step::new(Action::Alter, Object::Publication(name), "publishes the outboxes", &sql));
+        }
+        for publication in &self.facts.publications {
+            self.check_publication(publication, wal);
+        }
+        let unpublished: Vec<&TableName> = wal.outboxes.iter().filter(|table| self.is_unpublished(table)).collect();
+        for (index, name) in wal.publications.iter().enumerate() {
+            let tables = if index == 0 { unpublished.as_slice() } else { &[] };
+            match self.facts.publications.iter().find(|publication| publication.name == *name) {
+                None if self.facts.slot.is_some() => self.report(newer_than_slot(name, wal)),
+                None if index == 0 && wal.needs_all_tables => self.publish_all_tables(name),
+                None => self.create_publication(name, tables),
+                Some(_) if tables.is_empty() => {}
+                Some(publication) if publication.all_tables => {
+                    let message =
+                        format!("[outbox_not_published] the publication \"{name}\" excludes {}", table_list(tables));
+                    self.report(Finding::error(SUBJECT, message, "remove the outbox from its EXCEPT clause"));
+                }
+                Some(_) => self.extend_publication(name, tables),
+            }
+        }
+        self.lock_out_writers(wal);
+    }
+
+    pub(super) fn is_unpublished(&self, table: &TableName) -> bool {
+        self.wanted.wal().is_some() && !is_published(self.facts, table)
+    }
+
+    fn create_publication(&mut self, name: &str, tables: &[&TableName]) {
+        let description = "the publication for inserts into the outboxes";
+        let sql = publication_sql::create(name, tables);
+        let step = Step::new(Action::Create, Object::Publication(name.to_owned()), description, &sql);
+        let target = format!("PUBLICATION {}", quote_identifier(name));
+        self.add_with_owner(step, self.ownership.recipient_of_publication(), &[target]);
+    }
+
+    /// Only a superuser can own such a publication, so its creator keeps it.
+    fn publish_all_tables(&mut self, name: &str) {
+        let description = "the publication for inserts into all tables, which covers new tables from their creation";
+        let sql = publication_sql::create_for_all_tables(name);
+        self.add(Step::new(Action::Create, Object::Publication(name.to_owned()), description, &sql));
+        if !self.facts.role.is_superuser {
+            let message = "[publication_all_tables] creating a publication FOR ALL TABLES needs a superuser, or the \
+                           administrator role of a managed service";
+            self.differ(message.to_owned(), None);
+        }
+    }
+
+    fn extend_publication(&mut self, name: &str, tables: &[&TableName]) {
+        let description = "adds the new outboxes to the publication; rows committed before this are not published";
+        let sql = publication_sql::add_tables(name, tables);
+        self.add(Step::new(Action::Alter, Object::Publication(name.to_owned()), description, &sql));
+    }
+
+    /// `ALTER PUBLICATION` does not wait for writers, and pgoutput decides row by row whether a table was published. A
+    /// transaction that spans the change would lose its earlier rows, so no writer may be open when the change commits.
+    /// A new slot needs no lock, because creating it waits for all open transactions.
+    fn lock_out_writers(&mut self, wal: &WalSource) {
+        self.plan.added_tables = added_tables(wal, self.facts);
+        let Some(name) = wal.publications.first().filter(|_| !self.plan.added_tables.is_empty()) else { return };
+        let tables = table_list(&Vec::from_iter(&self.plan.added_tables));
+        let sql = format!("{LIMIT_LOCK_WAIT}\nLOCK TABLE {tables} IN SHARE MODE");
+        let description =
+            "waits for open writers, so that no transaction is published in part; after a lock timeout, retry";
+        self.add(Step::new(Action::Lock, Object::Publication(name.clone()), description, &sql));
+    }
+
+    /// Reports how an existing publication differs from the one that setup would create.
+    fn check_publication(&mut self, publication: &Publication, wal: &WalSource) {
+        let name = &publication.name;
+        if publication.all_tables && !wal.needs_all_tables {
+            let sql = publication_sql::recreate(name, &Vec::from_iter(&wal.outboxes));
+            self.differ(publication_sql::ALL_TABLES_COST.to_owned(), Some(sql));
+        }
+        if !publication.inserts {
+            let message = format!("[publication_without_inserts] the publication \"{name}\" does not publish inserts");
+            self.report(Finding::error(SUBJECT, message, format!("run: {}", publication.publish_inserts_sql())));
+        } else if publication.updates || publication.deletes || publication.truncates {
+            let message = format!(
+                "[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which adds \
+                 server load although walpost uses only inserts"
+            );
+            let sql = format!("ALTER PUBLICATION {} SET (publish = 'insert')", quote_identifier(name));
+            self.differ(message, Some(sql));
+        }
+        let mut tables = self.facts.outboxes.iter().filter_map(|outbox| outbox.found.as_ref());
+        if !publication.via_root && tables.any(|table| table.kind == 'p') {
+            let message = format!(
+                "[publication_by_partition] the publication \"{name}\" sends rows under the names of the partitions, \
+                 so walpost would skip the rows of a partitioned outbox"
+            );
+            self.differ(message, Some(publication.publish_via_root_sql()));
+        }
+        // The members of a publication for all tables are those of its EXCEPT clause.
+        let has_others =
+            !publication.all_tables && publication.members.iter().any(|table| !wal.outboxes.contains(table));
+        // Another relay, or this one's other instances, may need them, so there is no statement that removes them.
+        if has_others && !self.has_unlisted_outbox(wal) {
+            let message =
+                format!("[publication_extra_tables] this relay ignores some tables of the publication \"{name}\"");
+            self.differ(message, None);
+        }
+    }
+
+    /// Returns whether the file lacks a recorded outbox, as after a rollback. Its rows must stay in the publication.
+    fn has_unlisted_outbox(&self, wal: &WalSource) -> bool {
+        let Some(records) = &wal.records else { return false };
+        self.facts.recorded.iter().any(|table| outbox::of_table(&records.outboxes, table).is_none())
+    }
+
+    fn differ(&mut self, message: String, sql: Option<String>) {
+        self.plan.differences.push(Difference { message, sql });
+    }
+
+    /// Records the outboxes that have no record, in the transaction that adds them to the publication.
+    pub(super) fn records(&mut self, wal: &WalSource) {
+        let Some(records) = &wal.records else { return };
+        // A relay that has nothing else to create must not be refused for what a review finds.
+        if self.wanted.caller == Caller::Relay && self.plan.steps.is_empty() {
+            return;
+        }
+        let object = Object::Table(RelayTable::Publisher);
+        let mut outboxes: Vec<Outbox> = records.outboxes.clone();
+        outboxes.retain(|outbox| outbox.input() != Input::Messages && !self.facts.recorded.contains(&outbox.table));
+        if outboxes.is_empty() || !(self.plan.creates(&object) || self.facts.schema.is_usable(RelayTable::Publisher)) {
+            return;
+        }
+        let description = "records the outboxes, so that no instance skips one unnoticed";
+        let step = Step::new(Action::Record, object, description, &record_sql(&records.relay, &wal.slot, &outboxes));
+        let before_slot = self.plan.steps.partition_point(|step| step.execution == Execution::Shared);
+        self.plan.steps.insert(before_slot, step.optional());
+    }
+}
+
+fn is_published(facts: &Facts, table: &TableName) -> bool {
+    facts.publications.iter().any(|publication| publication.has(table))
+}
+
+/// Returns the existing tables that a plan adds to the publication of an existing slot.
+pub(crate) fn added_tables(wal: &WalSource, facts: &Facts) -> Vec<TableName> {
+    let first = wal.publications.first();
+    if facts.slot.is_none() || facts.publications.iter().all(|publication| Some(&publication.name) != first) {
+        return Vec::new();
+    }
+    wal.outboxes.iter().filter(|table| facts.table(table).is_some() && !is_published(facts, table)).cloned().collect()
+}
+
+/// A slot decodes WAL with the catalog as it was at the time, so it would not find a new publication.
+fn newer_than_slot(name: &str, wal: &WalSource) -> Finding {
+    let message = format!(
+        "[publication_missing] the publication \"{name}\" does not exist, but the slot \"{}\" does: a slot cannot \
+         decode WAL that is older than the publication",
+        wal.slot
+    );
+    let remedy = format!(
+        "set source.publication to the publication that was used with this slot, or {}",
+        publication_sql::dropped_hint(name, &wal.outboxes)
+    );
+    Finding::error(SUBJECT, message, remedy)
+}
+
+/// Returns SQL that applies the rules of [`Planner::publications`] when it runs.
+fn for_any_database(wal: &WalSource) -> String {
+    let variables = format!(
+        "    has_slot boolean := EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {} AND database = current_database());
+    timeout text := current_setting('lock_timeout');",
+        quote_literal(wal.slot.as_str())
+    );
+    let mut statements = Vec::new();
+    for (index, name) in wal.publications.iter().enumerate() {
+        let create = match index {
+            0 if wal.needs_all_tables => publication_sql::create_for_all_tables(name),
+            _ => publication_sql::create(name, &[]),
+        };
+        statements.push(format!(
+            "IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = {}) THEN
+    IF has_slot THEN
+        RAISE SQLSTATE 'WP001' USING HINT = 'Run: walpost check',
+            MESSAGE = '[publication_missing] the slot exists, and cannot be read with a newer publication';
+    END IF;
+    {create};
+END IF",
+            quote_literal(name)
+        ));
+    }
+    statements.extend(wal.outboxes.iter().map(|table| publish_if_needed(table, &wal.publications)));
+    do_block(&variables, &statements.join(";\n"))
+}
+
+fn publish_if_needed(table: &TableName, publications: &[String]) -> String {
+    let quoted = quote_table(table);
+    let names: Vec<String> = publications.iter().map(|name| quote_literal(name)).collect();
+    format!(
+        "IF NOT EXISTS (SELECT FROM pg_publication_tables WHERE pubname IN ({}) AND schemaname = {} AND tablename = {}) THEN
+    IF has_slot THEN
+        -- An open transaction would be published in part.
+        {LIMIT_LOCK_WAIT}
+        LOCK TABLE {quoted} IN SHARE MODE;
+        PERFORM set_config('lock_timeout', timeout, true);
+        IF EXISTS (TABLE {quoted}) THEN
+            RAISE WARNING '[rows_before_publication] the existing rows of % are not published', {};
+        END IF;
+    END IF;
+    {};
+END IF",
+        names.join(", "),
+        quote_literal(&table.schema),
+        quote_literal(&table.table),
+        quote_literal(&quoted),
+        publication_sql::add_tables(publications.first().map_or("", String::as_str), &[table])
+    )
+}

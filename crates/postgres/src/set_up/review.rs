@@ -1,0 +1,108 @@
+//! Checks, before `init` changes anything, that a relay could run on the result.
+
+use walpost_core::diagnostics::finding::Finding;
+use walpost_core::table::description::{ColumnDescription, Description};
+
+use super::Facts;
+use crate::admin::inspect::{InspectedTable, Publication, Subject, Table, TableColumn};
+use crate::admin::{inspect, preflight};
+use crate::client::error::Error;
+use crate::client::sql::Session;
+
+/// Lists the problems that applying the plan would leave, except those that the plan reports itself. A finding of
+/// severity error means that `init` must not apply the plan.
+///
+/// # Errors
+/// The session has ended.
+pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
+    let (server, _) = inspect::read_server(session).await?;
+    let mut findings: Vec<Finding> =
+        preflight::no_logical_wal(&server).into_iter().chain(preflight::no_walsenders(&server)).collect();
+    let paths = inspect::insert_paths(session, &subject.outboxes).await?;
+    let bypasses = preflight::bypasses(&paths, &facts.publications).into_iter();
+    findings.extend(bypasses.filter(|bypass| !bypass.is_inheritance()).map(|bypass| bypass.finding));
+    findings.extend(preflight::filters(&facts.publications, subject));
+    for table in &facts.outboxes {
+        findings.extend(published_by_partition(table, subject, &facts.publications));
+        if subject.with_references {
+            findings.extend(preflight::unreferable(table, &facts.publications));
+        }
+    }
+    Ok(findings)
+}
+
+/// Reports a partitioned outbox whose rows are, or would be, published under the names of its partitions.
+fn published_by_partition(table: &InspectedTable, subject: &Subject, publications: &[Publication]) -> Option<Finding> {
+    let name = &table.subject.table;
+    let is_partitioned = table.found.as_ref()?.kind == 'p';
+    if !is_partitioned || publications.iter().any(|publication| publication.via_root && publication.has(name)) {
+        return None;
+    }
+    // `init` adds an unpublished outbox to the first configured publication.
+    let first = || publications.iter().find(|publication| subject.publications.first() == Some(&publication.name));
+    let publication = publications.iter().find(|publication| publication.has(name)).or_else(first)?;
+    (!publication.via_root).then(|| {
+        Finding::error(
+            format!("outbox {name}"),
+            format!(
+                "[publication_by_partition] the table is partitioned, and the publication \"{}\" publishes rows \
+                 under the names of the partitions",
+                publication.name
+            ),
+            format!("run: {}", publication.publish_via_root_sql()),
+        )
+    })
+}
+
+/// Describes the table that `init --with-outbox` creates, so that a router can be checked before the table exists.
+/// It must match `migrations/0002_outbox.sql`.
+#[must_use]
+pub fn reference_table() -> Table {
+    // A varchar's type modifier is its length plus four.
+    const COLUMNS: [(&str, &str, u32, i32); 6] = [
+        ("id", "uuid", 2950, -1),
+        ("aggregatetype", "character varying(255)", 1043, 259),
+        ("aggregateid", "character varying(255)", 1043, 259),
+        ("type", "character varying(255)", 1043, 259),
+        ("payload", "jsonb", 3802, -1),
+        ("created_at", "timestamp with time zone", 1184, -1),
+    ];
+    let columns = COLUMNS.map(|(name, type_name, ..)| TableColumn {
+        name: name.to_owned(),
+        type_name: type_name.to_owned(),
+        is_generated: false,
+    });
+    let described = COLUMNS.map(|(name, _, type_id, type_modifier)| ColumnDescription {
+        name: name.to_owned(),
+        type_id,
+        type_modifier,
+        not_null: name != "payload",
+        default: None,
+    });
+    Table {
+        kind: 'r',
+        is_unlogged: false,
+        root: None,
+        heirs: Vec::new(),
+        is_owned: true,
+        is_readable: true,
+        identity: vec!["id".to_owned()],
+        columns: columns.into(),
+        description: Description { columns: described.into(), types: Vec::new() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reference_table_matches_its_migration() {
+        let migration = crate::objects::outboxes::DEBEZIUM;
+        let definitions =
+            migration.lines().filter(|line| line.starts_with(' ') && line.trim().starts_with(char::is_lowercase));
+        let names: Vec<&str> = definitions.filter_map(|line| line.split_whitespace().next()).collect();
+        let table = reference_table();
+        assert_eq!(names, table.columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>());
+    }
+}

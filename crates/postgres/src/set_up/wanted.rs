@@ -1,0 +1,167 @@
+//! Describes the objects that a relay needs, whatever the database has.
+
+use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
+
+use crate::client::identifier::SlotName;
+use crate::objects::RelayTable;
+use crate::poll::Options;
+
+/// What setup is asked to prepare.
+#[derive(Debug, Clone, Default)]
+pub struct Wanted {
+    /// Who asks.
+    pub caller: Caller,
+    /// The objects from which the relay reads.
+    pub source: Source,
+    /// The relay's own tables.
+    pub tables: Vec<(RelayTable, Need)>,
+    /// Whether missing outboxes are created.
+    pub with_outbox: bool,
+    /// Whether an outbox needs `walpost.json_text`.
+    pub reads_json: bool,
+    /// The functions that insert into the outboxes.
+    pub enqueue: Vec<WantedEnqueue>,
+    /// The role that receives the relay's privileges.
+    pub grant_to: Option<String>,
+}
+
+/// Who asks for a plan.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Caller {
+    /// A check, which only reports the missing objects.
+    #[default]
+    Check,
+    /// An operator. New outboxes, publications and their functions go to the application's owner.
+    Operator,
+    /// A starting relay. It waits for a free replication slot, because base backups and subscriptions use slots
+    /// temporarily.
+    Relay,
+}
+
+/// When one of the relay's tables is created.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// Setup fails without it.
+    Required,
+    /// If the role may create it.
+    Optional,
+    /// Like [`Self::Optional`], but only together with a new slot.
+    ForNewSlot,
+    /// Never. If it exists, the relay's role gets its privileges.
+    IfPresent,
+}
+
+/// The objects from which a relay reads.
+#[derive(Debug, Clone, Default)]
+pub enum Source {
+    /// The plan is only about the schema `walpost`.
+    #[default]
+    None,
+    /// A slot with its publications and outboxes.
+    Wal(WalSource),
+    /// A polled table.
+    Poll(Box<PollSource>),
+}
+
+/// The source of WAL mode.
+#[derive(Debug, Clone)]
+pub struct WalSource {
+    /// The slot.
+    pub slot: SlotName,
+    /// Whether it is a failover slot.
+    pub is_failover_slot: bool,
+    /// The publications. Outboxes that none of them contains are added to the first.
+    pub publications: Vec<String>,
+    /// Whether the first publication must be FOR ALL TABLES.
+    pub needs_all_tables: bool,
+    /// The outboxes that name one table.
+    pub outboxes: Vec<TableName>,
+    /// The existing tables that match a pattern.
+    pub matching_tables: Vec<TableName>,
+    /// The outboxes that get another table than Debezium's if they are created, each with its SQL.
+    pub definitions: Vec<(TableName, String)>,
+    /// Whether new outboxes are partitioned by day.
+    pub is_partitioned: bool,
+    /// The outboxes to [record](crate::outbox_records).
+    pub records: Option<Records>,
+}
+
+impl WalSource {
+    /// Returns a source without any options.
+    #[must_use]
+    pub fn new(slot: SlotName, publications: Vec<String>, outboxes: Vec<TableName>) -> Self {
+        Self {
+            slot,
+            is_failover_slot: false,
+            publications,
+            needs_all_tables: false,
+            outboxes,
+            matching_tables: Vec::new(),
+            definitions: Vec::new(),
+            is_partitioned: false,
+            records: None,
+        }
+    }
+}
+
+/// The outboxes that are recorded for a relay.
+#[derive(Debug, Clone)]
+pub struct Records {
+    /// The relay's name.
+    pub relay: String,
+    /// All its outboxes, including patterns.
+    pub outboxes: Vec<Outbox>,
+}
+
+/// The source of poll mode.
+#[derive(Debug, Clone)]
+pub struct PollSource {
+    /// The outbox.
+    pub outbox: Outbox,
+    /// How it is polled.
+    pub options: Options,
+}
+
+/// The function that inserts into one outbox.
+#[derive(Debug, Clone)]
+pub struct WantedEnqueue {
+    /// The outbox.
+    pub outbox: Outbox,
+    /// Whether the outbox has the layout of poll mode's default table.
+    pub has_walpost_layout: bool,
+    /// The column for `not_before`.
+    pub schedule: String,
+    /// Whether the operator has asked for it. Otherwise only a new table gets it, if that is possible.
+    pub is_required: bool,
+}
+
+impl Wanted {
+    /// Returns the outboxes that name one table.
+    pub(crate) fn outboxes(&self) -> &[TableName] {
+        match &self.source {
+            Source::None => &[],
+            Source::Wal(wal) => &wal.outboxes,
+            Source::Poll(poll) => std::slice::from_ref(&poll.outbox.table),
+        }
+    }
+
+    /// Returns the source in WAL mode.
+    #[must_use]
+    pub fn wal(&self) -> Option<&WalSource> {
+        match &self.source {
+            Source::Wal(wal) => Some(wal),
+            Source::None | Source::Poll(_) => None,
+        }
+    }
+
+    pub(crate) fn is_polling(&self) -> bool {
+        matches!(self.source, Source::Poll(_))
+    }
+
+    /// Returns whether the relay cannot run without this table.
+    #[must_use]
+    pub fn requires(&self, table: RelayTable) -> bool {
+        self.tables.contains(&(table, Need::Required))
+    }
+}

@@ -1,0 +1,90 @@
+//! Checks what `init` creates, and who can use it.
+
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::Code;
+use walpost_core::position::Checkpoint;
+use walpost_core::table::TableName;
+use walpost_core::util::nearest::nearest;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::internal::objects::Object;
+use walpost_postgres::internal::setup::{self, Action, Caller, Facts, Step};
+
+use super::{Checked, Context};
+use crate::operations::wanted::{self, Extras};
+
+/// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
+pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
+    if context.configured.is_polling() || !context.configured.dead_letter().is_used_table() {
+        return Ok(Vec::new());
+    }
+    let outboxes = context.expanded().await?.outboxes();
+    let tables: Vec<TableName> = outboxes.iter().map(|outbox| outbox.table.clone()).collect();
+    setup::exposed_dead_letters(context.sql().await?, &tables).await
+}
+
+/// Warns a relay that connects as an administrator, for which `init` would refuse.
+pub(super) async fn foreign_code(context: &Context) -> Checked {
+    Ok(Vec::from_iter(setup::foreign_code(context.sql().await?, Severity::Warning).await?))
+}
+
+/// Before the first `init` of WAL mode, all missing objects have one cause. This keeps the finding about the object
+/// whose hint creates the others too, and names those in it.
+pub(super) async fn merge_missing(context: &Context, findings: &mut Vec<Finding>) -> Result<(), PostgresError> {
+    if !is_new(context).await? {
+        return Ok(());
+    }
+    let extras = Extras { with_outbox: true, ..Extras::default() };
+    let wanted = wanted::of(&context.configured, Caller::Check, &extras);
+    let mut missing = setup::plan(&wanted, &Facts::read(context.sql().await?, &wanted).await?).steps;
+    missing.retain(|step| step.action == Action::Create && step.is_required);
+    // The hints for an outbox and for a publication can suggest a similar name.
+    missing.sort_by_key(|step| matches!(step.object, Object::Table(_)));
+    let mut codes: Vec<Code> = missing.iter().filter_map(|step| step.object.missing_code()).collect();
+    codes.retain(|code| findings.iter().any(|finding| code.is_code_of(&finding.sentence)));
+    let Some(&kept) = codes.first() else { return Ok(()) };
+    codes.retain(|code| *code != kept);
+    findings.retain(|finding| !codes.iter().any(|code| code.is_code_of(&finding.sentence)));
+    if is_topic_missing(context).await? {
+        findings.retain(|finding| finding.subject != "checkpoint.store");
+    }
+    let mut others: Vec<&str> =
+        missing.iter().filter(|step| step.object.missing_code() != Some(kept)).filter_map(name_of).collect();
+    others.dedup();
+    if let Some(finding) = findings.iter_mut().find(|finding| kept.is_code_of(&finding.sentence))
+        && !others.is_empty()
+    {
+        finding.sentence += &format!(" (also missing: {})", others.join(", "));
+    }
+    Ok(())
+}
+
+/// Returns whether the relay is in WAL mode, and has neither a slot nor a checkpoint. If another slot has a similar
+/// name, the cause is more likely a typing error.
+pub(super) async fn is_new(context: &Context) -> Result<bool, PostgresError> {
+    if context.configured.is_polling() {
+        return Ok(false);
+    }
+    let position = context.position().await?;
+    let has_begun = match &position.stored {
+        Ok(stored) => stored.as_ref().is_some_and(Checkpoint::has_begun),
+        Err(error) => !error.is_missing_topic(),
+    };
+    if position.usage.slot.is_some() || has_begun {
+        return Ok(false);
+    }
+    let slots = context.inspection().await?.slot_names.iter().map(String::as_str);
+    Ok(nearest(context.configured.slot().as_str(), slots).is_none())
+}
+
+async fn is_topic_missing(context: &Context) -> Result<bool, PostgresError> {
+    Ok(context.position().await?.stored.as_ref().is_err_and(|error| error.is_missing_topic()))
+}
+
+fn name_of(step: &Step) -> Option<&'static str> {
+    match step.object {
+        Object::Table(_) => Some("the relay's tables"),
+        Object::Publication(_) => Some("the publication"),
+        Object::Slot(_) => Some("the slot"),
+        _ => None,
+    }
+}
