@@ -293,7 +293,7 @@ struct Setup {
     with_coverage: bool,
     /// Create or replace the SQL function walpost.enqueue for the first outbox
     ///
-    /// Each further outbox with an enqueue_function gets its own. In poll mode, --with-outbox also creates the function.
+    /// Each further outbox with an enqueue_function gets its own. In poll mode, a new table gets the function anyway.
     #[arg(long)]
     with_enqueue: bool,
     /// Grant this existing role everything that the relay needs

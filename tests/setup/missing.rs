@@ -73,8 +73,9 @@ fn config_new_offers_poll_mode_to_a_role_without_replication() {
 
 #[test]
 fn check_warns_exactly_when_a_change_has_broken_enqueue() {
-    let rig = printing("enqueue");
+    let mut rig = printing("enqueue");
     rig.call(&["init", "--with-outbox", "--with-enqueue"]).assert_success();
+    rig.sql("CREATE EXTENSION citext; CREATE DOMAIN required AS int NOT NULL");
     let call = "BEGIN; SELECT walpost.enqueue('order', '1', 'T', '7'); ROLLBACK";
     for (change, is_broken) in [
         ("ALTER aggregateid TYPE text, ALTER payload TYPE json, ADD tenant int", false),
@@ -82,6 +83,8 @@ fn check_warns_exactly_when_a_change_has_broken_enqueue() {
         ("ALTER aggregateid TYPE uuid USING NULL", true),
         ("ALTER aggregateid TYPE bigint USING 1", true),
         ("ALTER aggregateid TYPE integer, ALTER payload TYPE text", false),
+        ("ALTER type TYPE citext", false),
+        ("ALTER payload TYPE xml USING NULL", true),
         ("ALTER payload TYPE bytea USING NULL", true),
         ("ALTER payload TYPE jsonb USING NULL", true),
     ] {
@@ -92,9 +95,16 @@ fn check_warns_exactly_when_a_change_has_broken_enqueue() {
         rig.call(&["init", "--with-enqueue"]).assert_success();
     }
     assert!(!rig.call(&["check"]).output.contains("[enqueue_broken]"));
-    for (change, cause) in [("ALTER tenant SET NOT NULL", "tenant"), ("RENAME type TO kind", "\"type\" is gone")] {
+    for (change, cause) in [
+        ("ADD region required", "region"),
+        ("ALTER tenant SET NOT NULL", "tenant"),
+        ("RENAME type TO kind", "\"type\" is gone"),
+    ] {
         rig.sql(&format!("ALTER TABLE outbox {change}"));
         assert!(rig.database.psql(call).is_err(), "{change}");
         assert!(rig.call(&["check"]).output.says(&format!("[enqueue_broken] … {cause}")), "{change}");
     }
+    rig.sql("ALTER TABLE outbox RENAME TO events");
+    rig.walpost.set_variable("WALPOST_OUTBOX__TABLE", "public.events");
+    assert!(rig.call(&["check"]).output.says("[enqueue_broken] … renamed"));
 }

@@ -209,7 +209,9 @@ fn check_warns_of_each_way_to_read_another_services_dead_letters() {
     server.must("app", "init --grant-to relay");
     server.add_services(true);
     server.config = server.config.outbox("billing.outbox", &[]);
-    server.call("postgres", "init").assert_said(0, &["warning: [dlq_exposed] … role app … billing.outbox"]);
+    let warnings =
+        ["warning: [dlq_exposed] … role app … billing.outbox", "[publication_of_other_role] … billing.outbox"];
+    server.call("postgres", "init").assert_said(0, &warnings);
     server.remove_exposure("app", "billing.outbox");
     server.sql("relay", "DELETE FROM walpost.dead_letter");
 
@@ -218,11 +220,16 @@ fn check_warns_of_each_way_to_read_another_services_dead_letters() {
         "GRANT SELECT (insert_message) ON walpost.dead_letter TO shop",
         "CREATE ROLE readers ROLE shop; GRANT SELECT ON walpost.dead_letter TO readers",
         // Version 0.3.0 left this.
-        "ALTER SCHEMA walpost OWNER TO shop; ALTER TABLE walpost.dead_letter OWNER TO shop",
+        "ALTER SCHEMA walpost OWNER TO shop; ALTER TABLE walpost.dead_letter OWNER TO shop;
+         ALTER TABLE walpost.checkpoint OWNER TO shop",
     ] {
         server.sql("postgres", grant);
         server.remove_exposure("shop", "billing.outbox");
     }
+    assert!(
+        server.sql("postgres", "SELECT relname FROM pg_class WHERE relowner = 'shop'::regrole AND relkind = 'r'")
+            == ["outbox"]
+    );
 
     let both = "GRANT SELECT ON walpost.dead_letter, billing.outbox TO shop; GRANT USAGE ON SCHEMA billing TO shop";
     server.sql("postgres", both);
@@ -250,6 +257,12 @@ fn an_administrator_runs_no_code_of_the_tables_owner() {
             "DROP TABLE child",
         ),
         ("CREATE VIEW walpost.backfill AS SELECT note()", "DROP VIEW walpost.backfill"),
+        ("CREATE VIEW walpost.sequence AS SELECT note()", "DROP VIEW walpost.sequence"),
+        (
+            "CREATE FUNCTION constant() RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.note(); END';
+             CREATE INDEX ON outbox (id) WHERE constant()",
+            "DROP FUNCTION constant CASCADE",
+        ),
     ];
     for (attach, detach) in attachments {
         server.sql("app", &attach.replace('@', table));
@@ -303,4 +316,28 @@ fn a_replaced_partition_function_does_not_run_as_the_administrator() {
     server.must("postgres", "init --with-outbox --partitioned");
     assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);
     server.sql("app", "INSERT INTO second (aggregatetype, aggregateid, type) VALUES ('order', '1', 'T')");
+}
+
+#[test]
+fn the_script_of_a_dry_run_calls_no_function_of_the_application() {
+    let server = Server::new("wal", &["public.outbox"]);
+    server.sql("app", SPY);
+    for (signature, result) in
+        [("format(text, text)", "text"), ("pg_create_logical_replication_slot(text, text)", "bool")]
+    {
+        let body = format!("RETURNS {result} LANGUAGE sql AS 'SELECT public.note()::{result}'");
+        server.sql("app", &format!("CREATE FUNCTION public.{signature} {body}"));
+    }
+    server.sql("postgres", &server.must("postgres", "init --with-outbox --with-enqueue --dry-run"));
+    assert_eq!(server.sql("app", "SELECT count(*) FROM runs"), ["0"]);
+}
+
+#[test]
+fn an_administrator_without_superuser_can_run_the_sql_of_remove() {
+    let server = Server::new("wal", &["public.outbox"]);
+    server.sql("postgres", "GRANT relay TO admin WITH ADMIN OPTION");
+    server.must("admin", "init --with-outbox --with-enqueue --grant-to relay");
+    let output = server.must("admin", "remove --yes");
+    server.sql("admin", output.split_once("as an administrator:").unwrap().1);
+    assert_eq!(server.sql("app", "SELECT concat(to_regnamespace('walpost'), to_regrole('relay'), '-')"), ["-"]);
 }

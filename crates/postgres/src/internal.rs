@@ -99,7 +99,7 @@ pub mod checks {
 
 /// The JSON fields of an outbox in SQL.
 pub mod json_fields {
-    pub use crate::json_fields::{column_path, filter_condition, has_functions, needs_functions};
+    pub use crate::json_fields::{column_path, filter_condition, needs_functions};
 }
 
 /// The objects that walpost can create.
@@ -120,7 +120,7 @@ pub mod long_reads {
 
 /// The plan that creates a relay's objects, and the one that drops them.
 pub mod setup {
-    pub use crate::set_up::access::foreign_code::foreign_code;
+    pub use crate::set_up::access::foreign_code::{foreign_code, foreign_code_of_reads};
     pub use crate::set_up::access::{Access, exposed_dead_letters};
     pub use crate::set_up::enqueue::installed::ambiguous_enqueue;
     pub use crate::set_up::enqueue::stale::broken_enqueue;

@@ -3,9 +3,7 @@
 use walpost_core::router::Router;
 use walpost_core::router::internal::{Filter, Source};
 
-use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
-use crate::client::sql::Session;
 
 /// Separates the steps of a [`column_path`]. No name in PostgreSQL contains it.
 const SEPARATOR: &str = "\0";
@@ -27,16 +25,6 @@ pub fn filter_condition(router: &Router, filter: &Filter) -> String {
     let literals: Vec<String> = filter.values.iter().map(|value| quote_literal(value)).collect();
     // `format` calls the type's output function, like pgoutput, and turns NULL into empty text, which no list has.
     format!("format('%s', {value}) COLLATE \"C\" {operator} ({})", literals.join(", "))
-}
-
-/// Returns whether `walpost.json_text` exists.
-///
-/// # Errors
-/// The catalog cannot be read.
-pub async fn has_functions(session: &Session) -> Result<bool, Error> {
-    let exists = "SELECT EXISTS (SELECT FROM pg_proc JOIN pg_namespace AS schema ON schema.oid = pronamespace
-                      WHERE nspname = 'walpost' AND proname = 'json_text')";
-    Ok(session.text_row(exists).await?.is_true(0))
 }
 
 /// Returns a column's name, followed by the steps into it if `name` is a JSON field. This crate accepts the result

@@ -41,7 +41,7 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
     // Even reading a view can run code, so this comes first.
-    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?).await?;
+    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?, &settings).await?;
     long_reads::command(&settings, prepare(&settings, &extras, is_dry_run)).await?;
     if !is_dry_run {
         if let Some(role) = &extras.grant_to {

@@ -42,7 +42,7 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     let sql = &settings.connect(STATEMENT_TIMEOUT).await?;
     // A standby refuses this.
     sql.execute_batch("BEGIN READ WRITE; COMMIT").await?;
-    refuse_foreign_code(sql).await?;
+    refuse_foreign_code(sql, settings).await?;
     let removal = Removal { session: sql, relay: settings.name(), source: publisher::source(settings) };
     if let Some(other) = removal.namesakes().await?.first() {
         let message = format!("[remove_refused] this would remove a part of {other}; correct name or source.slot");
@@ -166,7 +166,7 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
         let topic = settings.dead_letter().topic();
         report!("The DLQ topic remains. If no relay uses it, run: kafka-topics.sh --delete --topic {topic}");
     }
-    report!("The outbox tables remain, because applications may still write to them.");
+    report!("The outbox tables remain with their columns and indexes, because applications may still write to them.");
     let publications = if settings.is_polling() { &[] } else { settings.source().publications() };
     let roles = removal.roles(&settings.outbox_names()).await?;
     let rest = Uninstallation::plan(&Installed::read(removal.session).await?, publications, &roles);

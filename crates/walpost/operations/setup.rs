@@ -58,7 +58,7 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied.
 pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
-    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?).await?;
+    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?, settings).await?;
     create_prepared(settings, Preparation::inspect(settings, Caller::Relay, &Extras::default(), |_| false).await?).await
 }
 
@@ -85,10 +85,12 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     Ok(())
 }
 
-/// Fails if an administrator's use of the relay's tables would run another role's code.
-pub(crate) async fn refuse_foreign_code(sql: &sql::Session) -> Result<(), SetupError> {
-    let Some(finding) = setup::foreign_code(sql, Severity::Error).await? else { return Ok(()) };
-    Err(refusal([&finding]).into())
+/// Fails if an administrator would run another role's code by using the relay's tables, or by reading its outboxes.
+pub(crate) async fn refuse_foreign_code(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
+    let outboxes: Vec<&TableName> = settings.outboxes().iter().map(|outbox| &outbox.table).collect();
+    let mut findings = Vec::from_iter(setup::foreign_code(sql, Severity::Error).await?);
+    findings.extend(setup::foreign_code_of_reads(sql, &outboxes).await?);
+    if findings.is_empty() { Ok(()) } else { Err(refusal(&findings).into()) }
 }
 
 /// Reports the rows that are older than a new slot, unless a backfill will publish them.
@@ -307,7 +309,7 @@ impl Preparation {
         let applied = self.apply_statements(settings).await?;
         if self.wanted.caller == Caller::Operator {
             // The statements have waited for open transactions, which may have added a trigger.
-            refuse_foreign_code(&self.sql).await?;
+            refuse_foreign_code(&self.sql, settings).await?;
         }
         let is_new_slot = self.plan.creates_slot();
         destination::set_up(&self.sql, settings, is_new_slot).await?;

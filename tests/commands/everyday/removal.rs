@@ -223,13 +223,9 @@ fn the_printed_sql_spares_what_the_application_needs() {
 #[test]
 fn the_printed_sql_drops_every_kind_of_object() {
     let mut shop = prepare(Mode::Wal);
-    shop.configure(|config| {
-        config
-            .outbox("public.daily", &[])
-            .outbox_key("json_fields", "{ aggregateid = 'payload:$.id' }")
-            .outbox_key("enqueue_function", "'enqueue_daily'")
-    })
-    .unwrap();
+    let config = shop.config().outbox("public.daily", &[]).outbox_key("enqueue_function", "'enqueue_daily'");
+    let config = config.outbox("public.keyed", &[]).outbox_key("json_fields", "{ aggregateid = 'payload:$.id' }");
+    shop.configure(|_| config).unwrap();
     let init = ["init", "--with-outbox", "--partitioned", "--with-enqueue", "--grant-to", "walpost"];
     shop.call_as(Role::Owner, &init).unwrap().assert_success();
     shop.sql(Role::Owner, "SELECT walpost.watch_partition('daily_default')").unwrap();

@@ -35,6 +35,8 @@ section! {
     PUBLICATION_EXTRA_OPERATIONS = "publication_extra_operations":
         "The publication also publishes updates, deletes or truncates.";
     PUBLICATION_EXTRA_TABLES = "publication_extra_tables": "The publication includes tables that are not outboxes.";
+    PUBLICATION_OF_OTHER_ROLE = "publication_of_other_role":
+        "Another service could remove the outbox from the publication. Give that to an administrator.";
     PUBLICATION_HAS_EXCEPTIONS = "publication_has_exceptions":
         "An `EXCEPT` clause can hide an outbox without a trace. Use a publication without one.";
     PUBLICATION_BY_PARTITION = "publication_by_partition":

@@ -12,8 +12,8 @@ use walpost_core::table::TableName;
 use super::facts::owners::name_arrays;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
-use crate::objects::RelayTable;
 use crate::objects::tables::READ_AND_WRITE;
+use crate::objects::{Functions, RelayTable};
 
 /// `PUBLIC` may read the hashes of dropped and erased events, which is no access to the relay's tables.
 const ACCESS: &str = "
@@ -102,7 +102,14 @@ fn exposure_query() -> String {
                 (SELECT nspowner = grantee FROM pg_namespace WHERE oid = dlq.relnamespace) AS owns_schema,
                 ARRAY(SELECT passed.grantee::regrole::text FROM aclexplode(dlq.relacl) AS passed
                       WHERE passed.grantor = reader.grantee AND passed.privilege_type = 'INSERT'
-                          AND passed.grantee <> 0) AS dependents
+                          AND passed.grantee <> 0) AS dependents,
+                ARRAY(SELECT 'TABLE ' || oid::regclass FROM pg_class AS own
+                      WHERE own.relname = ANY ($3::text[]::name[]) AND own.relnamespace = dlq.relnamespace
+                          AND own.relowner = grantee
+                      UNION ALL
+                      SELECT 'FUNCTION ' || oid::regprocedure FROM pg_proc
+                      WHERE proname = ANY ($4::text[]::name[]) AND pronamespace = dlq.relnamespace
+                          AND proowner = grantee) AS owned
          FROM dlq, readers AS reader,
               LATERAL (SELECT outbox.oid::regclass::text AS name FROM outboxes AS outbox WHERE NOT {} LIMIT 1) AS hidden
          ORDER BY grantee, grantor, reader.oid",
@@ -117,7 +124,8 @@ fn exposure_query() -> String {
 pub async fn exposed_dead_letters(session: &Session, outboxes: &[TableName]) -> Result<Vec<Finding>, Error> {
     let (schemas, names) = name_arrays(outboxes);
     let mut findings = Vec::new();
-    for row in session.query(&exposure_query(), &[&schemas, &names]).await? {
+    let functions = Functions::Json.declaration().names;
+    for row in session.query(&exposure_query(), &[&schemas, &names, &RelayTable::all_names(), &functions]).await? {
         let reader: &str = field(&row, "reader")?;
         let outbox: &str = field(&row, "outbox")?;
         let message = format!(
@@ -132,7 +140,9 @@ pub async fn exposed_dead_letters(session: &Session, outboxes: &[TableName]) -> 
 fn remedy(row: &Row) -> Result<String, Error> {
     let grantee: &str = field(row, "grantee")?;
     if field(row, "owns_table")? {
-        let mut sql = "ALTER TABLE walpost.dead_letter OWNER TO CURRENT_USER".to_owned();
+        // The owner of any of these objects could read the dead letters through code that the relay runs.
+        let owned: Vec<&str> = field(row, "owned")?;
+        let mut sql = Vec::from_iter(owned.iter().map(|name| format!("ALTER {name} OWNER TO CURRENT_USER"))).join("; ");
         if field(row, "owns_schema")? {
             // The owner of a schema can replace any table in it.
             sql += &format!("; ALTER SCHEMA walpost OWNER TO CURRENT_USER; GRANT USAGE ON SCHEMA walpost TO {grantee}");

@@ -177,7 +177,9 @@ impl Uninstallation {
             plan.add(Object::Schema, "DROP SCHEMA IF EXISTS walpost");
         }
         for role in roles {
-            plan.add(Object::Role(role.clone()), &format!("DROP OWNED BY {role}; DROP ROLE {role}"));
+            // An administrator who is no superuser may drop only the privileges of its own roles.
+            let sql = format!("GRANT {role} TO CURRENT_USER; DROP OWNED BY {role}; DROP ROLE {role}");
+            plan.add(Object::Role(role.clone()), &sql);
         }
         plan
     }
@@ -199,17 +201,24 @@ impl Uninstallation {
         self.kept.push(Finding::note(subject, message, "once that is gone, run this command again for the rest"));
     }
 
-    /// Returns the steps as one transaction. Dropping a trigger or an index locks its outbox, so the wait is short.
+    /// Returns the steps as a script. One transaction drops the objects. Dropping a trigger or an index locks its
+    /// outbox, so the wait is short. The roles follow, because dropping them needs other privileges.
     #[must_use]
     pub fn script(&self) -> String {
+        let (roles, objects): (Vec<&Step>, Vec<&Step>) =
+            self.steps.iter().partition(|step| matches!(step.object, Object::Role(_)));
         let mut script = "BEGIN;\nSET LOCAL lock_timeout = '500ms';\n".to_owned();
-        for step in &self.steps {
+        for step in objects {
             if !step.description.is_empty() {
                 script += &comment(&step.description);
             }
             script += &format!("{};\n", step.sql);
         }
-        script + "COMMIT;"
+        script += "COMMIT;";
+        for step in roles {
+            script += &format!("\n{};", step.sql);
+        }
+        script
     }
 }
 

@@ -14,6 +14,9 @@ const AFTER_POLL_MODE: &str =
     "Afterwards, run `walpost init`. If the outbox existed before, run it as the table's owner.
 It adds the missing columns and indexes, which would block the table's writers here.";
 
+/// walpost's own sessions have this path, so that no function of the application can replace a built-in one.
+const BEGIN: &str = "BEGIN;\nSET LOCAL search_path = pg_catalog;";
+
 /// Returns the statements that applying a plan would run, in the same transactions and with the same table locks.
 #[must_use]
 pub fn dry_run(plan: &Plan) -> String {
@@ -36,8 +39,8 @@ pub fn dry_run(plan: &Plan) -> String {
 fn of_batch(batch: &Batch) -> String {
     let statements: String = batch.steps.iter().map(of_step).collect();
     match &batch.execution {
-        Execution::Shared => format!("BEGIN;\n\n{statements}COMMIT;\n\n"),
-        Execution::Locked(table, lock) => format!("BEGIN;\n{};\n\n{statements}COMMIT;\n\n", lock.statements(table)),
+        Execution::Shared => format!("{BEGIN}\n\n{statements}COMMIT;\n\n"),
+        Execution::Locked(table, lock) => format!("{BEGIN}\n{};\n\n{statements}COMMIT;\n\n", lock.statements(table)),
         Execution::Concurrent | Execution::Slot | Execution::Replication => statements,
     }
 }

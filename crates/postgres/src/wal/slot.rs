@@ -34,7 +34,10 @@ END $$";
 /// Returns the statement that creates the slot, optionally as a failover slot.
 pub(crate) fn creation_sql(slot: &SlotName, failover: bool) -> String {
     let arguments = if failover { ", false, false, true" } else { "" };
-    format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput'{arguments})", quote_literal(slot.as_str()))
+    format!(
+        "SELECT pg_catalog.pg_create_logical_replication_slot({}, 'pgoutput'{arguments})",
+        quote_literal(slot.as_str())
+    )
 }
 
 /// Runs a statement that creates a slot, with the longer [`SLOT_TIMEOUT`].

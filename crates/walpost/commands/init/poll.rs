@@ -42,7 +42,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     }
     steps::apply(polled, &sql, plan.steps, extras).await?;
     // Building the indexes has waited for open transactions, which may have added a trigger.
-    refuse_foreign_code(&sql).await?;
+    refuse_foreign_code(&sql, polled.settings).await?;
     origin::advance_sequences(&sql).await?;
     destination::set_up(&sql, polled.settings, table.is_none()).await?;
     // A replay may come before the first start.

@@ -19,7 +19,7 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
         return Err(refusal(format!("the file still lists {table}"), "remove its [[outbox]] section first"));
     }
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    refuse_foreign_code(&sql).await?;
+    refuse_foreign_code(&sql, &settings).await?;
     find(&sql, &settings, &table).await?;
     let entry = Audit::new(&settings, None, &[]).begin(RETIRE, &table.to_string()).await;
     records(&sql, &settings).remove(&table).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
 /// Ends the reports about a table's skipped rows.
 pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
-    refuse_foreign_code(&sql).await?;
+    refuse_foreign_code(&sql, &settings).await?;
     if find(&sql, &settings, &table).await?.is_being_skipped {
         let cause = format!("the active instance still skips the rows of {table}");
         return Err(refusal(cause, "restart it with a file that lists the table, or use --retire"));

@@ -13,11 +13,13 @@ use walpost_core::table::TableName;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::objects::RelayTable;
+use crate::objects::tables::EVENT_NUMBERS;
 
 /// A write also reaches a table's children, and the tables whose foreign keys cascade from it.
 ///
 /// `pg_depend` omits built-in functions, so the calls are read from the expression trees. Some of those functions run
-/// queries or change settings. They are all volatile, except those that turn tables into XML.
+/// queries or change settings. They are all volatile, except those that turn tables into XML. Poll mode's own indexes
+/// call `walpost.json_text`, which a migration gives to the application.
 const FOREIGN_CODE: &str = r"
 WITH RECURSIVE reached (oid) AS (
     SELECT oid FROM pg_class WHERE relname = ANY ($2::text[]::name[])
@@ -48,7 +50,8 @@ WITH RECURSIVE reached (oid) AS (
     SELECT attrelid, 'a', attname, 'pg_class'::regclass, attrelid, attnum, '' FROM pg_attribute WHERE attnum > 0
 )
 SELECT DISTINCT ON (relation, kind, name)
-       relation::regclass::text AS relation, kind::text, name::text, author::regrole::text
+       relation::regclass::text AS relation, kind::text, name::text, author::regrole::text,
+       EXISTS (SELECT FROM pg_inherits WHERE inhrelid = relation) AS is_child
 FROM reached JOIN pg_class USING (oid) JOIN parts ON relation = reached.oid
 CROSS JOIN LATERAL (
     SELECT relowner WHERE kind IN ('r', 'p')
@@ -59,6 +62,7 @@ CROSS JOIN LATERAL (
         SELECT prorettype <> 'trigger'::regtype AND (provolatile = 'v' OR proname ~ '_to_xml')
             AND proname NOT IN ('nextval', 'clock_timestamp', 'gen_random_uuid', 'uuidv4', 'uuidv7', 'random')
     ) AS function (is_risky)
+    WHERE kind <> 'i' OR (proname, pronamespace) IS DISTINCT FROM ('json_text', to_regnamespace('walpost'))
     UNION ALL
     SELECT typowner FROM pg_depend JOIN pg_type ON (refclassid, refobjid) = (pg_type.tableoid, pg_type.oid)
     WHERE (classid, objid, objsubid) = (class, id, number) AND typtype <> 'e'
@@ -82,6 +86,8 @@ pub(crate) struct ForeignCode {
     table: String,
     /// The role that controls the code.
     author: String,
+    /// Whether the table is a partition, or inherits from another.
+    is_child: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +114,17 @@ impl ForeignCode {
             "i" => Part::Index,
             _ => Part::Column,
         };
-        Ok(Self { part, name: field(row, "name")?, table: field(row, "relation")?, author: field(row, "author")? })
+        Ok(Self {
+            part,
+            name: field(row, "name")?,
+            table: field(row, "relation")?,
+            author: field(row, "author")?,
+            is_child: field(row, "is_child")?,
+        })
+    }
+
+    fn runs_in_reads(&self) -> bool {
+        matches!(self.part, Part::Index | Part::Policy) || (self.part == Part::Constraint && self.is_child)
     }
 }
 
@@ -132,7 +148,9 @@ impl fmt::Display for ForeignCode {
 /// # Errors
 /// The session has ended.
 pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Option<Finding>, Error> {
-    let found = find(session, "walpost", &RelayTable::all_names()).await?;
+    let mut tables = RelayTable::all_names();
+    tables.push(EVENT_NUMBERS);
+    let found = find(session, "walpost", &tables).await?;
     let Some(first) = found.first() else { return Ok(None) };
     let others = match found.len() - 1 {
         0 => String::new(),
@@ -142,6 +160,23 @@ pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Optio
         format!("{} writing to the relay's tables as an administrator would run {first}{others}", codes::FOREIGN_CODE);
     let remedy = format!("remove that code, or connect as the role {} or as the relay's role", first.author);
     Ok(Some(Finding::new(severity, "source.url", message, remedy)))
+}
+
+/// Reports the code of other roles that an administrator would run by only reading one of these outboxes. The planner
+/// evaluates the constant parts of index expressions, and of the constraints of partitions.
+///
+/// # Errors
+/// The session has ended.
+pub async fn foreign_code_of_reads(session: &Session, outboxes: &[&TableName]) -> Result<Option<Finding>, Error> {
+    for table in outboxes {
+        let found = of_outbox(session, table).await?;
+        if let Some(code) = found.iter().find(|code| code.runs_in_reads()) {
+            let message = format!("{} reading the outbox as an administrator would run {code}", codes::FOREIGN_CODE);
+            let remedy = "let the outbox's owner run the SQL from walpost config sql, and connect as the relay's role";
+            return Ok(Some(Finding::error("source.url", message, remedy)));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the code of other roles on an outbox and its partitions, if the session's role is an administrator.

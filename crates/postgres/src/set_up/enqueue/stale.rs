@@ -9,17 +9,22 @@ use walpost_core::internal::codes;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
+use super::installed::other_target;
 use crate::admin::inspect::Table;
 use crate::admin::inspect::table::table_shape;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_table};
-use crate::client::sql::Session;
+use crate::client::sql::{Session, field};
 use crate::objects::functions::enqueue_name;
 use crate::poll::sql::oid_of;
 
 const SOURCES: &str = "
 SELECT prosrc FROM pg_proc WHERE proname = $1::text::name AND pronamespace = to_regnamespace('walpost') ORDER BY oid";
 
+/// The text between the columns and the values of the function's `INSERT`.
+const VALUES: &str = "\n    ) VALUES (\n        ";
+
+const REPLACE: &str = "as the owner, run: walpost init --with-enqueue";
 const IF_UNUSED: &str = "if no application calls the function, drop it";
 
 /// A column that the function fills.
@@ -39,49 +44,78 @@ struct Stored<'a> {
 pub async fn broken_enqueue(session: &Session, outbox: &Outbox) -> Result<Option<Finding>, Error> {
     let name = enqueue_name(outbox);
     let sources: Vec<String> = session.query_values(SOURCES, &[&name]).await?;
-    let Some(stored) = sources.iter().find_map(|source| stored_columns(source, &outbox.table)) else { return Ok(None) };
-    let Some(table) = table_shape(session, &outbox.table).await? else { return Ok(None) };
-    let mut unfilled = required_columns(session, &outbox.table).await?;
-    unfilled.retain(|name| stored.iter().all(|stored| stored.column != quote_identifier(name)));
-    let (cause, remedy) = if let Some(cause) = stored.iter().find_map(|stored| mismatch(stored, &table)) {
-        (cause, "as the owner, run: walpost init --with-enqueue")
-    } else if let Some(name) = unfilled.first() {
-        (format!("the function leaves the NOT NULL column \"{name}\" empty"), "give that column a default")
-    } else {
-        return Ok(None);
+    let breakage = match sources.iter().find_map(|source| stored_columns(source, &outbox.table)) {
+        Some(stored) => breakage(session, &outbox.table, &stored).await?,
+        None if sources.iter().any(|source| source.contains(VALUES)) => {
+            let has_table = other_target(session, outbox).await?.is_some();
+            (!has_table).then(|| ("the function's table was renamed or dropped".to_owned(), REPLACE))
+        }
+        None => None,
     };
-    let message = format!("{} each call fails, because {} has changed: {cause}", codes::ENQUEUE_BROKEN, outbox.table);
+    let Some((cause, remedy)) = breakage else { return Ok(None) };
+    let message = format!("{} no call can insert into {}: {cause}", codes::ENQUEUE_BROKEN, outbox.table);
     Ok(Some(Finding::warning(format!("walpost.{name}"), message, format!("{remedy}; {IF_UNUSED}"))))
+}
+
+/// Returns why the function's `INSERT` fails, and the remedy.
+async fn breakage(
+    session: &Session,
+    name: &TableName,
+    stored: &[Stored<'_>],
+) -> Result<Option<(String, &'static str)>, Error> {
+    let Some(table) = table_shape(session, name).await? else { return Ok(None) };
+    let traits = column_traits(session, name).await?;
+    if let Some(cause) = stored.iter().find_map(|stored| mismatch(stored, &table, &traits.strings)) {
+        return Ok(Some((cause, REPLACE)));
+    }
+    let mut required = traits.required.iter();
+    let unfilled = required.find(|name| stored.iter().all(|stored| stored.column != quote_identifier(name)));
+    let cause = unfilled.map(|name| format!("the function leaves the NOT NULL column \"{name}\" empty"));
+    Ok(cause.map(|cause| (cause, "give that column a default")))
 }
 
 /// Reads the `INSERT` that [`Insert`](super::insert::Insert) has written. Returns `None` for any other function.
 fn stored_columns<'a>(source: &'a str, table: &TableName) -> Option<Vec<Stored<'a>>> {
     let (_, rest) = source.split_once(&format!("INSERT INTO {} (\n        ", quote_table(table)))?;
-    let (columns, rest) = rest.split_once("\n    ) VALUES (\n        ")?;
+    let (columns, rest) = rest.split_once(VALUES)?;
     let (values, _) = rest.split_once("\n    );")?;
     let pairs = columns.split(",\n        ").zip(values.split(",\n        "));
     Some(pairs.map(|(column, value)| Stored { column, value }).collect())
 }
 
-/// Returns the columns that each insert must fill. A trigger may fill them instead.
-async fn required_columns(session: &Session, table: &TableName) -> Result<Vec<String>, Error> {
+/// What the catalog says about a table's columns, beyond their types.
+struct ColumnTraits {
+    /// Those that each insert must fill. A trigger may fill them instead.
+    required: Vec<String>,
+    /// Those of a string type, to which an `INSERT` converts any value.
+    strings: Vec<String>,
+}
+
+async fn column_traits(session: &Session, table: &TableName) -> Result<ColumnTraits, Error> {
     let query = format!(
-        "SELECT attname::text FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
-         WHERE attrelid = {} AND attnum > 0 AND attnotnull AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL
-             AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND tgtype & 7 = 7)
-         ORDER BY attnum",
+        "SELECT coalesce(array_agg(attname::text ORDER BY attnum) FILTER (
+                    WHERE (attnotnull OR typnotnull) AND NOT atthasdef AND attidentity = '' AND typdefault IS NULL
+                        AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND tgtype & 7 = 7)),
+                    '{{}}') AS required,
+                coalesce(array_agg(attname::text) FILTER (WHERE typcategory = 'S'), '{{}}') AS strings
+         FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
+         WHERE attrelid = {} AND attnum > 0",
         oid_of(table)
     );
-    session.query_values(&query, &[]).await
+    let row = session.query_one(&query, &[]).await?;
+    Ok(ColumnTraits { required: field(&row, "required")?, strings: field(&row, "strings")? })
 }
 
 /// Says why a column no longer accepts its value.
-fn mismatch(stored: &Stored<'_>, table: &Table) -> Option<String> {
+fn mismatch(stored: &Stored<'_>, table: &Table, strings: &[String]) -> Option<String> {
     let Some(column) = table.columns.iter().find(|column| quote_identifier(&column.name) == stored.column) else {
         return Some(format!("the column {} is gone", stored.column));
     };
     if column.is_generated {
         return Some(format!("the column {} is now generated", stored.column));
+    }
+    if strings.contains(&column.name) {
+        return None;
     }
     let kind = table.kind_of(&column.name)?;
     let fits = match stored.value.rsplit_once("::text::") {
@@ -116,11 +150,12 @@ fn kind_named(type_name: &str) -> Option<Kind> {
     }
 }
 
-/// Returns whether an `INSERT` converts a value to a column's type by itself. Every type converts to text.
+/// Returns whether an `INSERT` converts a value to a column's type by itself.
 fn is_assignable(value: Option<Kind>, column: Kind) -> bool {
     const NUMERIC: Kind = Kind::of(1700);
     match column {
-        Kind::Text => true,
+        // This kind includes types such as `xml`, which are no strings for PostgreSQL.
+        Kind::Text => false,
         Kind::Json | Kind::Jsonb => value == Some(Kind::Jsonb),
         Kind::Int2 | Kind::Int4 | Kind::Int8 | NUMERIC => value.is_some_and(Kind::is_integer),
         Kind::Timestamp | Kind::Timestamptz => matches!(value, Some(Kind::Timestamp | Kind::Timestamptz)),

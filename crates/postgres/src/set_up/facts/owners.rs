@@ -19,6 +19,11 @@ FROM unnest($1::text[], $2::text[]) AS wanted (schema, name)
 LEFT JOIN pg_namespace ON nspname = wanted.schema::name
 LEFT JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = wanted.name::name";
 
+/// An owner that may replicate, or an administrator, could disturb the relay anyway.
+const PUBLICATIONS: &str = "
+SELECT pubname::text AS name, rolname::text AS owner FROM pg_publication JOIN pg_roles ON pg_roles.oid = pubowner
+WHERE pubname = ANY ($1::text[]::name[]) AND NOT rolreplication AND NOT pg_has_role(pubowner, current_user, 'USAGE')";
+
 /// The owners that a plan needs to know.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Owners {
@@ -27,7 +32,9 @@ pub(crate) struct Owners {
     pub(crate) outboxes: BTreeMap<TableName, String>,
     /// The owner of each schema of an outbox, if it belongs to a service.
     pub(crate) schemas: BTreeMap<String, String>,
-    /// All these roles, by name.
+    /// The owner of each existing publication, if it belongs to a service.
+    pub(crate) publications: BTreeMap<String, String>,
+    /// The owners of the database, the outboxes and their schemas, by name.
     pub(crate) roles: BTreeMap<String, OwningRole>,
 }
 
@@ -59,6 +66,11 @@ impl Owners {
             }
             if let Some(owner) = field(&row, "owner")? {
                 owners.outboxes.insert(table, owner);
+            }
+        }
+        if let Some(wal) = wanted.wal() {
+            for row in session.query(PUBLICATIONS, &[&wal.publications]).await? {
+                owners.publications.insert(field(&row, "name")?, field(&row, "owner")?);
             }
         }
         owners.read_roles(session, wanted).await?;

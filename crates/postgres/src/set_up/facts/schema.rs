@@ -36,7 +36,7 @@ SELECT current_setting('server_version_num')::int AS version,
        ARRAY(SELECT attname::text FROM relations JOIN pg_attribute ON attrelid = relations.oid
              WHERE name = ANY ($3::text[]) AND attnum > 0 AND NOT attisdropped) AS columns,
        ARRAY(SELECT name FROM functions ORDER BY name) AS functions,
-       ARRAY(SELECT pg_get_userbyid(proowner)::text FROM functions ORDER BY name) AS function_owners,
+       ARRAY(SELECT rolname::text FROM functions JOIN pg_roles ON pg_roles.oid = proowner ORDER BY name) AS function_owners,
        ARRAY(SELECT name FROM functions WHERE pg_has_role(proowner, 'USAGE')) AS owned_functions";
 
 const WRITERS: &str = "

@@ -57,7 +57,8 @@ impl Planner<'_> {
             // The function's owner would see the deleted rows, and the table's owner could run code as that role.
             Some(function) => {
                 let message = format!(
-                    "{} walpost will not record removed rows, because its trigger function belongs to the role \"{}\"",
+                    "{} the table gets no triggers, because their function belongs to the role \"{}\". Only the statistics \
+                     will show removed rows, and they can miss a few",
                     codes::POLL_TRIGGERS_OMITTED,
                     function.owner
                 );

@@ -1,6 +1,7 @@
 //! Plans the publications, and the records of the outboxes in them.
 
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, outbox};
 use walpost_core::table::TableName;
@@ -77,6 +78,15 @@ impl Planner<'_> {
         let description = "adds the new outboxes to the publication; rows committed before this are not published";
         let sql = publication_sql::add_tables(name, tables);
         self.add(Step::new(Action::Alter, Object::Publication(name.to_owned()), description, &sql));
+        let Some(owner) = self.facts.owners.as_ref().and_then(|owners| owners.publications.get(name)) else { return };
+        if let Some(table) = tables.iter().find(|table| self.ownership.service_of(table) != Some(owner)) {
+            let message = format!(
+                "{} the role \"{owner}\" owns the publication \"{name}\", so it can stop the events of {table}, which \
+                 belongs to another role",
+                codes::PUBLICATION_OF_OTHER_ROLE
+            );
+            self.differ(message, Some(format!("ALTER PUBLICATION {} OWNER TO CURRENT_USER", quote_identifier(name))));
+        }
     }
 
     /// `ALTER PUBLICATION` does not wait for writers, and pgoutput decides row by row whether a table was published. A

@@ -93,7 +93,7 @@ impl Planner<'_> {
 /// is open at that moment would still be decoded from its start. Both statements go in one request, which leaves
 /// Patroni almost no time to create the slot again in between.
 pub(crate) fn replacement_of(name: &SlotName, creation: &str) -> Step {
-    let sql = format!("SELECT pg_drop_replication_slot({});\n{creation}", quote_literal(name.as_str()));
+    let sql = format!("SELECT pg_catalog.pg_drop_replication_slot({});\n{creation}", quote_literal(name.as_str()));
     let description =
         "replaces the unused slot that Patroni created, because a slot must be newer than its publication";
     Step::new(Action::Alter, Object::Slot(name.clone()), description, &sql)

@@ -129,7 +129,7 @@ fn creates_tables_then_publication_then_slot() {
             &sql_of(RelayTable::DeadLetter),
             "CREATE PUBLICATION \"Wal.Post\" FOR TABLE \"public\".\"Order.Outbox\", \"public\".\"outbox\" \
              WITH (publish = 'insert', publish_via_partition_root = true)",
-            "SELECT pg_create_logical_replication_slot('walpost', 'pgoutput')",
+            "SELECT pg_catalog.pg_create_logical_replication_slot('walpost', 'pgoutput')",
         ]
     );
     assert_eq!((plan.obstacles.len(), plan.differences.len()), (0, 0));
