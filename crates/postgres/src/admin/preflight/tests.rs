@@ -161,12 +161,18 @@ fn reports_server_and_role_problems_with_remedies() {
     ]);
 }
 
+/// Such a publication has no members, unless it has an EXCEPT clause.
+fn publish_all_tables(inspection: &mut Inspection) {
+    inspection.publications[0].all_tables = true;
+    inspection.publications[0].members.clear();
+}
+
 #[test]
 fn reports_publication_and_table_problems_with_remedies() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
         (|i| i.publications.clear(), Error, "[publication_missing]", "walpost init"),
-        (|i| i.publications[0].all_tables = true, Severity::Warning, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
+        (publish_all_tables, Severity::Warning, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
         (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
         (|i| i.publications[0].updates = true, Warning, "also publishes update,", "publish = 'insert'"),
         (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),

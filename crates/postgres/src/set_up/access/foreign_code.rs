@@ -30,29 +30,31 @@ WITH RECURSIVE reached (oid) AS (
         UNION ALL
         SELECT confrelid, conrelid FROM pg_constraint WHERE confupdtype IN ('c', 'n', 'd') OR confdeltype IN ('c', 'n', 'd')
     ) AS links (parent, child) ON parent = reached.oid
-), parts (relation, kind, name, class, id, number, tree) AS (
-    SELECT tgrelid, 't', tgname, tableoid, oid, 0, concat(':funcid ', tgfoid, ' ', tgqual)
-    FROM pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
-    UNION ALL
-    SELECT ev_class, 'r', rulename, tableoid, oid, 0, concat(ev_qual, ev_action) FROM pg_rewrite
-    UNION ALL
-    SELECT polrelid, 'p', polname, tableoid, oid, 0, concat(polqual, polwithcheck)
-    FROM pg_policy WHERE row_security_active(polrelid)
-    UNION ALL
-    SELECT conrelid, 'c', conname, tableoid, oid, 0, conbin::text FROM pg_constraint WHERE contype = 'c'
-    UNION ALL
-    SELECT adrelid, CASE attgenerated WHEN '' THEN 'd' ELSE 'a' END, attname, pg_attrdef.tableoid, oid, 0, adbin::text
-    FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
-    UNION ALL
-    SELECT indrelid, 'i', relname, pg_class.tableoid, oid, 0, concat(indexprs, indpred)
-    FROM pg_index JOIN pg_class ON pg_class.oid = indexrelid
-    UNION ALL
-    SELECT attrelid, 'a', attname, 'pg_class'::regclass, attrelid, attnum, '' FROM pg_attribute WHERE attnum > 0
 )
-SELECT DISTINCT ON (relation, kind, name)
-       relation::regclass::text AS relation, kind::text, name::text, author::regrole::text,
-       EXISTS (SELECT FROM pg_inherits WHERE inhrelid = relation) AS is_child
-FROM reached JOIN pg_class USING (oid) JOIN parts ON relation = reached.oid
+SELECT DISTINCT ON (reached.oid, kind, name)
+       reached.oid::regclass::text AS relation, kind::text, name::text, author::regrole::text,
+       EXISTS (SELECT FROM pg_inherits WHERE inhrelid = reached.oid) AS is_child
+FROM reached JOIN pg_class USING (oid)
+CROSS JOIN LATERAL (
+    SELECT 't', tgname, tableoid, oid, 0, concat(':funcid ', tgfoid, ' ', tgqual)
+    FROM pg_trigger WHERE tgrelid = reached.oid AND NOT tgisinternal AND tgenabled <> 'D'
+    UNION ALL
+    SELECT 'r', rulename, tableoid, oid, 0, concat(ev_qual, ev_action) FROM pg_rewrite WHERE ev_class = reached.oid
+    UNION ALL
+    SELECT 'p', polname, tableoid, oid, 0, concat(polqual, polwithcheck)
+    FROM pg_policy WHERE polrelid = reached.oid AND row_security_active(polrelid)
+    UNION ALL
+    SELECT 'c', conname, tableoid, oid, 0, conbin::text FROM pg_constraint WHERE conrelid = reached.oid AND contype = 'c'
+    UNION ALL
+    SELECT CASE attgenerated WHEN '' THEN 'd' ELSE 'a' END, attname, pg_attrdef.tableoid, oid, 0, adbin::text
+    FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) WHERE adrelid = reached.oid
+    UNION ALL
+    SELECT 'i', index.relname, index.tableoid, index.oid, 0, concat(indexprs, indpred)
+    FROM pg_index JOIN pg_class AS index ON index.oid = indexrelid WHERE indrelid = reached.oid
+    UNION ALL
+    SELECT 'a', attname, 'pg_class'::regclass, attrelid, attnum, ''
+    FROM pg_attribute WHERE attrelid = reached.oid AND attnum > 0
+) AS parts (kind, name, class, id, number, tree)
 CROSS JOIN LATERAL (
     SELECT relowner WHERE kind IN ('r', 'p')
     UNION ALL
@@ -68,7 +70,7 @@ CROSS JOIN LATERAL (
     WHERE (classid, objid, objsubid) = (class, id, number) AND typtype <> 'e'
 ) AS authors (author)
 WHERE NOT pg_has_role(author, current_user, 'USAGE')
-ORDER BY relation, kind, name";
+ORDER BY reached.oid, kind, name";
 
 /// A relay's role runs that code all day. Any role with more privileges counts as an administrator.
 const IS_ADMINISTRATOR: &str = "
@@ -185,9 +187,8 @@ pub(crate) async fn of_outbox(session: &Session, table: &TableName) -> Result<Ve
 }
 
 async fn find(session: &Session, schema: &str, tables: &[&str]) -> Result<Vec<ForeignCode>, Error> {
-    let rows = session.query(FOREIGN_CODE, &[&schema, &tables]).await?;
-    if rows.is_empty() || !session.query_value::<bool>(IS_ADMINISTRATOR, &[]).await? {
+    if !session.query_value::<bool>(IS_ADMINISTRATOR, &[]).await? {
         return Ok(Vec::new());
     }
-    rows.iter().map(ForeignCode::from_row).collect()
+    session.query(FOREIGN_CODE, &[&schema, &tables]).await?.iter().map(ForeignCode::from_row).collect()
 }
