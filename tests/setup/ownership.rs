@@ -90,8 +90,16 @@ impl Server {
 
     #[track_caller]
     fn assert_dumps(&self, role: &str) {
-        let dump = Command::new(self.postgres.programs().join("pg_dump")).arg(self.url(role)).output().unwrap();
-        assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
+        let relations = "SELECT oid::regclass FROM pg_class
+                         WHERE relkind IN ('r', 'p', 'S') AND relnamespace::regnamespace::text IN ('public', 'walpost')";
+        let reads = self.sql("postgres", relations).into_iter().map(|name| format!("TABLE {name};"));
+        self.sql(role, &String::from_iter(reads));
+        // The archives of other versions have only the server.
+        let program = self.postgres.programs().join("pg_dump");
+        if program.exists() {
+            let dump = Command::new(program).arg(self.url(role)).output().unwrap();
+            assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
+        }
     }
 
     /// Expects a warning about this role, and runs its remedy as the administrator.
