@@ -175,6 +175,7 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
                 rig.insert("key", 0, 10);
                 rig.assert_delivered(Repeats::Forbidden);
                 assert_eq!(value(&relay, "walpost_publication_breaks_total", &[]), 0.0);
+                wait_for_horizon(&rig);
                 // Freeze the relay, so that it cannot poll the catalog between the two changes.
                 relay.sigstop().unwrap();
                 rig.sql(&change.replace('$', rig.database.name()));
@@ -265,6 +266,7 @@ fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
     let Watched { rig, relay } = Watched::start(with_time_column(label));
     rig.insert("key", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
+    wait_for_horizon(&rig);
     relay.stop(LIMIT).unwrap().assert_success();
     let name = rig.database.name();
     rig.sql(&change.replace('$', name));
