@@ -18,10 +18,10 @@ mod wal;
 use std::pin::Pin;
 
 pub(crate) use context::{Context, Position};
+pub(crate) use rows::shared_ids;
 pub(crate) use setup::exposed_dead_letters;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
@@ -56,7 +56,7 @@ pub(crate) enum Kind {
     /// An error means that the relay cannot run, or would lose events.
     Setup,
     /// An error means that delivery needs an operator. It does not prevent a start, so only `status` and `wait`
-    /// fail.
+    /// fail, and the relay logs it as a warning.
     Health,
     /// A warning is about a weak setting of a server. The relay logs it, and then shows it as a note.
     Advice,
@@ -137,6 +137,7 @@ list! {
     poll::unused_slot: Poll, Setup, [Check, Status, Init, Start];
     poll::deleted_rows: Poll, Health, [Check, Status, Wait, Relay];
     poll::dead_rows: Poll, Health, [Check, Status, Init, Relay];
+    poll::retrying_rows: Poll, Health, [Check, Status, Relay];
     poll::progress: Poll, Health, [Check, Status];
     servers::functions: Database, Setup, [Check, Status, Start];
     records::tables: Database, Setup, [Check, Status, Start];
@@ -149,10 +150,14 @@ list! {
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
     rows::ids: Database, Setup, [Check, Status, Start];
+    rows::shared_ids: Wal, Setup, [Check, Status, Start];
+    rows::updates: Wal, Setup, [Check, Status, Drain, Relay];
+    rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
+    servers::transactions: Broker, Setup, [Check, Start];
     servers::refused_events: Host, Advice, [Check];
     servers::topic_partitions: Broker, Setup, [Check, Start];
     servers::registries: Registry, Setup, [Check, Takeover];
@@ -178,6 +183,11 @@ impl Check {
         self.scope != other_mode && (self.users.contains(&context.user) || self.users.contains(&implied))
     }
 
+    /// Returns whether `walpost status` runs this check too.
+    pub(crate) fn is_rechecked(&self) -> bool {
+        self.kind != Kind::Advice && self.users.contains(&User::Status)
+    }
+
     pub(crate) fn server(&self) -> Server {
         match self.scope {
             Scope::Wal | Scope::Poll | Scope::Database => Server::Postgres,
@@ -190,7 +200,7 @@ impl Check {
         let mut findings = (self.run)(context).await?;
         match (self.kind, context.user) {
             (Kind::Advice, User::Status) => findings.retain(is_error),
-            (Kind::Health, user) if !matches!(user, User::Status | User::Wait) => {
+            (Kind::Health, user) if !matches!(user, User::Status | User::Wait | User::Start) => {
                 for finding in &mut findings {
                     finding.severity = finding.severity.min(Severity::Warning);
                 }
@@ -207,7 +217,7 @@ pub(crate) async fn run(context: &Context, server: Server) -> Report {
     for check in LIST.iter().filter(|check| check.server() == server && check.applies(context)) {
         match check.findings(context).await {
             Ok(mut findings) => {
-                findings.retain(|finding| !report.findings.iter().any(|earlier| is_same_problem(earlier, finding)));
+                findings.retain(|finding| !report.findings.iter().any(|earlier| earlier.is_same_problem(finding)));
                 report.findings.extend(findings);
             }
             Err(error) => {
@@ -242,17 +252,13 @@ pub(crate) fn is_error(finding: &Finding) -> bool {
     finding.severity == Severity::Error
 }
 
-pub(crate) fn is_same_problem(one: &Finding, other: &Finding) -> bool {
-    one.subject == other.subject && code::split(&one.sentence).0 == code::split(&other.sentence).0
-}
-
 fn failure_finding(error: &PostgresError) -> Finding {
     let remedy = match error {
         // The error message already includes the next step.
         PostgresError::Unreachable { .. } => "",
         error => error.remedy().unwrap_or("try again"),
     };
-    Finding::error("source.url", chain(error), remedy)
+    Finding::parse(codes::POSTGRES_REFUSED, "source.url", &chain(error)).also(Hint::parse(remedy))
 }
 
 #[cfg(test)]
@@ -266,6 +272,7 @@ mod tests {
             "wal::backfill_suggestions",
             "failover::forecast",
             "rows::deletes",
+            "rows::asynchronous_writers",
             "rows::costs",
         ];
         for check in LIST.iter().filter(|check| check.users.contains(&User::Check)) {

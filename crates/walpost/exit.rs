@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::io::Write as _;
 
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::{Diagnostic, Finding};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
 
@@ -124,17 +124,17 @@ impl Exit {
     }
 
     /// The error code for a message that has none of its own.
-    fn default_error_code(self) -> &'static str {
+    fn default_error_code(self) -> Code {
         match self {
-            Self::Usage => "usage",
-            Self::Configuration => "config_invalid_value",
-            Self::SourceRefused => "postgres_refused",
-            Self::SinkRefused => "sink_refused",
-            Self::BadRow => "row_unpublishable",
-            Self::OutputClosed => "output_failed",
-            Self::CheckpointRefused => "checkpoint_refused",
-            Self::Unreachable => "server_unreachable",
-            _ => "unexpected",
+            Self::Usage => codes::USAGE,
+            Self::Configuration => codes::CONFIG_INVALID_VALUE,
+            Self::SourceRefused => codes::POSTGRES_REFUSED,
+            Self::SinkRefused => codes::SINK_REFUSED,
+            Self::BadRow => codes::ROW_UNPUBLISHABLE,
+            Self::OutputClosed => codes::OUTPUT_FAILED,
+            Self::CheckpointRefused => codes::CHECKPOINT_REFUSED,
+            Self::Unreachable => codes::SERVER_UNREACHABLE,
+            _ => codes::UNEXPECTED,
         }
     }
 
@@ -189,7 +189,12 @@ impl CommandError {
 
     /// Creates the error for a problem in the database that an operator must fix.
     pub(crate) fn refusal(finding: &Finding) -> Self {
-        Self::with_message(Exit::SourceRefused, finding.without_severity())
+        Self::of_findings(Exit::SourceRefused, vec![finding.clone()])
+    }
+
+    /// Creates an error from independent findings.
+    pub(crate) fn of_findings(exit: Exit, findings: Vec<Finding>) -> Self {
+        Self::because(exit, Findings(findings))
     }
 
     /// Creates an error from several independent messages.
@@ -200,15 +205,29 @@ impl CommandError {
     /// Returns one message for each problem, without an `error:` label.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
+        if let Some(Findings(findings)) = self.cause.downcast_ref() {
+            return findings.iter().map(Finding::to_string).collect();
+        }
         match self.cause.downcast_ref::<Messages>() {
             Some(Messages(messages)) => messages.clone(),
             None => vec![format!("{:#}", self.cause)],
         }
     }
 
-    /// The same messages, each starting with a [code].
-    pub(crate) fn coded_messages(&self) -> Vec<String> {
-        self.messages().iter().map(|message| code::or_default(self.exit.default_error_code(), message)).collect()
+    /// Returns all problems on one line, each with its code.
+    pub(crate) fn coded_message(&self) -> String {
+        Vec::from_iter(self.diagnostics().iter().map(Diagnostic::to_string)).join("; ")
+    }
+
+    /// Returns each problem with its parts. Plain errors are read from their messages.
+    pub(crate) fn diagnostics(&self) -> Vec<Diagnostic> {
+        if let Some(diagnostic) = self.cause.downcast_ref::<Diagnostic>() {
+            return vec![diagnostic.clone()];
+        }
+        if let Some(Findings(findings)) = self.cause.downcast_ref() {
+            return findings.iter().cloned().map(Diagnostic::from).collect();
+        }
+        self.messages().iter().map(|message| Diagnostic::parse(self.exit.default_error_code(), message)).collect()
     }
 }
 
@@ -216,6 +235,11 @@ impl CommandError {
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.join("; "))]
 struct Messages(Vec<String>);
+
+/// Several independent findings.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", Vec::from_iter(.0.iter().map(Finding::to_string)).join("; "))]
+struct Findings(Vec<Finding>);
 
 /// The result of a command: its exit status, or an error.
 pub type Outcome = Result<Exit, CommandError>;

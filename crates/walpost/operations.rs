@@ -48,4 +48,5 @@ pub(crate) mod status_words;
 pub(crate) mod support;
 pub(crate) mod switch;
 pub(crate) mod trial;
+pub(crate) mod updates;
 pub(crate) mod wanted;

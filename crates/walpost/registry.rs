@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use client::Client;
 pub(crate) use client::{Authorization, FetchError, Server};
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::{PendingSchema, RouteError, codes};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, PendingSchema, RouteError, codes, leading_code};
 use walpost_core::time::Timestamp;
 use walpost_events::internal::{Commit, Decision, Fetch, Outcome, Policy};
 use walpost_events::registry::{Encoder, Schemas};
@@ -55,6 +55,8 @@ struct Subject {
     /// The number of consecutive fetches that failed.
     failures: u32,
     logged_at: Option<Instant>,
+    /// The code of the finding about its failing fetches.
+    shown: Option<codes::Code>,
     is_fetching: bool,
     /// The record names for which a guess was logged.
     guessed_names: BTreeSet<String>,
@@ -126,14 +128,11 @@ impl Schemas for Registry {
         let mut subjects = self.shared.subjects();
         let Some(Subject { guessed_names, .. }) = subjects.get_mut(subject) else { return };
         if guessed_names.len() < MAX_GUESSES && guessed_names.insert(record_name.to_owned()) {
-            tracing::warn!(
-                code = "schema_record_guessed",
-                subject,
-                record_name,
-                chosen,
-                "the schema offers several records or messages, and the event names none; check the chosen one, and \
-                 select it with record_name"
-            );
+            let message = "the schema offers several records or messages, and the event names none";
+            let hint = format!("check the chosen one, {chosen}, and select it with record_name");
+            let finding = Finding::warning(codes::SCHEMA_RECORD_GUESSED, subject, message, hint);
+            log_finding!(&finding, record_name, chosen);
+            lasting::show_setting(finding, Lifetime::UntilCleared);
         }
     }
 }
@@ -170,24 +169,35 @@ impl Subject {
     fn record(&mut self, subject: &str, result: Result<Encoder, FetchError>, began: Timestamp) {
         self.is_fetching = false;
         self.fetched = Some((began, Instant::now()));
+        if let Some(code) = self.shown.take() {
+            lasting::clear(code, subject);
+        }
         match result {
             Ok(encoder) => {
                 if self.error.is_some() || self.encoder.as_ref().is_none_or(|old| old.id() != encoder.id()) {
                     tracing::info!(code = "schema_loaded", subject, schema_id = encoder.id(), "loaded a schema");
                     self.guessed_names.clear();
+                    lasting::clear(codes::SCHEMA_RECORD_GUESSED, subject);
                 }
                 self.encoder = Some(Arc::new(encoder));
                 self.error = None;
                 self.failures = 0;
             }
             Err(error) => {
-                let message = error.to_string();
+                let reason = error.to_string();
+                let (code, reason) = leading_code(&reason);
+                let code = code.unwrap_or(codes::REGISTRY_UNAVAILABLE);
+                let finding =
+                    Finding::warning(code, subject, "cannot load a schema from the registry", "").cause(reason);
                 let is_new = self.error.as_ref().map(std::mem::discriminant) != Some(std::mem::discriminant(&error));
                 if is_new || self.logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-                    let (code, reason) = code::split(&message);
-                    let is_cached = self.encoder.is_some();
-                    tracing::warn!(code, subject, is_cached, reason, "cannot load a schema from the registry");
+                    log_finding!(&finding, is_cached = self.encoder.is_some());
                     self.logged_at = Some(Instant::now());
+                }
+                // Without a cached schema, the events are held or dead-lettered, which the relay reports.
+                if self.encoder.is_some() && self.failures > 0 {
+                    self.shown = Some(code);
+                    lasting::show(finding, Lifetime::HOUR);
                 }
                 // Consumers could not resolve the ID of a deleted schema, and an older version would leak what must now
                 // be encrypted.

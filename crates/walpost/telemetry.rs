@@ -8,6 +8,7 @@
 //! reports.
 
 pub(crate) mod clock;
+pub(crate) mod closed_route;
 pub(crate) mod event_log;
 pub mod events;
 pub(crate) mod findings;
@@ -29,3 +30,4 @@ pub mod stall;
 pub mod status;
 pub(crate) mod takeover;
 pub(crate) mod traces;
+pub(crate) mod upkeep;

@@ -200,7 +200,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders }
             exp_annotations:
-              summary: orders has open dead letters
+              summary: orders has dead letters or deferred events in its DLQ
               runbook_url: docs/runbook.md#dead-letters-appear
       - { alertname: WalpostDeadLetters, eval_time: 2m, exp_alerts: [] }
 
@@ -358,6 +358,53 @@ tests:
               runbook_url: docs/runbook.md#a-check-needs-attention
       - { alertname: WalpostFinding, eval_time: 6m, exp_alerts: [] }
 
+  - name: an error of a ready relay is critical, unless a rolling update soon ends it
+    interval: 1m
+    input_series:
+      - { series: 'walpost_ready{job="orders", instance="a"}', values: 1x20 }
+      - { series: 'walpost_findings{job="orders", instance="a", code="rows_deferred", severity="error"}', values: 1x3 stale _ 1x10 }
+    alert_rule_test:
+      - { alertname: WalpostEventsLostOrStopped, eval_time: 5m, exp_alerts: [] }
+      - alertname: WalpostEventsLostOrStopped
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: orders, code: rows_deferred }
+            exp_annotations:
+              summary: "orders loses events or does not deliver some: rows_deferred"
+              runbook_url: docs/runbook.md#a-check-needs-attention
+      - { alertname: WalpostFinding, eval_time: 11m, exp_alerts: [] }
+
+  - name: the reason of an instance is a warning only while another one is ready
+    interval: 1m
+    input_series:
+      - { series: 'walpost_ready{job="orders", instance="a"}', values: 0x20 }
+      - { series: 'walpost_ready{job="orders", instance="b"}', values: 1x5 0x15 }
+      - { series: 'walpost_findings{job="orders", instance="a", code="reconnecting", severity="error"}', values: 1x20 }
+    alert_rule_test:
+      - alertname: WalpostFinding
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: orders, code: reconnecting }
+            exp_annotations:
+              summary: orders reports reconnecting
+              runbook_url: docs/runbook.md#a-check-needs-attention
+      - { alertname: WalpostFinding, eval_time: 15m, exp_alerts: [] }
+      - { alertname: WalpostEventsLostOrStopped, eval_time: 15m, exp_alerts: [] }
+
+  - name: a weak setting is only information
+    interval: 1m
+    input_series:
+      - { series: 'walpost_findings{job="orders", instance="a", code="fsync_off", severity="note"}', values: 1x130 }
+    alert_rule_test:
+      - { alertname: WalpostWeakSetting, eval_time: 110m, exp_alerts: [] }
+      - alertname: WalpostWeakSetting
+        eval_time: 120m
+        exp_alerts:
+          - exp_labels: { severity: info, job: orders, code: fsync_off }
+            exp_annotations:
+              summary: "orders runs with a weak setting: fsync_off"
+              runbook_url: docs/runbook.md#a-check-needs-attention
+
   - name: slot metrics are absent and then old, and a polling relay is quiet
     interval: 1m
     input_series:
@@ -445,7 +492,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, job: orders }
             exp_annotations:
-              summary: A dead letter of orders has been open for more than a day
+              summary: A row in the DLQ of orders has been open for more than a day
               runbook_url: docs/runbook.md#dead-letters-appear
 
   - name: one outage is quiet, and recurring duplicates fire

@@ -106,8 +106,50 @@ groups:
         expr: max by (namespace, job) (walpost_dead_letters_open) > 0
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has open dead letters"
+          summary: "{{ $labels.job }} has dead letters or deferred events in its DLQ"
           runbook_url: docs/runbook.md#dead-letters-appear
+
+      - alert: WalpostEventsLostOrStopped
+        # The relay stays ready, for example while it defers the events of a closed route. A rolling update that adds an
+        # outbox defers its events too, so the alert waits. WalpostNobodyPublishes covers an instance that is not ready.
+        expr: |-
+          max by (namespace, job, code) (
+            walpost_findings{severity="error", code!="publication_interrupted"} > 0
+            and on (namespace, job, instance) walpost_ready == 1
+          )
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} loses events or does not deliver some: {{ $labels.code }}"
+          runbook_url: docs/runbook.md#a-check-needs-attention
+
+      - alert: WalpostFinding
+        # The excluded codes have rules of their own. The second term covers one failing instance among ready ones.
+        expr: |-
+          max by (namespace, job, code) (
+            walpost_findings{
+              severity="warning",
+              code!~"standby_lacks_slot|slot_metrics_failed|guard_retained_wal|guard_pending_rows|reconcile_.*"
+            }
+            or (
+              walpost_findings{severity="error", code!~"takeover_check_failed|rows_held"}
+              and on (namespace, job, instance) walpost_ready == 0
+              and on (namespace, job) walpost_ready == 1
+            )
+          ) > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} reports {{ $labels.code }}"
+          runbook_url: docs/runbook.md#a-check-needs-attention
+
+      - alert: WalpostWeakSetting
+        expr: max by (namespace, job, code) (walpost_findings{severity="note"}) > 0
+        for: 2h
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.job }} runs with a weak setting: {{ $labels.code }}"
+          runbook_url: docs/runbook.md#a-check-needs-attention
 
       - alert: WalpostGuardExceeded
         expr: max by (namespace, job) (walpost_guard_exceeded) == 1
@@ -186,14 +228,6 @@ groups:
           summary: "{{ $labels.job }} may have skipped rows; its log names the outbox"
           runbook_url: docs/runbook.md#events-are-missing
 
-      - alert: WalpostFinding
-        expr: max by (namespace, job, code) (walpost_findings{severity!="note", code!="standby_lacks_slot"}) > 0
-        for: 2m
-        labels: { severity: warning }
-        annotations:
-          summary: "{{ $labels.job }} reports {{ $labels.code }}"
-          runbook_url: docs/runbook.md#a-check-needs-attention
-
       - alert: WalpostSlotMetricsStale
         # A polling relay has no slot metrics.
         expr: |-
@@ -245,7 +279,7 @@ groups:
         expr: max by (namespace, job) (walpost_oldest_dead_letter_age_seconds) > 86400
         labels: { severity: warning }
         annotations:
-          summary: "A dead letter of {{ $labels.job }} has been open for more than a day"
+          summary: "A row in the DLQ of {{ $labels.job }} has been open for more than a day"
           runbook_url: docs/runbook.md#dead-letters-appear
 
       - alert: WalpostRecordsResent

@@ -9,7 +9,7 @@ use walpost_core::internal::codes;
 use crate::support::rig::WALPOST;
 use crate::support::sources::{documented, sources};
 
-const PRODUCT: &[&str] = &[
+pub(super) const PRODUCT: &[&str] = &[
     "crates/core/src",
     "crates/events/src",
     "crates/http/src",
@@ -28,7 +28,7 @@ const PRODUCT: &[&str] = &[
 ];
 
 /// The lowercase words that stand between `before` and `after`.
-fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Iterator<Item = &'a str> {
+pub(super) fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Iterator<Item = &'a str> {
     text.split(before).skip(1).filter_map(move |rest| {
         let (word, rest) = rest.split_at(rest.find(|c: char| !c.is_ascii_lowercase() && c != '_')?);
         (!word.is_empty() && rest.starts_with(after)).then_some(word)
@@ -39,7 +39,7 @@ fn words_between<'a>(text: &'a str, before: &'a str, after: &'a str) -> impl Ite
 fn every_code_in_the_source_is_documented() {
     let documented = documented();
     for (path, text) in sources(PRODUCT) {
-        let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\""), ("warn_once(\"", "\""), ("or_default(\"", "\"")];
+        let forms = [("\"[", "] "), ("'[", "] "), ("code = \"", "\""), ("or_default(\"", "\"")];
         for code in forms.into_iter().flat_map(|(before, after)| words_between(&text, before, after)) {
             assert!(documented.contains(code), "{}: add `{code}` to crates/core/src/codes", path.display());
         }

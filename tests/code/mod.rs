@@ -3,3 +3,4 @@
 mod codes;
 mod documentation;
 mod layout;
+mod messages;

@@ -4,6 +4,8 @@ mod agreement;
 mod changes;
 mod drain;
 mod findings;
+mod hazards;
+mod lasting;
 mod removed_rows;
 mod report;
 mod status;
@@ -16,7 +18,7 @@ use crate::support::rig::{LIMIT, eventually};
 use crate::support::shop::Shop;
 
 /// Creates an outbox whose relay publishes to a scripted receiver, and has no HTTP address that a command knows.
-fn shop_and_receiver(mode: &str) -> (Shop, Webhook) {
+pub(super) fn shop_and_receiver(mode: &str) -> (Shop, Webhook) {
     let receiver = Webhook::start().unwrap();
     receiver.fail_keys(&[("down", Reply::Status(503)), ("bad", Reply::Status(422))]);
     (Shop::open(mode, &receiver, receiver.port()), receiver)

@@ -10,6 +10,7 @@ mod explain;
 mod health;
 mod history;
 mod import;
+mod problems;
 mod prune;
 mod reconcile;
 mod repair;

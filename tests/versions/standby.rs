@@ -23,7 +23,8 @@ fn assert_failover_slot_survives(version: u32, waits: bool) {
         rig.insert("key", seq, 1);
         seq += 1;
         let synced = format!(
-            "SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{name}' AND synced AND NOT temporary AND invalidation_reason IS NULL"
+            "SELECT count(*) FROM pg_replication_slots WHERE slot_name = '{name}' AND synced AND NOT temporary AND \
+             invalidation_reason IS NULL"
         );
         standby.endpoint().value("postgres", &synced).unwrap() == "1"
     });
@@ -154,4 +155,17 @@ fn init_turns_existing_slot_into_failover_slot() {
     assert_eq!(rig.slot("failover"), "t");
     rig.call(&["init"]).assert_said(0, &[wording::INIT_NOTHING_TO_DO]);
     publish_and_stop(&rig, rig.start_streaming(), 0);
+}
+
+#[test]
+#[ignore = "slow: needs another PostgreSQL version"]
+fn status_without_the_endpoint_fails_while_the_stream_waits_for_a_standby() {
+    let (_postgres, rig) = lagging("unseen_wait");
+    let _relay = rig.start_streaming();
+    rig.insert("key", 0, 1);
+    let stalled = "[standby_lagging] … has no standby connected … [delivery_stalled]";
+    eventually("a failing status", || {
+        let status = rig.call(&["status"]);
+        status.code() == Some(10) && status.output.says(stalled)
+    });
 }

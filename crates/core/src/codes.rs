@@ -9,7 +9,7 @@ use crate::diagnostics::finding::Severity;
 macro_rules! section {
     (
         $section:ident: $title:literal, $introduction:literal;
-        $( $constant:ident = $name:literal: $meaning:literal $(, $advice:expr)?; )+
+        $( $constant:ident = $name:literal $(($nature:ident))?: $meaning:literal $(, $advice:expr)?; )+
     ) => {
         $(
             #[doc = concat!("`", $name, "`")]
@@ -19,7 +19,12 @@ macro_rules! section {
         pub(super) const $section: super::Section = super::Section {
             title: $title,
             introduction: $introduction,
-            entries: &[$( super::Entry { code: $constant, meaning: $meaning, advice: optional!($($advice)?) } ),+],
+            entries: &[$( super::Entry {
+                code: $constant,
+                nature: optional!($(super::Nature::$nature)?),
+                meaning: $meaning,
+                advice: optional!($($advice)?),
+            } ),+],
         };
     };
 }
@@ -100,7 +105,19 @@ impl Code {
         self.0
     }
 
-    /// Returns whether a message has this code. Released types such as `Finding` can carry it only in their text.
+    /// Returns its row of the table.
+    #[must_use]
+    pub fn entry(self) -> &'static Entry {
+        find(self.0).unwrap_or_else(|| unreachable!("only the table creates codes"))
+    }
+
+    /// Returns whether the relay shows it as a finding for as long as its cause lasts.
+    #[must_use]
+    pub fn is_lasting(self) -> bool {
+        self.entry().nature == Some(Nature::Lasting)
+    }
+
+    /// Returns whether a message has this code. A stored reason or a released error has it only in its text.
     #[must_use]
     pub fn is_code_of(self, message: &str) -> bool {
         code::split(message).0 == Some(self.0)
@@ -130,10 +147,21 @@ pub struct Section {
 pub struct Entry {
     /// The code.
     pub code: Code,
+    /// How it behaves in a running relay. `None` unless the relay logs it as a warning or an error, and goes on.
+    pub nature: Option<Nature>,
     /// What it means, in Markdown.
     pub meaning: &'static str,
     /// What the status page shows for it.
     pub advice: Option<Advice>,
+}
+
+/// What a warning or an error of the running relay is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Nature {
+    /// An event, such as one failed attempt. If its cause lasts, another code reports that.
+    Passing,
+    /// A condition. The relay shows it among its findings until it ends.
+    Lasting,
 }
 
 /// The short form of an entry in `docs/runbook.md`.

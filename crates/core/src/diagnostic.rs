@@ -1,7 +1,13 @@
-//! An error or a warning whose parts stay separate until it is printed.
+//! Errors, findings and hints whose parts stay separate until they are printed.
+
+pub(crate) mod finding;
+pub(crate) mod hint;
+pub(crate) mod lasting;
+pub(crate) mod text;
 
 use std::fmt;
 
+use self::hint::Hint;
 use crate::codes::Code;
 
 /// What failed, why, and what to do next.
@@ -13,14 +19,14 @@ pub struct Diagnostic {
     pub what: String,
     /// Why it failed.
     pub cause: Option<String>,
-    /// The next step.
-    pub hint: Option<String>,
+    /// The next step. It may be empty.
+    pub hint: Hint,
 }
 
 impl Diagnostic {
     /// Creates a diagnostic without a cause or a hint.
     pub fn new(code: Code, what: impl Into<String>) -> Self {
-        Self { code, what: what.into(), cause: None, hint: None }
+        Self { code, what: what.into(), cause: None, hint: Hint::default() }
     }
 
     /// Adds the cause.
@@ -31,22 +37,25 @@ impl Diagnostic {
 
     /// Adds the next step.
     #[must_use]
-    pub fn hint(self, hint: impl Into<String>) -> Self {
-        Self { hint: Some(hint.into()), ..self }
+    pub fn hint(self, hint: impl Into<Hint>) -> Self {
+        Self { hint: hint.into(), ..self }
+    }
+
+    /// Returns the one line, for a log event that has the code as a field.
+    #[must_use]
+    pub fn without_code(&self) -> String {
+        let mut line = self.what.clone();
+        if let Some(cause) = &self.cause {
+            line = format!("{line}: {cause}");
+        }
+        if self.hint.is_empty() { line } else { format!("{line}; {}", self.hint) }
     }
 }
 
 /// Writes one line, `[code] what: cause; hint`.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.code, self.what)?;
-        if let Some(cause) = &self.cause {
-            write!(f, ": {cause}")?;
-        }
-        if let Some(hint) = &self.hint {
-            write!(f, "; {hint}")?;
-        }
-        Ok(())
+        write!(f, "{} {}", self.code, self.without_code())
     }
 }
 

@@ -3,6 +3,10 @@
 pub use crate::delivery::attempts::{RetryLimit, RetryLimits};
 pub use crate::delivery::resender::Resender;
 pub use crate::diagnostic::Diagnostic;
+pub use crate::diagnostic::finding::{Finding, released};
+pub use crate::diagnostic::hint::Hint;
+pub use crate::diagnostic::text::{causes, leading_code};
+pub use crate::diagnostics::finding::Severity;
 pub use crate::diagnostics::route_error::{PendingSchema, RouteError};
 pub use crate::router::internal::{TYPE_HEADER, unique_id};
 pub use crate::util::counted::counted;
@@ -28,6 +32,16 @@ pub mod fill {
 /// The rules of `[guard]`.
 pub mod guard {
     pub use crate::guard::*;
+}
+
+/// The commands that messages suggest.
+pub mod hint {
+    pub use crate::diagnostic::hint::{Part, command, set_config_file};
+}
+
+/// The conditions that the running relay shows until they end.
+pub mod lasting {
+    pub use crate::diagnostic::lasting::*;
 }
 
 /// The pairing of rows and records.

@@ -12,15 +12,14 @@ use std::time::{Duration, Instant};
 
 pub use lookup::TopicLookup;
 use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
-use rdkafka::metadata::MetadataTopic;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::{codes, topic_name};
+use walpost_core::diagnostics::finding as released;
+use walpost_core::internal::{Finding, Hint, Severity, codes, topic_name};
 
 use crate::client::context::Context;
-use crate::client::topic_configs::value_of;
-use crate::client::{Client, creation_error_message, topic_configs};
+use crate::client::topic_configs::{alter_command, subject_of, value_of};
+use crate::client::{Client, creation_error_message, release, topic_configs};
 use crate::producer::is_legal_topic;
 use crate::producer::partition_counts::fetch_count;
 use crate::settings::Settings;
@@ -37,30 +36,40 @@ const SHORT_RETENTION_MS: u64 = 86_400_000;
 /// The clock skew to allow for: one minute.
 const SKEW_MS: u64 = 60_000;
 
+/// A topic that the brokers have described.
+struct Existing {
+    name: String,
+    /// The lowest number of replicas of its partitions.
+    replicas: usize,
+}
+
 /// Checks the brokers and each topic, in at most about 15 s. `topics` lists the topics that are known in advance, and
 /// may be empty.
-pub async fn check(settings: &Settings, topics: &[String]) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = settings
-        .warnings()
-        .iter()
-        .map(|warning| {
-            let (message, remedy) = warning.rsplit_once("; ").unwrap_or((warning, ""));
-            // Kafka Connect does that by default, so an imported configuration does too.
-            let is_usual = codes::KAFKA_AUTO_CREATE_TOPICS.is_code_of(message);
-            Finding::new(if is_usual { Severity::Note } else { Severity::Warning }, "sink settings", message, remedy)
-        })
-        .collect();
+pub async fn check(settings: &Settings, topics: &[String]) -> Vec<released::Finding> {
+    walpost_core::internal::released(findings(settings, topics).await)
+}
+
+/// Like [`check`], with typed findings.
+pub async fn findings(settings: &Settings, topics: &[String]) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = settings.warnings().iter().map(|warning| setting_finding(warning)).collect();
     let deadline = Instant::now() + LIMIT;
     let requested = settings.clone();
     let names = topics.to_vec();
     let checked = tokio::task::spawn_blocking(move || check_brokers(&requested, &names, deadline)).await;
     let Ok((more, existing)) = checked else {
-        findings.push(Finding::error("brokers", "[unexpected] the check failed unexpectedly", "try again"));
+        findings.push(Finding::error(codes::UNEXPECTED, "brokers", "the check failed unexpectedly", "try again"));
         return findings;
     };
     findings.extend(more);
     findings.extend(check_configs(settings, &existing, deadline).await);
     findings
+}
+
+fn setting_finding(warning: &str) -> Finding {
+    let finding = Finding::parse(codes::CONFIG_WARNING, "sink settings", warning);
+    // Kafka Connect does that by default, so an imported configuration does too.
+    let is_usual = finding.code == codes::KAFKA_AUTO_CREATE_TOPICS;
+    Finding { severity: if is_usual { Severity::Note } else { Severity::Warning }, ..finding }
 }
 
 /// Logs in to a broker with a new client and the current secret files, in at most about 15 s.
@@ -74,7 +83,7 @@ pub async fn log_in(settings: &Settings) -> Result<(), String> {
             Client::new(&settings, Context::quiet(&settings)).map_err(|error| creation_error_message(&error))?;
         match cluster_id(&client, Instant::now() + LIMIT) {
             Some(_) => Ok(()),
-            None => Err(unreachable(&settings, client.context()).without_severity()),
+            None => Err(unreachable(&settings, client.context()).to_string()),
         }
     };
     tokio::task::spawn_blocking(attempt).await.unwrap_or_else(|error| Err(format!("[unexpected] {error}")))
@@ -111,36 +120,38 @@ pub async fn current_partitions(settings: &Settings, topics: Vec<String>) -> BTr
 }
 
 /// Checks that the brokers are reachable and the topics exist. Returns the findings and the existing topics.
-fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<String>) {
+fn check_brokers(settings: &Settings, topics: &[String], deadline: Instant) -> (Vec<Finding>, Vec<Existing>) {
     // A metadata request would otherwise create the topics that it names.
     let read_only = idempotence::observable(&settings.with("allow.auto.create.topics", "false"));
     let client = match Client::new(&read_only, Context::new(settings)) {
         Ok(client) => client,
         Err(error) => {
             let remedy = "correct the [sink.kafka] settings";
-            let finding = Finding::error("sink settings", creation_error_message(&error), remedy);
-            return (vec![finding], Vec::new());
+            let finding =
+                Finding::parse(codes::KAFKA_SETTINGS_REFUSED, "sink settings", &creation_error_message(&error));
+            return (vec![finding.also(remedy)], Vec::new());
         }
     };
     let Some(cluster) = cluster_id(&client, deadline) else {
         return (vec![unreachable(settings, client.context())], Vec::new());
     };
     if let Some(cause) = unreachable_broker(&client, settings) {
-        let message = format!("[kafka_unreachable] cannot connect to an address that the cluster advertises: {cause}");
+        let message = format!("cannot connect to an address that the cluster advertises: {cause}");
         let remedy = "correct the broker's advertised.listeners, or use a listener that this host can reach";
-        return (vec![Finding::error("brokers", message, remedy)], Vec::new());
+        return (vec![Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, remedy)], Vec::new());
     }
     let mut findings = vec![Finding::note(
+        codes::KAFKA_REACHABLE,
         "brokers",
-        format!("[kafka_reachable] connected to {} (cluster id {cluster})", settings.servers()),
+        format!("connected to {} (cluster id {cluster})", settings.servers()),
         "",
     )];
     let mut existing = Vec::new();
     for topic in topics {
         match check_topic(&client, settings, topic, deadline) {
-            Ok(more) => {
-                existing.push(topic.clone());
-                findings.extend(more);
+            Ok(replicas) => {
+                existing.push(Existing { name: topic.clone(), replicas });
+                findings.extend(single_replica(topic, replicas));
             }
             Err(finding) => findings.push(finding),
         }
@@ -181,42 +192,40 @@ fn cluster_id(client: &Client, deadline: Instant) -> Option<String> {
 fn unreachable(settings: &Settings, context: &Context) -> Finding {
     let servers = settings.servers();
     if let Some(message) = context.token_failure() {
-        let (cause, remedy) = message.rsplit_once("; ").unwrap_or((&message, "check the token source"));
-        return Finding::error("brokers", format!("[kafka_login_failed] {cause}"), remedy);
+        return Finding::error(codes::KAFKA_LOGIN_FAILED, "brokers", "cannot log in", "").because(&message);
     }
     if let Some(failure) = context.fatal_login_error() {
         let remedy = format!("check which security settings {servers} requires");
-        return Finding::error("brokers", failure.reason, remedy);
+        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &failure.reason).also(remedy);
     }
     if let Some(message) = context.login_failure() {
-        return Finding::error("brokers", message, "correct sasl.* or ssl.* under [sink.kafka]");
+        return Finding::parse(codes::KAFKA_LOGIN_FAILED, "brokers", &message)
+            .also("correct sasl.* or ssl.* under [sink.kafka]");
     }
-    let why = context.last_error().map_or_else(String::new, |error| format!(": {error}"));
-    Finding::error(
-        "brokers",
-        format!("[kafka_unreachable] cannot connect to Kafka at {servers}{why}"),
-        "start Kafka, or correct bootstrap.servers and security.protocol",
-    )
+    let message = format!("cannot connect to Kafka at {servers}");
+    let remedy = "start Kafka, or correct bootstrap.servers and security.protocol";
+    Finding { cause: context.last_error(), ..Finding::error(codes::KAFKA_UNREACHABLE, "brokers", message, remedy) }
 }
 
-/// Returns the findings for an existing topic, or the reason why the topic is unusable.
-fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<Vec<Finding>, Finding> {
+/// Returns the lowest number of replicas of a topic's partitions, or the reason why the topic is unusable.
+fn check_topic(client: &Client, settings: &Settings, topic: &str, deadline: Instant) -> Result<usize, Finding> {
     let subject = subject_of(topic);
     if !is_legal_topic(topic) {
         return Err(Finding::error(
+            codes::TOPIC_NAME_INVALID,
             &subject,
-            "[topic_name_invalid] the name is not a valid Kafka topic name",
+            "the name is not a valid Kafka topic name",
             topic_name::REMEDY,
         ));
     }
     let metadata = client.client().fetch_metadata(Some(topic), remaining(deadline)).map_err(|error| {
         let remedy = "check the brokers' health and try again";
-        Finding::error(&subject, format!("[topic_unreadable] cannot fetch the topic's metadata: {error}"), remedy)
+        Finding::error(codes::TOPIC_UNREADABLE, &subject, format!("cannot fetch the topic's metadata: {error}"), remedy)
     })?;
     let brokers = metadata.brokers().len();
     match metadata.topics().iter().find(|found| found.name() == topic) {
         Some(found) => match found.error() {
-            None => Ok(check_replication(&subject, found).into_iter().collect()),
+            None => Ok(found.partitions().iter().map(|partition| partition.replicas().len()).min().unwrap_or_default()),
             Some(error) => Err(topic_error(settings, &subject, topic, brokers, error)),
         },
         None => Err(missing(settings, &subject, topic, brokers)),
@@ -227,81 +236,79 @@ fn topic_error(settings: &Settings, subject: &str, topic: &str, brokers: usize, 
     match Code::from(error) {
         Code::UnknownTopicOrPartition | Code::UnknownTopic => missing(settings, subject, topic, brokers),
         Code::TopicAuthorizationFailed => Finding::error(
+            codes::TOPIC_NOT_AUTHORIZED,
             subject,
-            "[topic_not_authorized] the principal is not authorized to describe the topic",
-            format!(
+            "the principal is not authorized to describe the topic",
+            Hint::default().shell(format!(
                 "kafka-acls.sh --bootstrap-server {} --add --allow-principal <principal> --producer --topic {topic}",
                 settings.servers_argument()
-            ),
+            )),
         ),
         code => {
             let remedy = "check the brokers' health and try again";
-            Finding::error(subject, format!("[topic_unwritable] the topic is not writable: {code}"), remedy)
+            Finding::error(codes::TOPIC_UNWRITABLE, subject, format!("the topic is not writable: {code}"), remedy)
         }
     }
 }
 
 fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> Finding {
-    let (severity, message) = if settings.topic_creation().is_some() {
-        (Severity::Note, "[topic_missing] the topic does not exist, but walpost creates it for the first record")
+    let create = format!(
+        "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions 3 --replication-factor {}",
+        settings.servers_argument(),
+        brokers.clamp(1, 3)
+    );
+    let (severity, message, advice) = if settings.topic_creation().is_some() {
+        (Severity::Note, "the topic does not exist, but walpost creates it for the first record", "")
     } else if settings.creates_topics() {
-        (
-            Severity::Warning,
-            "[topic_missing] the topic does not exist, but the first record creates it if the broker has \
-             auto.create.topics.enable on",
-        )
+        let message =
+            "the topic does not exist, but the first record creates it if the broker has auto.create.topics.enable on";
+        (Severity::Warning, message, "")
     } else {
-        (Severity::Error, "[topic_missing] the topic does not exist, and walpost does not create it")
+        let message = "the topic does not exist, and walpost does not create it";
+        (Severity::Error, message, "set [sink.topic_creation], or run: ")
     };
-    Finding::new(
-        severity,
-        subject,
-        message,
-        format!(
-            "kafka-topics.sh --bootstrap-server {} --create --topic {topic} --partitions 3 --replication-factor {}",
-            settings.servers_argument(),
-            brokers.clamp(1, 3)
-        ),
-    )
+    Finding::new(severity, codes::TOPIC_MISSING, subject, message, Hint::new(advice).shell(create))
 }
 
-fn check_replication(subject: &str, topic: &MetadataTopic) -> Option<Finding> {
-    let fewest = topic.partitions().iter().map(|partition| partition.replicas().len()).min()?;
-    (fewest < 2).then(|| {
-        Finding::warning(
-            subject,
-            "[topic_single_replica] the topic has a single replica: one disk failure loses its records",
-            "raise its replication factor with kafka-reassign-partitions.sh",
-        )
-    })
+fn single_replica(topic: &str, replicas: usize) -> Option<Finding> {
+    let message = "the topic has a single replica: one disk failure loses its records";
+    let remedy = "raise its replication factor with kafka-reassign-partitions.sh";
+    (replicas == 1).then(|| Finding::warning(codes::TOPIC_SINGLE_REPLICA, subject_of(topic), message, remedy))
 }
 
 /// Checks the topics' configuration. An unreadable configuration is only a note.
-async fn check_configs(settings: &Settings, topics: &[String], deadline: Instant) -> Vec<Finding> {
+async fn check_configs(settings: &Settings, topics: &[Existing], deadline: Instant) -> Vec<Finding> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let Some(described) = topic_configs::describe(settings, topics, remaining(deadline)).await else {
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let Some(described) = topic_configs::describe(settings, &names, remaining(deadline)).await else {
         return vec![config_unreadable("topics")];
     };
-    described.iter().flat_map(|config| check_resource(settings, config)).collect()
+    described.iter().flat_map(|config| check_resource(settings, config, topics)).collect()
 }
 
-fn check_resource(settings: &Settings, config: &ConfigResource) -> Vec<Finding> {
+fn check_resource(settings: &Settings, config: &ConfigResource, topics: &[Existing]) -> Vec<Finding> {
     let OwnedResourceSpecifier::Topic(topic) = &config.specifier else {
         return Vec::new();
     };
     if config.entries.is_empty() {
         return vec![config_unreadable(&subject_of(topic))];
     }
-    check_topic_config(settings, topic, &|name| value_of(config, name))
+    let value = |name: &str| value_of(config, name);
+    let mut findings = check_topic_config(settings, topic, &value);
+    if let Some(existing) = topics.iter().find(|existing| existing.name == *topic) {
+        findings.extend(release::too_few_replicas(settings, topic, existing.replicas, &value));
+    }
+    findings
 }
 
 fn config_unreadable(subject: &str) -> Finding {
     let remedy = "to enable this check, grant the principal DescribeConfigs on the topic with kafka-acls.sh";
     Finding::note(
+        codes::TOPIC_SETTINGS_UNREADABLE,
         subject,
-        "[topic_settings_unreadable] cannot read the topic configuration, so it was not checked",
+        "cannot read the topic configuration, so it was not checked",
         remedy,
     )
 }
@@ -309,55 +316,38 @@ fn config_unreadable(subject: &str) -> Finding {
 /// Returns the findings for one topic's configuration. `value` looks up a setting by name.
 fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
     let subject = subject_of(topic);
-    let alter = |change: &str| alter_command(settings, topic, change);
-    let number = |text: &str| text.parse::<u64>().ok();
+    let alter = |change: &str| Hint::default().shell(alter_command(settings, topic, change));
     let mut findings = Vec::new();
     if value("min.insync.replicas").as_deref() == Some("1") {
-        let message = "[topic_min_insync_one] min.insync.replicas is 1: a record can be acknowledged while only one \
-                       broker has it, and is lost if that broker fails";
+        let message = "min.insync.replicas is 1: a record can be acknowledged while only one broker has it, and is \
+                       lost if that broker fails";
         // Before Kafka 4, a topic rejects all writes while it has fewer replicas than that.
-        let remedy = format!("once the topic has three replicas, run: {}", alter("min.insync.replicas=2"));
-        findings.push(Finding::warning(&subject, message, remedy));
+        let remedy = Hint::new("once the topic has three replicas, run: ").append(alter("min.insync.replicas=2"));
+        findings.push(Finding::warning(codes::TOPIC_MIN_INSYNC_ONE, &subject, message, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
-        let message = "[topic_unclean_election] unclean leader election is on: an out-of-sync replica may become the \
-                       leader and lose records";
-        findings.push(Finding::warning(&subject, message, alter("unclean.leader.election.enable=false")));
+        let message = "unclean leader election is on: an out-of-sync replica may become the leader and lose records";
+        findings.push(Finding::warning(
+            codes::TOPIC_UNCLEAN_ELECTION,
+            &subject,
+            message,
+            alter("unclean.leader.election.enable=false"),
+        ));
     }
-    let largest = value("max.message.bytes").as_deref().and_then(number);
-    let accepted = number(settings.message_max_bytes());
-    if let (Some(largest), Some(accepted)) = (largest, accepted)
-        && largest < accepted
-    {
-        let message = format!(
-            "[topic_size_limit] max.message.bytes is {largest}: the topic rejects larger records, but the producer \
-             accepts up to {accepted} bytes"
-        );
-        findings.push(Finding::warning(&subject, message, alter(&format!("max.message.bytes={accepted}"))));
-    }
-    // Both batch.size and message.max.bytes limit the size of a batch.
-    let batch = number(settings.batch_size()).zip(accepted).map(|(batch, accepted)| batch.min(accepted));
-    if let (Some(largest), Some(batch)) = (largest, batch)
-        && largest < batch
-    {
-        let message = format!(
-            "[topic_batch_limit] max.message.bytes is {largest}, but the producer builds batches of up to {batch} \
-             bytes: a batch that exceeds the limit after compression is rejected and resent in parts, which is slow"
-        );
-        let remedy = format!(
-            "{}, or set \"batch.size\" under [sink.kafka] to {largest} or less",
-            alter(&format!("max.message.bytes={batch}"))
-        );
-        findings.push(Finding::warning(&subject, message, remedy));
-    }
+    findings.extend(check_size_limits(settings, topic, value));
     if value("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
-        let message = "[topic_compacted] the topic is compacted: it rejects records without a key, and removes older \
-                       records with the same key";
-        findings.push(Finding::note(&subject, message, "give every event a key"));
+        let message =
+            "the topic is compacted: it rejects records without a key, and removes older records with the same key";
+        findings.push(Finding::note(codes::TOPIC_COMPACTED, &subject, message, "give every event a key"));
     }
     if value("message.timestamp.type").as_deref() == Some("LogAppendTime") {
-        let message = "[topic_log_append_time] the broker replaces every record's timestamp with its own time";
-        findings.push(Finding::note(&subject, message, alter("message.timestamp.type=CreateTime")));
+        let message = "the broker replaces every record's timestamp with its own time";
+        findings.push(Finding::note(
+            codes::TOPIC_LOG_APPEND_TIME,
+            &subject,
+            message,
+            alter("message.timestamp.type=CreateTime"),
+        ));
     } else {
         findings.extend(check_timestamp_limits(&subject, value, &alter));
     }
@@ -365,19 +355,60 @@ fn check_topic_config(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> 
         && retention < SHORT_RETENTION_MS
     {
         let message = format!(
-            "[topic_short_retention] retention.ms is {retention} and counts from the record's timestamp: events that \
-             arrive late, such as after an outage, may be deleted before consumers read them"
+            "retention.ms is {retention} and counts from the record's timestamp: events that arrive late, such as \
+             after an outage, may be deleted before consumers read them"
         );
-        findings.push(Finding::note(&subject, message, alter("retention.ms=604800000")));
+        findings.push(Finding::note(codes::TOPIC_SHORT_RETENTION, &subject, message, alter("retention.ms=604800000")));
     }
     findings
+}
+
+/// Compares the topic's `max.message.bytes` with the producer's limits.
+fn check_size_limits(settings: &Settings, topic: &str, value: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
+    let subject = subject_of(topic);
+    let alter = |change: &str| Hint::default().shell(alter_command(settings, topic, change));
+    let mut findings = Vec::new();
+    let largest = value("max.message.bytes").as_deref().and_then(number);
+    let accepted = number(settings.message_max_bytes());
+    if let (Some(largest), Some(accepted)) = (largest, accepted)
+        && largest < accepted
+    {
+        let message = format!(
+            "max.message.bytes is {largest}: the topic rejects larger records, but the producer accepts up to \
+             {accepted} bytes"
+        );
+        findings.push(Finding::warning(
+            codes::TOPIC_SIZE_LIMIT,
+            &subject,
+            message,
+            alter(&format!("max.message.bytes={accepted}")),
+        ));
+    }
+    // Both batch.size and message.max.bytes limit the size of a batch.
+    let batch = number(settings.batch_size()).zip(accepted).map(|(batch, accepted)| batch.min(accepted));
+    if let (Some(largest), Some(batch)) = (largest, batch)
+        && largest < batch
+    {
+        let message = format!(
+            "max.message.bytes is {largest}, but the producer builds batches of up to {batch} bytes: a batch that \
+             exceeds the limit after compression is rejected and resent in parts, which is slow"
+        );
+        let remedy = alter(&format!("max.message.bytes={batch}"))
+            .text(format!(", or set \"batch.size\" under [sink.kafka] to {largest} or less"));
+        findings.push(Finding::warning(codes::TOPIC_BATCH_LIMIT, &subject, message, remedy));
+    }
+    findings
+}
+
+fn number(text: &str) -> Option<u64> {
+    text.parse().ok()
 }
 
 /// Checks the topic's timestamp limits. A record's timestamp is the commit time unless a column is configured.
 fn check_timestamp_limits(
     subject: &str,
     value: &dyn Fn(&str) -> Option<String>,
-    alter: &dyn Fn(&str) -> String,
+    alter: &dyn Fn(&str) -> Hint,
 ) -> Vec<Finding> {
     let rules = [
         (
@@ -398,21 +429,14 @@ fn check_timestamp_limits(
         .filter_map(|(name, minimum, usual, effect)| {
             let limit = value(name)?.parse::<u64>().ok().filter(|limit| *limit < minimum)?;
             let remedy = alter(&format!("{name}={usual}"));
-            Some(Finding::warning(subject, format!("[topic_timestamp_limit] {name} is {limit}: {effect}"), remedy))
+            Some(Finding::warning(
+                codes::TOPIC_TIMESTAMP_LIMIT,
+                subject,
+                format!("{name} is {limit}: {effect}"),
+                remedy,
+            ))
         })
         .collect()
-}
-
-fn alter_command(settings: &Settings, topic: &str, change: &str) -> String {
-    format!(
-        "kafka-configs.sh --bootstrap-server {} --alter --entity-type topics --entity-name {topic} \
-         --add-config {change}",
-        settings.servers_argument()
-    )
-}
-
-fn subject_of(topic: &str) -> String {
-    format!("topic \"{topic}\"")
 }
 
 fn remaining(deadline: Instant) -> Duration {
@@ -449,7 +473,7 @@ mod tests {
             assert_eq!(findings.len(), 1, "{name}");
             assert_eq!(findings[0].severity, severity, "{name}");
             assert_eq!(findings[0].subject, "topic \"orders\"");
-            assert!(!findings[0].remedy.is_empty(), "{name}");
+            assert!(!findings[0].hint.is_empty(), "{name}");
         }
         let both = found("max.message.bytes", "999999");
         assert_eq!(both.len(), 2, "{both:?}");
@@ -492,9 +516,12 @@ mod tests {
             let findings = check_topic_config(&settings, "orders", &|requested| {
                 (requested == "max.message.bytes").then(|| largest.to_owned())
             });
-            let batch_finding = findings.iter().find(|finding| finding.sentence.contains("[topic_batch_limit]"));
+            let batch_finding = findings.iter().find(|finding| finding.code == codes::TOPIC_BATCH_LIMIT);
             assert_eq!(batch_finding.is_some(), is_found, "{batch} {message} {largest}: {findings:?}");
-            assert!(batch_finding.is_none_or(|finding| finding.remedy.contains("\"batch.size\"")), "{findings:?}");
+            assert!(
+                batch_finding.is_none_or(|finding| finding.hint.to_string().contains("\"batch.size\"")),
+                "{findings:?}"
+            );
         }
     }
 }

@@ -12,7 +12,9 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding as released;
+use walpost_core::internal::Finding;
+use walpost_core::internal::hint::command;
 use walpost_core::port;
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::protocol::lsn::Lsn;
@@ -103,10 +105,10 @@ impl CheckpointError {
             Self::NotClaimed => None,
             Self::NewerFormat { .. } => Some("run the walpost version that wrote it, or a newer one".to_owned()),
             Self::Damaged { .. } => {
-                Some("to resume from the slot's confirmed position, run: walpost checkpoint adopt-slot".to_owned())
+                Some(format!("to resume from the slot's confirmed position, run: {}", command("checkpoint adopt-slot")))
             }
             Self::Backwards { .. } => {
-                Some("restart the relay. To see the stored checkpoint, run: walpost checkpoint show".to_owned())
+                Some(format!("restart the relay. To see the stored checkpoint, run: {}", command("checkpoint show")))
             }
         }
     }
@@ -149,8 +151,8 @@ impl CheckpointTopic {
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<Finding> {
-        internal_topic::check(&self.settings, &self.topic, &TOPIC_SPEC).await
+    pub async fn check(&self) -> Vec<released::Finding> {
+        walpost_core::internal::released(checkpoint_topic_findings(self).await)
     }
 
     /// Waits until every record written so far is either aborted or committed and readable. Returns whether it had to
@@ -274,4 +276,9 @@ impl port::Checkpoints for CheckpointTopic {
 
 fn next_epoch(stored: Option<&Checkpoint>) -> Epoch {
     Epoch(stored.map_or(0, |stored| stored.epoch.0).saturating_add(1))
+}
+
+/// Like [`CheckpointTopic::check`], with typed findings.
+pub async fn checkpoint_topic_findings(store: &CheckpointTopic) -> Vec<Finding> {
+    internal_topic::check(&store.settings, &store.topic, &TOPIC_SPEC).await
 }

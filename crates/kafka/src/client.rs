@@ -11,6 +11,7 @@ pub(crate) mod create_topic;
 pub(crate) mod inbox;
 pub(crate) mod message;
 pub(crate) mod raw;
+pub(crate) mod release;
 pub(crate) mod reload;
 mod throttle;
 pub(crate) mod token;

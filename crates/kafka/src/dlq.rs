@@ -43,9 +43,11 @@ use records::RecordBuilder;
 pub(crate) use sink::TransactionalDlq;
 use tracing::debug;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding as released;
 use walpost_core::dlq::admin::Unreadable;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked};
+use walpost_core::internal::Finding;
+use walpost_core::internal::hint::command;
 use walpost_core::port::DeadLetters;
 use walpost_core::time::Timestamp;
 use writer::{DlqWriter, write_failure};
@@ -142,14 +144,15 @@ impl DlqError {
             Self::Moved { .. } => None,
             Self::Damaged { id, .. } | Self::Unreadable { first: Unreadable { id, .. }, .. } => Some(format!(
                 "run the walpost version that wrote it, or a newer one. To drop it instead, so that its row is never \
-                 published, run: walpost dlq drop --id {id} --yes"
+                 published, run: {}",
+                command(&format!("dlq drop --id {id} --yes"))
             )),
         }
     }
 }
 
 fn others(more: usize) -> String {
-    if more == 0 { String::new() } else { format!(" (and {more} more, see walpost dlq list)") }
+    if more == 0 { String::new() } else { format!(" (and {more} more, see {})", command("dlq list")) }
 }
 
 /// One relay's dead letters in the DLQ topic.
@@ -233,8 +236,8 @@ impl DlqTopic {
     }
 
     /// Reports problems with the topic, including settings that weaken the delivery guarantees.
-    pub async fn check(&self) -> Vec<Finding> {
-        internal_topic::check(&self.settings, self.records.topic(), &TOPIC_SPEC).await
+    pub async fn check(&self) -> Vec<released::Finding> {
+        walpost_core::internal::released(dlq_topic_findings(self).await)
     }
 
     /// Reads the records committed since the last read. Writes nothing.
@@ -442,4 +445,9 @@ fn now() -> Timestamp {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let micros = i64::try_from(since.as_micros()).unwrap_or(i64::MAX);
     Timestamp::from_unix_micros(micros).unwrap_or_default()
+}
+
+/// Like [`DlqTopic::check`], with typed findings.
+pub async fn dlq_topic_findings(store: &DlqTopic) -> Vec<Finding> {
+    internal_topic::check(&store.settings, store.records.topic(), &TOPIC_SPEC).await
 }

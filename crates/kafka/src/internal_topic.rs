@@ -10,10 +10,10 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::topic_name;
+use walpost_core::internal::{Finding, Hint, codes, topic_name};
 
 use crate::client::create_topic::{NewTopic, Refusal};
+use crate::client::release;
 use crate::oauth::Authenticated;
 use crate::producer::is_legal_topic;
 use crate::reader::{ReadError, check_partition};
@@ -130,7 +130,7 @@ fn create_error(servers: &str, topic: &str, spec: &TopicSpec, code: Code, reason
 /// on the topic's contents.
 pub(crate) fn read_remedy(error: &ReadError, spec: &TopicSpec) -> Option<String> {
     match error {
-        ReadError::Missing { topic } => Some(create_remedy(UNKNOWN_SERVERS, topic, spec)),
+        ReadError::Missing { topic } => Some(create_remedy(UNKNOWN_SERVERS, topic, spec).to_string()),
         ReadError::Forbidden { topic } => Some(grant_command(UNKNOWN_SERVERS, topic)),
         ReadError::Locked { .. } => Some(LOGIN_REMEDY.to_owned()),
         ReadError::TooLarge { .. }
@@ -159,8 +159,8 @@ pub(crate) fn bootstrap_argument(settings: &Settings) -> String {
 }
 
 /// Returns a hint on creating the topic, with or without walpost.
-fn create_remedy(servers: &str, topic: &str, spec: &TopicSpec) -> String {
-    format!("run: walpost init, or: {}", create_command(servers, topic, spec))
+fn create_remedy(servers: &str, topic: &str, spec: &TopicSpec) -> Hint {
+    Hint::run("init").text(", or: ").shell(create_command(servers, topic, spec))
 }
 
 /// Returns the Kafka command that creates the topic.
@@ -182,7 +182,12 @@ pub(crate) fn grant_command(servers: &str, topic: &str) -> String {
 pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) -> Vec<Finding> {
     let subject = format!("topic \"{topic}\"");
     if !is_legal_topic(topic) {
-        return vec![Finding::error(subject, "[topic_name_invalid] invalid Kafka topic name", topic_name::REMEDY)];
+        return vec![Finding::error(
+            codes::TOPIC_NAME_INVALID,
+            subject,
+            "invalid Kafka topic name",
+            topic_name::REMEDY,
+        )];
     }
     let TopicSpec { contents, .. } = spec;
     let servers = bootstrap_argument(settings);
@@ -191,31 +196,47 @@ pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) ->
     let checked = tokio::task::spawn_blocking(move || check_partition(&owned_settings, &name, PARTITION)).await;
     match checked {
         Ok(Err(ReadError::Missing { .. })) => {
-            let message = format!("[topic_missing] the topic for {contents} does not exist");
-            vec![Finding::error(subject, message, create_remedy(&servers, topic, spec))]
+            let message = format!("the topic for {contents} does not exist");
+            vec![Finding::error(codes::TOPIC_MISSING, subject, message, create_remedy(&servers, topic, spec))]
         }
         Ok(Err(ReadError::Forbidden { .. })) => {
-            let message = format!("[topic_not_authorized] the user is not authorized to read the topic for {contents}");
-            vec![Finding::error(subject, message, grant_command(&servers, topic))]
+            let message = format!("the user is not authorized to read the topic for {contents}");
+            vec![Finding::error(
+                codes::TOPIC_NOT_AUTHORIZED,
+                subject,
+                message,
+                Hint::default().shell(grant_command(&servers, topic)),
+            )]
         }
         Ok(Err(ReadError::TooLarge { .. })) => {
             let remedy = format!("set {} to a dedicated topic", spec.config_key);
             vec![Finding::error(
+                codes::TOPIC_TOO_LARGE,
                 subject,
-                format!("[topic_too_large] the topic is too large to hold only {contents}"),
+                format!("the topic is too large to hold only {contents}"),
                 remedy,
             )]
         }
         Ok(Err(ReadError::Unreachable { reason, .. })) => {
-            let message = format!("[kafka_unreachable] cannot check the topic because no broker responds: {reason}");
-            vec![Finding::error(subject, message, "start Kafka, or correct bootstrap.servers and security.protocol")]
+            let message = format!("cannot check the topic because no broker responds: {reason}");
+            vec![Finding::error(
+                codes::KAFKA_UNREACHABLE,
+                subject,
+                message,
+                "start Kafka, or correct bootstrap.servers and security.protocol",
+            )]
         }
-        Ok(Err(error @ ReadError::Locked { .. })) => vec![Finding::error(subject, error.to_string(), LOGIN_REMEDY)],
+        Ok(Err(error @ ReadError::Locked { .. })) => {
+            vec![Finding::parse(codes::KAFKA_LOGIN_FAILED, subject, &error.to_string()).also(LOGIN_REMEDY)]
+        }
         Ok(Err(error @ (ReadError::Kafka { .. } | ReadError::Deadline { .. } | ReadError::Hidden { .. }))) => {
-            vec![Finding::error(subject, error.to_string(), "check the brokers' health, then try again")]
+            vec![
+                Finding::parse(codes::TOPIC_UNREADABLE, subject, &error.to_string())
+                    .also("check the brokers' health, then try again"),
+            ]
         }
         Ok(Ok(replicas)) => check_settings(settings, topic, spec, replicas).await,
-        Err(_) => vec![Finding::error(subject, "[unexpected] the topic check failed unexpectedly", "try again")],
+        Err(_) => vec![Finding::error(codes::UNEXPECTED, subject, "the topic check failed unexpectedly", "try again")],
     }
 }
 
@@ -227,23 +248,30 @@ async fn check_settings(settings: &Settings, topic: &str, spec: &TopicSpec, repl
     let Some(config) = found else {
         let remedy = "grant the user DescribeConfigs on the topic with kafka-acls.sh";
         return vec![Finding::note(
+            codes::TOPIC_SETTINGS_UNREADABLE,
             subject,
-            "[topic_settings_unreadable] cannot read the topic's settings, so they were not checked",
+            "cannot read the topic's settings, so they were not checked",
             remedy,
         )];
     };
     let value = |name: &str| config.get(name).and_then(|entry| entry.value.clone());
-    settings_findings(&subject, &bootstrap_argument(settings), topic, spec, replicas, &value)
+    let mut findings = settings_findings(&subject, &bootstrap_argument(settings), topic, spec, replicas, &value);
+    findings.extend(release::too_few_replicas(settings, topic, replicas, &value));
+    findings
 }
 
 /// Returns a hint on adding replicas to a topic that has only one. The replicas must come first, because with
 /// `min.insync.replicas=2` a single replica rejects all writes.
-fn add_replicas_remedy(servers: &str, topic: &str, then: &str) -> String {
-    format!(
-        "write {{\"version\":1,\"partitions\":[{{\"topic\":\"{topic}\",\"partition\":{PARTITION},\
-         \"replicas\":[1,2,3]}}]}} to replicas.json, using your own broker ids, and run kafka-reassign-partitions.sh \
-         --bootstrap-server {servers} --reassignment-json-file replicas.json --execute; then run {then}"
-    )
+fn add_replicas_remedy(servers: &str, topic: &str, then: Hint) -> Hint {
+    let plan =
+        format!(r#"{{"version":1,"partitions":[{{"topic":"{topic}","partition":{PARTITION},"replicas":[1,2,3]}}]}}"#);
+    let reassign = format!(
+        "kafka-reassign-partitions.sh --bootstrap-server {servers} --reassignment-json-file replicas.json --execute"
+    );
+    Hint::new(format!("write {plan} to replicas.json, using your own broker ids, and run "))
+        .shell(reassign)
+        .text("; then run ")
+        .append(then)
 }
 
 fn settings_findings(
@@ -256,47 +284,50 @@ fn settings_findings(
 ) -> Vec<Finding> {
     let TopicSpec { contents, item, deletion_effect, max_record_bytes, .. } = spec;
     let alter = |change: &str| {
-        format!(
+        Hint::default().shell(format!(
             "kafka-configs.sh --bootstrap-server {servers} --alter --entity-type topics --entity-name {topic} \
              --add-config {change}"
-        )
+        ))
     };
     let mut findings = Vec::new();
     if value("cleanup.policy").is_some_and(|policy| policy != "compact") {
-        let message = format!(
-            "[topic_not_compacted] cleanup.policy is not \"compact\": Kafka deletes old {contents}, {deletion_effect}"
-        );
-        findings.push(Finding::error(subject, message, alter("cleanup.policy=compact")));
+        let message = format!("cleanup.policy is not \"compact\": Kafka deletes old {contents}, {deletion_effect}");
+        findings.push(Finding::error(codes::TOPIC_NOT_COMPACTED, subject, message, alter("cleanup.policy=compact")));
     }
     if value("min.insync.replicas").as_deref() == Some("1") {
         let message = format!(
-            "[topic_min_insync_one] min.insync.replicas is 1: {item} can be acknowledged by a single broker and \
-             lost if that broker fails"
+            "min.insync.replicas is 1: {item} can be acknowledged by a single broker and lost if that broker fails"
         );
         let min_insync = alter("min.insync.replicas=2");
-        let remedy = if replicas < 2 { add_replicas_remedy(servers, topic, &min_insync) } else { min_insync };
-        findings.push(Finding::warning(subject, message, remedy));
+        let remedy = if replicas < 2 { add_replicas_remedy(servers, topic, min_insync) } else { min_insync };
+        findings.push(Finding::warning(codes::TOPIC_MIN_INSYNC_ONE, subject, message, remedy));
     } else if replicas < 2 {
-        let message =
-            format!("[topic_single_replica] the topic has only one replica: {item} is lost if that broker fails");
-        let remedy = add_replicas_remedy(servers, topic, &alter("min.insync.replicas=2"));
-        findings.push(Finding::warning(subject, message, remedy));
+        let message = format!("the topic has only one replica: {item} is lost if that broker fails");
+        let remedy = add_replicas_remedy(servers, topic, alter("min.insync.replicas=2"));
+        findings.push(Finding::warning(codes::TOPIC_SINGLE_REPLICA, subject, message, remedy));
     }
     if value("unclean.leader.election.enable").as_deref() == Some("true") {
         let message = format!(
-            "[topic_unclean_election] unclean leader election is enabled: an out-of-sync replica can become the \
-             leader and lose {contents}"
+            "unclean leader election is enabled: an out-of-sync replica can become the leader and lose {contents}"
         );
-        findings.push(Finding::warning(subject, message, alter("unclean.leader.election.enable=false")));
+        findings.push(Finding::warning(
+            codes::TOPIC_UNCLEAN_ELECTION,
+            subject,
+            message,
+            alter("unclean.leader.election.enable=false"),
+        ));
     }
     let largest = value("max.message.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
     if let (Some(largest), Some(required)) = (largest, *max_record_bytes)
         && largest < required
     {
-        let message = format!(
-            "[topic_size_limit] max.message.bytes is only {largest}: {item} needs records of up to {required} bytes"
-        );
-        findings.push(Finding::error(subject, message, alter(&format!("max.message.bytes={required}"))));
+        let message = format!("max.message.bytes is only {largest}: {item} needs records of up to {required} bytes");
+        findings.push(Finding::error(
+            codes::TOPIC_SIZE_LIMIT,
+            subject,
+            message,
+            alter(&format!("max.message.bytes={required}")),
+        ));
     }
     findings
 }
@@ -345,7 +376,10 @@ mod tests {
             let lookup = |property: &str| (property == name).then(|| value.to_owned());
             let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 3, &lookup);
             assert_eq!(found.first().map(|finding| finding.severity), severity, "{name}={value}");
-            assert!(found.iter().all(|finding| finding.remedy.contains("--entity-name c --add-config")), "{found:?}");
+            assert!(
+                found.iter().all(|finding| finding.hint.to_string().contains("--entity-name c --add-config")),
+                "{found:?}"
+            );
         }
     }
 
@@ -356,7 +390,8 @@ mod tests {
             let found = settings_findings("topic \"c\"", "kafka:9092", "c", &TOPIC_SPEC, 1, &lookup);
             let [finding] = found.as_slice() else { panic!("{found:?}") };
             assert_eq!(finding.severity, Severity::Warning);
-            let (reassign, alter) = finding.remedy.split_once("; then ").unwrap();
+            let hint = finding.hint.to_string();
+            let (reassign, alter) = hint.split_once("; then ").unwrap();
             assert!(
                 reassign.contains("kafka-reassign-partitions.sh") && reassign.contains("\"topic\":\"c\""),
                 "{reassign}"
@@ -373,7 +408,7 @@ mod tests {
         for command in [
             create_command(&servers, "c", &TOPIC_SPEC),
             grant_command(&servers, "c"),
-            add_replicas_remedy(&servers, "c", ""),
+            add_replicas_remedy(&servers, "c", Hint::new("")).to_string(),
         ] {
             assert!(command.contains("--bootstrap-server a:9092,b:9092 --"), "{command}");
         }

@@ -49,8 +49,11 @@ pub use transaction::Transactional;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::check::{
-        TopicLookup, current_partitions, log_in, max_record_bytes, request_timeout, seen_partitions,
+        TopicLookup, current_partitions, findings, log_in, max_record_bytes, request_timeout, seen_partitions,
     };
+    pub use crate::checkpoint::checkpoint_topic_findings;
+    pub use crate::client::release::too_old_for_transactions;
+    pub use crate::dlq::dlq_topic_findings;
     pub use crate::producer::partitioner::{key_hash, partitioner_name};
     pub use crate::reader::events::{Removals, is_compacted, partition_count, removals, topic_exists};
 }

@@ -98,6 +98,8 @@ pub struct Producer {
     flush: Option<JoinHandle<bool>>,
     /// When a stalled partition was last logged.
     stall_logged_at: Option<Instant>,
+    /// The subject of the finding about that partition, until its stall ends.
+    stalled_topic: Option<String>,
     probe: Box<Probe>,
     watchdog: Option<watchdog::Watchdog>,
     reload: Box<Reload>,
@@ -157,6 +159,7 @@ impl Producer {
             is_unflushed: false,
             flush: None,
             stall_logged_at: None,
+            stalled_topic: None,
             last: None,
             is_purged: false,
             is_fatal_signaled: false,

@@ -1,5 +1,6 @@
 //! Inspects and prepares the database: preflight checks and repair.
 
+pub(crate) mod checks;
 pub(crate) mod discovery;
 pub mod failover;
 pub(crate) mod functions;
@@ -13,6 +14,7 @@ pub(crate) mod standby;
 pub mod synchronous;
 pub(crate) mod table_costs;
 pub mod usage;
+pub(crate) mod writers;
 
 /// Plans and applies the basic setup of WAL mode.
 pub mod setup {

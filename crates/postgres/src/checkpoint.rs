@@ -13,12 +13,13 @@ use std::path::PathBuf;
 pub use file::FileStore;
 pub use postgres::PostgresStore;
 pub use slot::SlotStore;
+use walpost_core::internal::hint::command;
 use walpost_core::port::Checkpoints;
 use walpost_core::position::{Checkpoint, Epoch};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::{Expected, ServerState, SlotState};
 
-use crate::client::error::Class;
+use crate::client::error::{Class, needs_operator};
 
 /// Why a checkpoint could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -141,15 +142,18 @@ impl Error {
                 Class::NeedsOperator("restart the relay, which then compares the slot and the checkpoint again")
             }
             Self::Backwards { .. } => {
-                Class::NeedsOperator("restart the relay; to see the stored checkpoint, run: walpost checkpoint show")
+                needs_operator!("restart the relay; to see the stored checkpoint, run: {}", command("checkpoint show"))
             }
             Self::NewerFormat { .. } => Class::NeedsOperator("run the walpost version that wrote it, or a newer one"),
             Self::Damaged { .. } | Self::Value { .. } => {
-                Class::NeedsOperator("to resume from the slot's confirmed position, run: walpost checkpoint adopt-slot")
+                needs_operator!(
+                    "to resume from the slot's confirmed position, run: {}",
+                    command("checkpoint adopt-slot")
+                )
             }
-            Self::Empty => Class::NeedsOperator("to see what a store contains, run: walpost checkpoint show"),
+            Self::Empty => needs_operator!("to see what a store contains, run: {}", command("checkpoint show")),
             Self::NoPosition { .. } => {
-                Class::NeedsOperator("drop the slot with pg_drop_replication_slot, then run: walpost init")
+                needs_operator!("drop the slot with pg_drop_replication_slot, then run: {}", command("init"))
             }
             Self::SlotKeepsNothing => Class::NeedsOperator("choose a store that keeps a checkpoint (postgres or file)"),
             Self::NotClaimed => Class::Unforeseen,

@@ -10,3 +10,4 @@ pub(crate) mod socket;
 pub mod sql;
 pub(crate) mod text_file;
 pub(crate) mod tls;
+pub(crate) mod warnings;

@@ -23,9 +23,10 @@ pub(crate) mod text;
 
 pub use fetch::{Fetched, RowReader};
 pub use store::DlqTable;
+use walpost_core::internal::hint::command;
 use walpost_core::position::Identity;
 
-use crate::client::error::{Class, Error as SqlError, Phase};
+use crate::client::error::{Class, Error as SqlError, Phase, needs_operator};
 
 /// `undefined_table`, which the server also returns if the schema does not exist.
 const UNDEFINED_TABLE: &str = "42P01";
@@ -130,15 +131,17 @@ impl Error {
         match self {
             Self::Postgres { source } | Self::Rows { source } => source.class(),
             Self::StandbyLags => Class::Transient,
-            Self::NoTable => Class::NeedsOperator("run: walpost init"),
-            Self::TooLarge { .. } => Class::NeedsOperator(
+            Self::NoTable => needs_operator!("run: {}", command("init")),
+            Self::TooLarge { .. } => needs_operator!(
                 "raise the limits so that the broker accepts the record (the topic's max.message.bytes, and \
                  message.max.bytes in sink.kafka); to skip its transaction instead, advance the slot past it with \
-                 pg_replication_slot_advance, then run: walpost checkpoint adopt-slot",
+                 pg_replication_slot_advance, then run: {}",
+                command("checkpoint adopt-slot")
             ),
             Self::Ordinal { .. } => Class::Unforeseen,
-            Self::Value { .. } | Self::Keyless { .. } => Class::NeedsOperator(
-                "undo the manual change in walpost.dead_letter, or drop the entry with: walpost dlq drop --id",
+            Self::Value { .. } | Self::Keyless { .. } => needs_operator!(
+                "undo the manual change in walpost.dead_letter, or drop the entry with: {}",
+                command("dlq drop --id ID")
             ),
         }
     }
@@ -155,7 +158,8 @@ impl Error {
         match (self, self.class()) {
             (Self::Value { id, .. } | Self::Keyless { id, .. }, _) => Some(format!(
                 "undo the manual change in walpost.dead_letter; to drop the entry instead, so that its row is never \
-                 published, run: walpost dlq drop --id {id} --yes"
+                 published, run: {}",
+                command(&format!("dlq drop --id {id} --yes"))
             )),
             (_, Class::NeedsOperator(remedy)) => Some(remedy.to_owned()),
             _ => None,

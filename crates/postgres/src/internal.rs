@@ -94,10 +94,15 @@ pub mod scan {
 pub mod checks {
     pub use crate::admin::functions::denied_functions;
     pub use crate::admin::table_costs::table_costs;
+    pub use crate::admin::writers::roles_with_asynchronous_commits;
     pub use crate::wal::slot::two_phase_finding;
 }
 
 /// The JSON fields of an outbox in SQL.
+pub mod preflight {
+    pub use crate::admin::checks::*;
+}
+
 pub mod json_fields {
     pub use crate::json_fields::{column_path, filter_condition, needs_functions};
 }

@@ -1,12 +1,12 @@
-//! Makes a running relay log what `walpost check` would say about settings that lose acknowledged messages.
+//! Makes a running relay report what `walpost check` would say about settings that lose acknowledged messages.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::time::Moment;
 
 use crate::{Connection, lock};
@@ -25,26 +25,26 @@ pub const SHORT_RETENTION_SECONDS: u64 = 86_400;
 
 /// Returns the warning about a setting that can lose, reorder or expose events.
 #[must_use]
-pub fn unsafe_setting(subject: &str, message: &str, remedy: &str) -> Finding {
-    Finding::warning(subject, format!("{} {message}", codes::DESTINATION_UNSAFE), remedy)
+pub fn unsafe_setting(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+    Finding::warning(codes::DESTINATION_UNSAFE, subject, message, remedy)
 }
 
 /// Returns the note about something that could not be checked.
 #[must_use]
-pub fn untested(subject: &str, message: &str, remedy: &str) -> Finding {
-    Finding::note(subject, format!("{} {message}", codes::DESTINATION_UNTESTED), remedy)
+pub fn untested(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+    Finding::note(codes::DESTINATION_UNTESTED, subject, message, remedy)
 }
 
 /// Returns the error about a topic that the destination would not take.
 #[must_use]
-pub fn closed_route(subject: &str, message: &str, remedy: &str) -> Finding {
-    Finding::error(subject, format!("{} {message}", codes::DESTINATION_ROUTE_CLOSED), remedy)
+pub fn closed_route(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+    Finding::error(codes::DESTINATION_ROUTE_CLOSED, subject, message, remedy)
 }
 
 /// Returns the error about a destination that takes no messages in its current state.
 #[must_use]
-pub fn blocked(subject: &str, message: &str, remedy: &str) -> Finding {
-    Finding::error(subject, format!("{} {message}", codes::DESTINATION_FAILED), remedy)
+pub fn blocked(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {
+    Finding::error(codes::DESTINATION_FAILED, subject, message, remedy)
 }
 
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl Audit {
         self.checks.spawn(async move {
             // A lost connection is reported by the deliveries.
             for finding in check.await.unwrap_or_default() {
-                log_once(&finding, &mut lock(&logged));
+                report_unsafe_setting(finding, &mut lock(&logged));
             }
         });
     }
@@ -93,13 +93,15 @@ impl Audit {
     }
 }
 
-fn log_once(finding: &Finding, logged: &mut BTreeSet<String>) {
-    let text = finding.without_severity();
-    let Some(warning) = text.strip_prefix(&format!("{} ", codes::DESTINATION_UNSAFE)) else { return };
+fn report_unsafe_setting(finding: Finding, logged: &mut BTreeSet<String>) {
+    if finding.code != codes::DESTINATION_UNSAFE {
+        return;
+    }
     if logged.len() >= MAX_WARNINGS {
         logged.clear();
     }
-    if logged.insert(warning.to_owned()) {
-        tracing::warn!(code = "destination_unsafe", "{warning}");
+    if logged.insert(finding.to_string()) {
+        log_finding!(&finding);
     }
+    lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
 }

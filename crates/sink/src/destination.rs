@@ -4,8 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::{Diagnostic, codes, is_quotable};
+use walpost_core::internal::{Diagnostic, Finding, Hint, codes, is_quotable};
 
 use crate::{Message, Reader, Requests};
 
@@ -133,7 +132,7 @@ impl SendError {
 
     /// Adds the next step.
     #[must_use]
-    pub fn hint(self, hint: impl Into<String>) -> Self {
+    pub fn hint(self, hint: impl Into<Hint>) -> Self {
         Self { message: self.message.hint(hint), ..self }
     }
 }

@@ -74,6 +74,7 @@ pub use kdc::Kdc;
 pub use kubernetes::ApiServer;
 pub use patroni::Patroni;
 pub use pgbouncer::PgBouncer;
+pub use ports::free as free_port;
 pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
 pub use process::{Identity, Signal, dependent, signal_group, spawn_dependent};
 #[cfg(feature = "clients")]

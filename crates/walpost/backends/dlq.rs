@@ -4,10 +4,11 @@
 //! the entry, not on whether the current configuration stores references.
 
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding as released;
 use walpost_core::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request, TableNames,
 };
+use walpost_core::internal::Finding;
 use walpost_core::internal::deferral::Deferral;
 use walpost_core::port::DeadLetters;
 use walpost_core::router::outbox::{self, Outbox, Outboxes};
@@ -227,11 +228,17 @@ impl AnyDlq {
     }
 
     /// Returns the problems with the DLQ topic. The database preflight checks the DLQ table.
-    pub async fn check(&self) -> Vec<Finding> {
+    pub async fn check(&self) -> Vec<released::Finding> {
+        walpost_core::internal::released(self.findings().await)
+    }
+
+    /// Like [`check`](Self::check), with typed findings.
+    #[cfg_attr(not(feature = "kafka"), allow(clippy::unused_async, reason = "only Kafka has topics"))]
+    pub(crate) async fn findings(&self) -> Vec<Finding> {
         match &self.store {
             Store::Table(_) => Vec::new(),
             #[cfg(feature = "kafka")]
-            Store::Topic(topic) => topic.check().await,
+            Store::Topic(topic) => walpost_kafka::internal::dlq_topic_findings(topic).await,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
@@ -14,6 +14,7 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::dlq::{WaitingRows, waiting_rows};
 use walpost_postgres::internal::setup::Caller;
 use walpost_postgres::poll::{PolledTable, Summary};
 
@@ -51,6 +52,7 @@ pub(crate) struct Context {
     inspection: OnceCell<Inspection>,
     position: OnceCell<Position>,
     dlq: OnceCell<DlqStatus>,
+    waiting_rows: OnceCell<Vec<WaitingRows>>,
     inspected: OnceCell<Inspected>,
     summary: OnceCell<Summary>,
     pub(super) trial: OnceCell<Trial>,
@@ -83,6 +85,7 @@ impl Context {
             inspection: OnceCell::new(),
             position: OnceCell::new(),
             dlq: OnceCell::new(),
+            waiting_rows: OnceCell::new(),
             inspected: OnceCell::new(),
             summary: OnceCell::new(),
             trial: OnceCell::new(),
@@ -92,6 +95,18 @@ impl Context {
     pub(crate) async fn sql(&self) -> Result<&sql::Session, PostgresError> {
         let timeout = if self.user == User::Status { STATUS_TIMEOUT } else { STATEMENT_TIMEOUT };
         self.sql.get_or_try_init(|| self.configured.connect(timeout)).await
+    }
+
+    /// Returns the rows that leave the DLQ without an operator, by route.
+    pub(crate) async fn waiting_rows(&self) -> Result<&[WaitingRows], PostgresError> {
+        let read = async || {
+            // Another check reports a DLQ that cannot be read.
+            if !self.configured.dead_letter().is_used_table() || self.dlq().await?.open() == 0 {
+                return Ok(Vec::new());
+            }
+            waiting_rows(self.sql().await?, self.configured.name()).await
+        };
+        self.waiting_rows.get_or_try_init(read).await.map(Vec::as_slice)
     }
 
     /// Returns the session, if an earlier check has connected.
@@ -113,7 +128,7 @@ impl Context {
     fn is_checked(&self, table: &TableName) -> bool {
         let Some(findings) = &self.rechecked else { return true };
         let name = table.to_string();
-        findings.iter().any(|finding| finding.subject.contains(&name) || finding.sentence.contains(&name))
+        findings.iter().any(|finding| finding.subject.contains(&name) || finding.message.contains(&name))
     }
 
     /// Returns the publications, as far as they concern the outboxes that name a table.
@@ -168,8 +183,8 @@ impl Context {
         let attempt = async { Trial::run(self.sql().await?, self.expanded().await?).await };
         let or_warning = async {
             attempt.await.unwrap_or_else(|error| {
-                let message = format!("[rows_not_tried] no rows were tried: {}", chain(&error));
-                Trial { findings: vec![Finding::warning("source.url", message, "try again")], ..Trial::default() }
+                let message = format!("no rows were tried: {}", chain(&error));
+                Trial::failed(Finding::warning(codes::ROWS_NOT_TRIED, "source.url", message, "try again"))
             })
         };
         self.trial.get_or_init(|| or_warning).await

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::dlq::Inventory;
 use walpost_core::dlq::admin::{Filter, State};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::DeadLetters as _;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -81,7 +81,7 @@ async fn query_topic(settings: &Settings) -> Result<Summary, dlq::Error> {
 pub(super) async fn orphans(context: &Context) -> Checked {
     let sql = context.sql().await?;
     // The next check reports a DLQ that cannot be read.
-    let mut findings = Vec::from_iter(orphaned_dlq::letters(sql, &context.configured).await.unwrap_or_default());
+    let mut findings = Vec::from_iter(orphaned_dlq::orphans(sql, &context.configured).await.unwrap_or_default());
     if context.dlq().await?.open() > 0 {
         let tables = inspect::all_tables(sql).await?;
         findings.extend(orphaned_dlq::unparked_keys(&context.configured, &tables).await.unwrap_or_default());
@@ -99,20 +99,21 @@ pub(super) async fn health(context: &Context) -> Checked {
         DlqStatus::NoTable => None,
         DlqStatus::Open(summary) => flood_finding(summary, dead_letter.policy().flood_limit),
         DlqStatus::Unreadable(reason) => {
-            Some(Finding::error("dead_letter", format!("[dlq_unreadable] cannot read the dead letters: {reason}"), ""))
+            Some(Finding::error(codes::DLQ_UNREADABLE, "dead_letter", "cannot read the DLQ", "").because(reason))
         }
     }))
 }
 
 fn flood_finding(summary: &Summary, limit: u64) -> Option<Finding> {
     let message = format!(
-        "[dlq_flood_limit] the stream will pause at the next row that cannot be published: {} dead letters have failed, \
-         and dead_letter.flood_limit is {limit}",
+        "the stream will pause at the next row that cannot be published: {} dead letters have failed, and \
+         dead_letter.flood_limit is {limit}",
         summary.roots
     );
-    let remedy = "list them with `walpost dlq list` and replay or drop them, or raise dead_letter.flood_limit";
+    let remedy =
+        Hint::new("replay or drop them, or raise dead_letter.flood_limit; to list them, run: ").walpost("dlq list");
     let is_full = u64::try_from(summary.roots).is_ok_and(|roots| roots >= limit);
-    is_full.then(|| Finding::error("dead_letter", message, remedy))
+    is_full.then(|| Finding::error(codes::DLQ_FLOOD_LIMIT, "dead_letter", message, remedy))
 }
 
 #[cfg(test)]
@@ -125,7 +126,7 @@ mod tests {
         for (limit, is_full) in [(1, true), (2, true), (3, false), (5, false)] {
             let finding = flood_finding(&summary, limit);
             assert_eq!(finding.is_some(), is_full, "{limit}: {finding:?}");
-            assert!(finding.is_none_or(|finding| finding.sentence.ends_with(&format!("flood_limit is {limit}"))));
+            assert!(finding.is_none_or(|finding| finding.message.ends_with(&format!("flood_limit is {limit}"))));
         }
     }
 }

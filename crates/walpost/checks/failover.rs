@@ -1,24 +1,26 @@
 //! Says what a failover would do now, and checks the requirements of the automatic fill.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
 use walpost_core::internal::fill::{self, CommitTimes, Effect, Facts, TableFacts};
+use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::objects::RelayTable;
-use walpost_postgres::internal::standby::{self, Server, SlotCopy};
+use walpost_postgres::internal::standby::{self, AbsentStandby, Server, SlotCopy};
 
 use super::{Checked, Context};
+use crate::hint::command;
 use crate::operations::gap::facts::{self, OutboxAnalysis};
 use crate::operations::gap::unfinished;
 use crate::operations::rows::{coverage, origin};
 
 /// The most causes that a note lists, because each tenant can add the same one.
 const MAX_CAUSES: usize = 3;
+
+/// A standby that is away for less than this may only be restarting.
+const MAX_STANDBY_RESTART: Duration = Duration::from_secs(30);
 
 const SEE_MANUAL: &str = "see docs/failover.md";
 
@@ -31,7 +33,7 @@ pub(super) async fn automatic_fill(context: &Context) -> Checked {
     let Outlook { facts, tables, mut errors } = Outlook::read(context, primary.tracks_commits).await?;
     for (concern, diagnostic) in fill::plan(&facts, &tables).concerns {
         if concern.prevents_fill(false) {
-            errors.push(Finding::error("source.on_slot_lost", diagnostic.to_string(), ""));
+            errors.push(Finding::of(Severity::Error, "source.on_slot_lost", diagnostic));
         }
     }
     Ok(errors)
@@ -74,21 +76,21 @@ impl Outlook {
     }
 }
 
-/// Reports a standby's slot that the stream would wait for without end, as a copied setting causes after a promotion.
+/// Reports a standby's slot that the stream would wait for without end, as after a promotion or the loss of a standby.
 pub(super) async fn standby_slots(context: &Context) -> Checked {
     if !context.configured.source().is_for_standbys() {
         return Ok(Vec::new());
     }
-    let finding = |name: &String| {
-        let message =
-            format!("[standby_lagging] the slot \"{name}\" does not exist, so PostgreSQL sends the relay nothing");
-        Finding::error(
-            "synchronized_standby_slots",
-            message,
-            "create that physical slot, or remove it from the setting",
-        )
-    };
-    Ok(standby::missing_standby_slots(context.sql().await?).await?.iter().map(finding).collect())
+    let mut findings = Vec::new();
+    for AbsentStandby { slot, has_slot } in standby::absent_standbys(context.sql().await?, MAX_STANDBY_RESTART).await? {
+        let (state, remedy) = match has_slot {
+            true => ("has no standby connected", "restore that standby, or remove the slot from the setting"),
+            false => ("does not exist", "create that physical slot, or remove it from the setting"),
+        };
+        let message = format!("the slot \"{slot}\" {state}, so PostgreSQL sends the relay nothing");
+        findings.push(Finding::error(codes::STANDBY_LAGGING, "synchronized_standby_slots", message, remedy));
+    }
+    Ok(findings)
 }
 
 /// Returns one note for each different outcome.
@@ -97,28 +99,31 @@ pub(super) async fn forecast(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     let notes = try_forecast(context).await;
-    Ok(notes.unwrap_or_else(|error| vec![Finding::note("source.url", unknown(&chain(&error)), "")]))
+    Ok(notes.unwrap_or_else(|error| vec![Finding::of(Severity::Note, "source.url", unknown(&chain(&error)))]))
 }
 
 async fn try_forecast(context: &Context) -> Checked {
     let source = context.configured.source();
     let primary = standby::read(context.sql().await?, source.slot()).await?;
-    let mut outcomes: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut outcomes: Vec<(Diagnostic, Vec<String>)> = Vec::new();
     for (host, found) in standbys(context).await? {
         let outcome = match found {
             Ok(standby) => outcome_on(context, standby, primary).await?,
             Err(reason) => unknown(&reason),
         };
-        outcomes.entry(outcome).or_default().push(host);
+        match outcomes.iter_mut().find(|(known, _)| *known == outcome) {
+            Some((_, hosts)) => hosts.push(host),
+            None => outcomes.push((outcome, vec![host])),
+        }
     }
     if outcomes.is_empty() {
         let outcome = match source.is_for_standbys() {
             true => unknown("source.url lists no standby; list them all, so that walpost can look for the slot there"),
             false => without_slot(context, primary.tracks_commits).await?,
         };
-        return Ok(vec![Finding::note("failover", outcome, "")]);
+        return Ok(vec![Finding::of(Severity::Note, "failover", outcome)]);
     }
-    let note = |(outcome, hosts): (String, Vec<String>)| Finding::note(hosts.join(","), outcome, "");
+    let note = |(outcome, hosts): (Diagnostic, Vec<String>)| Finding::of(Severity::Note, hosts.join(","), outcome);
     Ok(outcomes.into_iter().map(note).collect())
 }
 
@@ -149,15 +154,15 @@ pub(crate) async fn standbys(context: &Context) -> Result<Vec<(String, Result<Se
     Ok(standbys)
 }
 
-async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Result<String, PostgresError> {
+async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Result<Diagnostic, PostgresError> {
     if !standby.is_logical {
-        let outcome = "the relay could not run after a failover: wal_level is not logical there; set it, and restart";
-        return Ok(format!("{} {outcome}", codes::FAILOVER_UNSAFE));
+        let outcome = "the relay could not run after a failover: wal_level is not logical there";
+        return Ok(Diagnostic::new(codes::FAILOVER_UNSAFE, outcome).hint("set it, and restart"));
     }
     let hint = match standby.slot {
         SlotCopy::Synchronized => {
             let outcome = "the slot is synchronized, so the relay would resume after a failover";
-            return Ok(format!("{} {outcome}", codes::FAILOVER_KEEPS_SLOT));
+            return Ok(Diagnostic::new(codes::FAILOVER_KEEPS_SLOT, outcome));
         }
         SlotCopy::Unmanaged => {
             return Ok(unknown(
@@ -171,10 +176,10 @@ async fn outcome_on(context: &Context, standby: Server, primary: Server) -> Resu
         }
         SlotCopy::None => SEE_MANUAL,
     };
-    Ok(format!("{}; {hint}", without_slot(context, standby.tracks_commits && primary.tracks_commits).await?))
+    Ok(without_slot(context, standby.tracks_commits && primary.tracks_commits).await?.hint(hint))
 }
 
-async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String, PostgresError> {
+async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Diagnostic, PostgresError> {
     let Outlook { mut facts, tables, errors } = Outlook::read(context, tracks_commits).await?;
     let sql = context.sql().await?;
     if let Some(horizon) = origin::horizon(sql, &context.configured, &context.position().await?.server, None).await? {
@@ -182,7 +187,7 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String,
     }
     let mut forecast = fill::forecast(&facts, &tables);
     for error in errors {
-        forecast.entry(Effect::Refusal).or_default().insert(without_code_and_hint(&error.sentence));
+        forecast.entry(Effect::Refusal).or_default().insert(error.message_with_cause());
     }
     let mut risks = Vec::new();
     let mut causes = Vec::new();
@@ -196,19 +201,20 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<String,
     }
     Ok(if !risks.is_empty() {
         let risks = risks.join(" and ");
-        format!("[failover_unsafe] the slot would be lost, and the fill could {risks}: {}", causes.join(". Also, "))
+        Diagnostic::new(codes::FAILOVER_UNSAFE, format!("the slot would be lost, and the fill could {risks}"))
+            .cause(causes.join(". Also, "))
     } else if facts.is_automatic {
-        "[failover_needs_fill] the relay would recover the events with a fill".to_owned()
+        Diagnostic::new(codes::FAILOVER_NEEDS_FILL, "the relay would recover the events with a fill")
     } else {
-        "[failover_needs_fill] you would recover the events with walpost repair --fill".to_owned()
+        let what = format!("you would recover the events with: {}", command("repair --fill"));
+        Diagnostic::new(codes::FAILOVER_NEEDS_FILL, what)
     })
 }
 
-fn without_code_and_hint(message: &str) -> String {
-    let message = code::split(message).1;
-    message.split_once("; ").map_or(message, |(problem, _)| problem).to_owned()
+fn without_code_and_hint(error: &str) -> String {
+    Diagnostic { hint: Hint::default(), ..Diagnostic::parse(codes::POSTGRES_REFUSED, error) }.without_code()
 }
 
-fn unknown(reason: &str) -> String {
-    format!("[failover_unknown] cannot tell what a failover would do: {reason}")
+fn unknown(reason: &str) -> Diagnostic {
+    Finding::note(codes::FAILOVER_UNKNOWN, "", "cannot tell what a failover would do", "").because(reason).into()
 }

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::delivery::throttle::RateLimit;
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::poll::BUCKETS;
 use walpost_core::wal::startup::SlotState;
 use walpost_postgres::Error as PostgresError;
@@ -20,6 +19,8 @@ use crate::operations::observed::{self, Counters};
 use crate::operations::polled::{self, Polled};
 use crate::operations::schema_check::local_time;
 use crate::operations::trial::statuses;
+use crate::output::counted;
+use crate::telemetry::closed_route;
 use crate::telemetry::guard::Assessment;
 
 /// How long a batch may take from its read to its mark.
@@ -28,8 +29,6 @@ const BATCH_TIME: Duration = Duration::from_secs(5);
 /// How long a session may keep its counts from the statistics (`PGSTAT_IDLE_INTERVAL`), and how often to read them.
 const STATISTICS_DELAY: Duration = Duration::from_secs(11);
 const STATISTICS_INTERVAL: Duration = Duration::from_millis(500);
-
-const LIST_ROWS: &str = "to see why, run: walpost dlq list";
 
 pub(super) async fn setup(context: &Context) -> Checked {
     let polled = context.polled()?;
@@ -68,7 +67,10 @@ pub(super) async fn instances(context: &Context) -> Checked {
     if records_settings(sql).await?
         && let Some(conflict) = polled.shared_settings(&table).conflict(sql, &table).await?
     {
-        findings.push(Finding::error(subject(polled), polled::describe(&conflict), polled::STOP_ALL));
+        findings.push(
+            Finding::parse(codes::POLL_SETTINGS_DIFFER, subject(polled), &polled::describe(&conflict))
+                .also(polled::STOP_ALL),
+        );
     }
     let differences = polled.differences(sql, &table).await?.into_iter().map(|(_, finding)| finding);
     findings.extend(differences.max_by_key(|finding| finding.severity));
@@ -83,13 +85,10 @@ pub(super) async fn unused_slot(context: &Context) -> Checked {
     if !inspect::slot_state(context.sql().await?, slot).await?.is_some_and(is_left) {
         return Ok(Vec::new());
     }
-    let message = format!("[poll_slot_unused] poll mode does not read the slot {slot}, which retains WAL");
-    let remedy = format!(
-        "if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: \
-         SELECT pg_drop_replication_slot({})",
-        quote_literal(slot.as_str())
-    );
-    Ok(vec![Finding::warning("source.slot", message, remedy)])
+    let message = format!("poll mode does not read the slot {slot}, which retains WAL");
+    let remedy = Hint::new("if WAL mode left it behind, follow \"Switching modes\" in docs/polling.md up to: ")
+        .sql(format!("SELECT pg_drop_replication_slot({})", quote_literal(slot.as_str())));
+    Ok(vec![Finding::warning(codes::POLL_SLOT_UNUSED, "source.slot", message, remedy)])
 }
 
 /// Reports unsent rows that were removed. Only a table without walpost's triggers needs the statistics for that.
@@ -134,18 +133,41 @@ async fn unmarked_deletes(
     let unsent = summary.pending + summary.scheduled;
     let Some(lost) = counters.unmarked_deletes(unsent) else { return Ok(counters.truncation(polled, unsent)) };
     let message = format!(
-        "{} the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller \
-         never sees such rows",
-        codes::POLL_ROWS_DELETED
+        "the statistics show about {lost} rows that were inserted and deleted without being marked, and a poller never \
+         sees such rows"
     );
     let remedy = "stop the application, library or job that deletes unsent rows, or use WAL mode";
     if counters.is_since_first_poll {
-        return Ok(Some(Finding::error(subject(polled), message, remedy)));
+        return Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, subject(polled), message, remedy)));
     }
-    Ok(Some(Finding::warning(subject(polled), message, format!("unless an earlier relay deleted them, {remedy}"))))
+    Ok(Some(Finding::warning(
+        codes::POLL_ROWS_DELETED,
+        subject(polled),
+        message,
+        format!("unless an earlier relay deleted them, {remedy}"),
+    )))
 }
 
-/// Reports failed rows, a backlog beyond the guard's level, and due rows that are not moving.
+/// Reports rows that wait for their route. The relay does not count them, because a backlog makes that slow.
+pub(super) async fn retrying_rows(context: &Context) -> Checked {
+    let Some(table) = context.table().await? else { return Ok(Vec::new()) };
+    let reason = polled::retry_reason(context.sql().await?, &table).await?;
+    let summary = if context.user == User::Start { None } else { context.summary().await? };
+    let rows = match summary.map(|summary| summary.retrying) {
+        Some(0) => return Ok(Vec::new()),
+        Some(count) => counted(count, "row"),
+        None if reason.is_some() => "some rows".to_owned(),
+        None => return Ok(Vec::new()),
+    };
+    let message = format!("the relay cannot publish {rows} yet");
+    let finding = Finding::error(codes::POLL_ROWS_RETRYING, subject(context.polled()?), message, list_hint());
+    Ok(vec![match reason {
+        Some(reason) => closed_route::explain(finding, &reason),
+        None => finding,
+    }])
+}
+
+/// Reports blocked keys, a backlog beyond the guard's level, and due rows that are not moving.
 pub(super) async fn progress(context: &Context) -> Checked {
     let (Some(table), Some(summary)) = (context.table().await?, context.summary().await?) else {
         return Ok(Vec::new());
@@ -153,33 +175,29 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let polled = context.polled()?;
     let settings = &polled.options.settings;
     let mut findings = Vec::new();
-    if summary.retrying > 0 {
-        let message = format!("[poll_rows_retrying] the relay cannot publish some rows yet ({})", summary.retrying);
-        findings.push(Finding::error(subject(polled), message, LIST_ROWS));
-    }
     let failed = summary.dead + summary.retrying;
     if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
         let message = format!(
-            "[poll_keys_blocked] dead or retrying rows block the later events of their keys (failed: {failed}, parked: {})",
+            "dead or retrying rows block the later events of their keys (failed: {failed}, parked: {})",
             summary.parked
         );
         let severity = if summary.parked > 0 { Severity::Error } else { Severity::Warning };
-        findings.push(Finding::new(severity, subject(polled), message, LIST_ROWS));
+        findings.push(Finding::new(severity, codes::POLL_KEYS_BLOCKED, subject(polled), message, list_hint()));
     }
     let guard = Assessment::of_rows(polled.settings.guard(), summary.pending + summary.parked + failed);
-    findings.extend(guard.and_then(|guard| guard.warning()).map(|warning| Finding::error("guard", warning, "")));
+    findings.extend(guard.and_then(|guard| guard.error()));
     let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
     if !summary.instances.is_empty()
         && let Some(id) = stuck_row(context.sql().await?, &table, patience).await?
     {
-        let message = format!("[poll_rows_stuck] row {id} is due, but has not moved for {} s", patience.as_secs());
+        let message = format!("row {id} is due, but has not moved for {} s", patience.as_secs());
         let remedy = match settings.rate_limit.bytes {
             Some(_) => {
                 "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low"
             }
             None => "check the relays' logs, and whether a transaction locks it",
         };
-        findings.push(Finding::error(subject(polled), message, remedy));
+        findings.push(Finding::error(codes::POLL_ROWS_STUCK, subject(polled), message, remedy));
     }
     Ok(findings)
 }
@@ -187,6 +205,10 @@ pub(super) async fn progress(context: &Context) -> Checked {
 /// Returns how long the rate limit needs for one row of each bucket.
 fn round_time(limit: RateLimit) -> Duration {
     limit.events.map_or(Duration::ZERO, |rate| Duration::from_secs(u64::from(BUCKETS) / rate))
+}
+
+fn list_hint() -> Hint {
+    Hint::new("to see the rows, run: ").walpost("dlq list")
 }
 
 fn subject(polled: Polled<'_>) -> String {

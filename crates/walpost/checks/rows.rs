@@ -1,12 +1,11 @@
 //! Checks the rows of the outboxes: whether they can be published, and whether a filter treats them as intended.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::dlq::OnBadRow;
-use walpost_core::internal::codes;
 use walpost_core::internal::fill::Deleted;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
-use walpost_postgres::internal::checks::table_costs;
+use walpost_postgres::internal::checks::{roles_with_asynchronous_commits, table_costs};
 use walpost_postgres::internal::json_fields::column_path;
 use walpost_postgres::internal::sample::ValueSearch;
 use walpost_postgres::internal::table_shape;
@@ -17,23 +16,26 @@ use crate::operations::profile::Profile;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::tables::time_column;
 use crate::operations::trial::shown_values;
-use crate::operations::{redactions, reused_ids, switch};
+use crate::operations::{redactions, reused_ids, switch, updates};
 
 /// Routes the newest rows. For `status`, rows that would fail count once several have become dead letters.
 pub(super) async fn trial(context: &Context) -> Checked {
     let mut findings = context.trial().await.findings.clone();
-    let would_fail = |finding: &Finding| codes::ROWS_WOULD_FAIL.is_code_of(&finding.sentence);
+    let would_fail = |finding: &Finding| finding.code == codes::ROWS_WOULD_FAIL;
     let has_stopped = findings.iter().any(would_fail) && may_have_stopped_at_a_row(context).await?;
     if has_stopped {
         for finding in findings.iter_mut().filter(|finding| would_fail(finding)) {
             finding.severity = Severity::Error;
-            "the relay exits at such a row unless it has passed it; skip its transaction, or change dead_letter.on_bad_row".clone_into(&mut finding.remedy);
+            finding.hint = Hint::new(
+                "the relay exits at such a row unless it has passed it; skip its transaction, or change \
+                 dead_letter.on_bad_row",
+            );
         }
     } else if context.user == User::Status {
         let have_failed = !context.configured.is_polling() && context.dlq().await?.open() > 1;
         findings.retain(|finding| match would_fail(finding) {
             true => is_error(finding) && have_failed,
-            false => is_error(finding) || codes::EVENT_IDS_MAY_REPEAT.is_code_of(&finding.sentence),
+            false => is_error(finding) || finding.code == codes::EVENT_IDS_MAY_REPEAT,
         });
     }
     Ok(findings)
@@ -78,24 +80,28 @@ pub(super) async fn filters(context: &Context) -> Checked {
             if !similar.is_empty() {
                 let effect = if filter.includes { "skips" } else { "publishes" };
                 let message = format!(
-                    "{} the relay {effect} the rows whose \"{name}\" is {}, because the filter ({}) has another case or padding",
-                    codes::FILTER_VALUE_SIMILAR,
+                    "the relay {effect} the rows whose \"{name}\" is {}, because the filter ({}) has another case or \
+                     padding",
                     shown_values(&similar),
                     shown_values(&filter.values)
                 );
-                findings.push(Finding::warning(&subject, message, "add that exact text to the filter"));
+                findings.push(Finding::warning(
+                    codes::FILTER_VALUE_SIMILAR,
+                    &subject,
+                    message,
+                    "add that exact text to the filter",
+                ));
             }
             let Some(claimed) = claimed else { continue };
             let unclaimed = search.unlisted(sql, &claimed).await?;
             if !unclaimed.is_empty() {
                 let message = format!(
-                    "{} no relay's include list has the rows whose \"{name}\" is {}, so nothing publishes them",
-                    codes::ROWS_UNCLAIMED,
+                    "no relay's include list has the rows whose \"{name}\" is {}, so nothing publishes them",
                     shown_values(&unclaimed)
                 );
                 let remedy =
                     "add the value to one relay's list and replay those rows with --include-unproven, or delete them";
-                findings.push(Finding::warning(&subject, message, remedy));
+                findings.push(Finding::warning(codes::ROWS_UNCLAIMED, &subject, message, remedy));
             }
         }
     }
@@ -118,11 +124,8 @@ pub(super) async fn deletes(context: &Context) -> Checked {
                 "no recorded prune accounts for them, so replace other deletes with [retention]"
             }
         };
-        let message = format!(
-            "{} rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot publish a \
-             row that is gone",
-            codes::OUTBOX_ROWS_DELETED
-        );
+        let message = "rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot \
+                       publish a row that is gone";
         // An interrupted round of retention leaves no count, so beside prunes, the surplus may be walpost's own.
         let is_certain = history::pruned_before(sql, &outbox.table).await?.is_none();
         let severity = if is_certain && context.configured.source().fills_lost_slot() {
@@ -130,7 +133,13 @@ pub(super) async fn deletes(context: &Context) -> Checked {
         } else {
             Severity::Note
         };
-        findings.push(Finding::new(severity, format!("outbox {}", outbox.table), message, remedy));
+        findings.push(Finding::new(
+            severity,
+            codes::OUTBOX_ROWS_DELETED,
+            format!("outbox {}", outbox.table),
+            message,
+            remedy,
+        ));
     }
     Ok(findings)
 }
@@ -142,6 +151,43 @@ pub(super) async fn ids(context: &Context) -> Checked {
         return Ok(Vec::new());
     }
     reused_ids::risks(context.sql().await?, context.expanded().await?).await
+}
+
+/// Warns about outboxes that give the same IDs to events of one topic.
+pub(crate) async fn shared_ids(context: &Context) -> Checked {
+    let settings = context.expanded().await?;
+    let Some(pair) = reused_ids::separately_numbered(context.sql().await?, settings).await? else {
+        return Ok(Vec::new());
+    };
+    let is_shared = pair.always_shares_topics(settings) || context.trial().await.share_a_topic(pair.tables());
+    Ok(Vec::from_iter(is_shared.then(|| pair.warning())))
+}
+
+/// Warns about outboxes whose rows are usually updated. The relay first stores what it has counted.
+pub(super) async fn updates(context: &Context) -> Checked {
+    let sql = context.sql().await?;
+    let settings = context.expanded().await?;
+    if matches!(context.user, User::Start | User::Drain) {
+        updates::record(sql, settings).await?;
+    }
+    updates::findings(sql, settings).await
+}
+
+/// Warns about the roles that may insert into an outbox, and do not wait for their commits to reach the disk.
+pub(super) async fn asynchronous_writers(context: &Context) -> Checked {
+    let mut findings = Vec::new();
+    for outbox in context.configured.outboxes().iter() {
+        for role in roles_with_asynchronous_commits(context.sql().await?, &outbox.table).await? {
+            let effect = match context.configured.is_polling() {
+                true => "a crash can undo a commit whose event is already published",
+                false => "a crash can lose its latest commits before they are published",
+            };
+            let message = format!("it may insert into {} with synchronous_commit = off, so {effect}", outbox.table);
+            let hint = Hint::new("in transactions that write an event, run: ").sql("SET LOCAL synchronous_commit = on");
+            findings.push(Finding::warning(codes::SYNCHRONOUS_COMMIT_OFF, format!("role \"{role}\""), message, hint));
+        }
+    }
+    Ok(findings)
 }
 
 /// Suggests cheaper IDs and an index. The first tables stand for the other tenants, which have the same definition.

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::codes::Code;
+use walpost_core::internal::{Finding, codes, leading_code};
 use walpost_postgres::internal::checks::denied_functions;
 
 use super::{Checked, Context, User};
 #[cfg(feature = "kafka")]
 use crate::backends::{checkpoint::AnyStore, dlq::AnyDlq, factory};
 use crate::config::settings::SinkSettings;
+#[cfg(feature = "kafka")]
+use crate::config::settings::Store;
 use crate::operations::endpoint::{self, Readiness};
 use crate::operations::{observed, sink_check};
 use crate::registry::FetchError;
@@ -32,19 +34,29 @@ pub(super) async fn functions(context: &Context) -> Checked {
 
 pub(super) async fn http_address(context: &Context) -> Checked {
     let Readiness::Other { address } = endpoint::query(&context.configured).await else { return Ok(Vec::new()) };
-    let message = format!("{} another relay or program is listening on {address}", codes::HTTP_ADDRESS_IN_USE);
-    Ok(vec![Finding::error("http.listen", message, "give this relay an address of its own, or \"off\"")])
+    let message = format!("another relay or program is listening on {address}");
+    Ok(vec![Finding::error(
+        codes::HTTP_ADDRESS_IN_USE,
+        "http.listen",
+        message,
+        "give this relay an address of its own, or \"off\"",
+    )])
 }
 
 /// Some refusals show only when an event is sent, such as that of a NATS server whose storage is used up.
 pub(super) async fn refused_events(context: &Context) -> Checked {
-    let reasons = endpoint::query(&context.configured).await.reasons();
-    let refusal = |code: &str| {
-        let (_, cause) = reasons.iter().find_map(|reason| reason.split_once(code))?;
-        Some(Finding::error("sink", format!("{code} the running relay reports:{cause}"), ""))
-    };
-    let codes = [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED];
-    Ok(codes.iter().filter_map(|code| refusal(&code.to_string())).collect())
+    let mut findings: Vec<Finding> = Vec::new();
+    for reason in endpoint::query(&context.configured).await.reasons() {
+        let is_refusal = |code: &Code| [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED].contains(code);
+        let cause = reason.cause.as_deref().unwrap_or_default();
+        if let Some(code) = reason.codes_of_cause().find(is_refusal)
+            && findings.iter().all(|known| known.code != code)
+        {
+            let finding = Finding::error(code, "sink", "the running relay reports a refusal", reason.hint.clone());
+            findings.push(finding.cause(leading_code(cause).1));
+        }
+    }
+    Ok(findings)
 }
 
 pub(super) async fn broker_login(context: &Context) -> Checked {
@@ -58,7 +70,7 @@ pub(super) async fn broker_login(context: &Context) -> Checked {
         #[cfg(not(feature = "kafka"))]
         SinkSettings::Kafka(never) => match *never {},
     };
-    Ok(Vec::from_iter(login.err().map(|reason| Finding::error("sink", reason, ""))))
+    Ok(Vec::from_iter(login.err().map(|reason| Finding::parse(codes::SINK_REFUSED, "sink", &reason))))
 }
 
 /// Checks the sink, the topics of the rows that were tried, and those whose names do not depend on a row.
@@ -81,7 +93,7 @@ pub(super) async fn destination(context: &Context) -> Checked {
         SinkSettings::Stdout | SinkSettings::Null => Vec::new(),
         #[cfg(feature = "kafka")]
         SinkSettings::Kafka(kafka) => {
-            let mut findings = walpost_kafka::check(kafka, &topics).await;
+            let mut findings = walpost_kafka::internal::findings(kafka, &topics).await;
             findings.extend(own_topics(context).await);
             findings
         }
@@ -89,8 +101,7 @@ pub(super) async fn destination(context: &Context) -> Checked {
         SinkSettings::Kafka(never) => match *never {},
     };
     // A running relay's own events test that.
-    findings
-        .retain(|finding| context.user == User::Check || !codes::DESTINATION_UNTESTED.is_code_of(&finding.sentence));
+    findings.retain(|finding| context.user == User::Check || finding.code != codes::DESTINATION_UNTESTED);
     Ok(findings)
 }
 
@@ -101,18 +112,39 @@ async fn own_topics(context: &Context) -> Vec<Finding> {
     let settings = &context.configured;
     let mut findings = Vec::new();
     if let AnyStore::Kafka(topic) = factory::store(settings) {
-        findings.extend(topic.check().await);
+        findings.extend(walpost_kafka::internal::checkpoint_topic_findings(&topic).await);
     }
     if settings.dead_letter().is_used() {
-        findings.extend(AnyDlq::new(settings).check().await);
+        findings.extend(AnyDlq::new(settings).findings().await);
     }
     if context.user == User::Check
         && context.connected().is_some()
         && super::setup::is_new(context).await.unwrap_or(false)
     {
-        findings.retain(|finding| !codes::TOPIC_MISSING.is_code_of(&finding.sentence));
+        findings.retain(|finding| finding.code != codes::TOPIC_MISSING);
     }
     findings
+}
+
+/// Reports brokers that are too old for exactly-once delivery. A relay that publishes to them only warns.
+#[cfg_attr(
+    not(feature = "kafka"),
+    allow(unused_variables, clippy::unused_async, reason = "only Kafka has transactions")
+)]
+pub(super) async fn transactions(context: &Context) -> Checked {
+    #[cfg(feature = "kafka")]
+    if let Store::Kafka(kafka) = context.configured.checkpoint().store() {
+        let mut topics = vec![context.configured.checkpoint().topic().to_owned()];
+        topics.extend(context.trial.get().and_then(|trial| trial.topics.first()).cloned());
+        let severity = if context.user == User::Check {
+            walpost_core::internal::Severity::Error
+        } else {
+            walpost_core::internal::Severity::Warning
+        };
+        let finding = walpost_kafka::internal::too_old_for_transactions(kafka, &topics).await;
+        return Ok(Vec::from_iter(finding.map(|finding| Finding { severity, ..finding })));
+    }
+    Ok(Vec::new())
 }
 
 /// Warns about each topic that had another number of partitions when the relay last published to it.
@@ -133,7 +165,9 @@ pub(super) async fn registries(context: &Context) -> Checked {
         match encoding.schemas().probe(subject.as_deref().unwrap_or("walpost-check")).await {
             Ok(()) => {}
             Err(FetchError::Missing(_) | FetchError::Forbidden(_)) if subject.is_none() => {}
-            Err(error) => findings.push(Finding::error("outbox.registry", error.to_string(), "")),
+            Err(error) => {
+                findings.push(Finding::parse(codes::REGISTRY_UNAVAILABLE, "outbox.registry", &error.to_string()));
+            }
         }
     }
     Ok(findings)

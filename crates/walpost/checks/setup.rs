@@ -1,7 +1,7 @@
 //! Checks what `init` creates, and who can use it.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::codes::Code;
+use walpost_core::internal::{Finding, Severity};
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
@@ -40,20 +40,20 @@ pub(super) async fn merge_missing(context: &Context, findings: &mut Vec<Finding>
     // The hints for an outbox and for a publication can suggest a similar name.
     missing.sort_by_key(|step| matches!(step.object, Object::Table(_)));
     let mut codes: Vec<Code> = missing.iter().filter_map(|step| step.object.missing_code()).collect();
-    codes.retain(|code| findings.iter().any(|finding| code.is_code_of(&finding.sentence)));
+    codes.retain(|code| findings.iter().any(|finding| finding.code == *code));
     let Some(&kept) = codes.first() else { return Ok(()) };
     codes.retain(|code| *code != kept);
-    findings.retain(|finding| !codes.iter().any(|code| code.is_code_of(&finding.sentence)));
+    findings.retain(|finding| !codes.contains(&finding.code));
     if is_topic_missing(context).await? {
         findings.retain(|finding| finding.subject != "checkpoint.store");
     }
     let mut others: Vec<&str> =
         missing.iter().filter(|step| step.object.missing_code() != Some(kept)).filter_map(name_of).collect();
     others.dedup();
-    if let Some(finding) = findings.iter_mut().find(|finding| kept.is_code_of(&finding.sentence))
+    if let Some(finding) = findings.iter_mut().find(|finding| finding.code == kept)
         && !others.is_empty()
     {
-        finding.sentence += &format!(" (also missing: {})", others.join(", "));
+        finding.message += &format!(" (also missing: {})", others.join(", "));
     }
     Ok(())
 }

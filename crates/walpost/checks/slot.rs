@@ -1,12 +1,12 @@
 //! Checks the slot and the checkpoint.
 
 use indicatif::HumanBytes;
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::recovery::Recovery;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::admin::inspect::Role;
-use walpost_postgres::admin::preflight;
 use walpost_postgres::internal::checks::two_phase_finding;
+use walpost_postgres::internal::preflight;
 
 use super::{Checked, Context};
 use crate::config::settings::Store;
@@ -34,39 +34,53 @@ pub(super) async fn start(context: &Context) -> Checked {
     }
     if let Err(error) = &position.stored {
         let remedy = error.remedy().unwrap_or_else(|| "try again".to_owned());
-        return Ok(vec![Finding::error("checkpoint.store", error.message(), remedy)]);
+        return Ok(vec![
+            Finding::parse(codes::CHECKPOINT_REFUSED, "checkpoint.store", &error.message()).also(Hint::parse(&remedy)),
+        ]);
     }
     // The relay waits for a busy slot.
     let is_refusal = |state: &&StartState| state.start().is_none() && !matches!(state, StartState::SlotBusy { .. });
     let Some(state) = position.start.as_ref().filter(is_refusal) else { return Ok(Vec::new()) };
     if let Some(stale_warning) = &position.stale_warning {
-        return Ok(vec![Finding::error("checkpoint.store", stale_warning, "try again")]);
+        return Ok(vec![maybe_stale(stale_warning)]);
     }
     let stored = position.stored.as_ref().ok().and_then(Option::as_ref);
     if unfinished::recovery(context.sql().await?, &context.configured, &position.server, state, stored).await?
         == Recovery::Fill
     {
-        return Ok(vec![Finding::error("source.slot", state.message(), unfinished::RELAY_FILLS)]);
+        return Ok(vec![refusal(state, Hint::new(unfinished::RELAY_FILLS))]);
     }
-    let mut remedy = state.remedy().unwrap_or_default();
+    let mut remedy = hint_of(state);
     if inspection.slot.is_none() {
-        remedy = preflight::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", &remedy);
+        remedy = preflight::meant_or(source.slot().as_str(), &inspection.slot_names, "source.slot", remedy);
     }
-    Ok(vec![Finding::error("source.slot", state.message(), remedy)])
+    Ok(vec![refusal(state, remedy)])
+}
+
+fn refusal(state: &StartState, hint: Hint) -> Finding {
+    Finding::parse(codes::SLOT_UNUSABLE, "source.slot", &state.message()).also(hint)
+}
+
+fn hint_of(state: &StartState) -> Hint {
+    Hint::parse(&state.remedy().unwrap_or_default())
+}
+
+fn maybe_stale(warning: &str) -> Finding {
+    Finding::parse(codes::CHECKPOINT_MAYBE_STALE, "checkpoint.store", warning).also("try again")
 }
 
 fn missing_table(role: &Role) -> Vec<Finding> {
-    let remedy = "run: walpost init, which starts at the slot's position. If you are replacing another relay, first \
-                  import its position: walpost import debezium with --offsets or --checkpoint";
-    let message = "[checkpoint_table_missing] the table does not exist";
-    let mut findings = vec![Finding::error("walpost.checkpoint", message, remedy)];
+    let remedy = Hint::run("init").text(
+        ", which starts at the slot's position. If you are replacing another relay, first import its position: walpost \
+         import debezium with --offsets or --checkpoint",
+    );
+    let message = "the table does not exist";
+    let mut findings = vec![Finding::error(codes::CHECKPOINT_TABLE_MISSING, "walpost.checkpoint", message, remedy)];
     if !role.may_create {
-        let message = "[role_lacks_create] the role cannot create walpost's tables";
-        let remedy = format!(
-            "before you stop another relay, let the outbox's owner run the SQL from: walpost config sql --grant-to {}",
-            support::role_argument(&role.name)
-        );
-        findings.push(Finding::error("source.url", message, remedy));
+        let message = "the role cannot create walpost's tables";
+        let remedy = Hint::new("before you stop another relay, let the outbox's owner run the SQL from: ")
+            .walpost(format!("config sql --grant-to {}", support::role_argument(&role.name)));
+        findings.push(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, remedy));
     }
     findings
 }
@@ -76,29 +90,26 @@ pub(super) async fn health(context: &Context) -> Checked {
     let position = context.position().await?;
     let usage = &position.usage;
     let mut findings = Vec::new();
-    findings.extend(
-        position.stale_warning.as_ref().map(|warning| Finding::error("checkpoint.store", warning, "try again")),
-    );
+    findings.extend(position.stale_warning.as_ref().map(|warning| maybe_stale(warning)));
     if let Some(state @ StartState::SlotBusy { .. }) = &position.start {
-        findings.push(Finding::error("source.slot", state.message(), state.remedy().unwrap_or_default()));
+        findings.push(refusal(state, hint_of(state)));
     }
-    let guard = Assessment::of_slot(context.configured.guard(), usage).and_then(|assessment| assessment.warning());
-    findings.extend(guard.map(|warning| Finding::error("guard", warning, "")));
+    findings.extend(Assessment::of_slot(context.configured.guard(), usage).and_then(|assessment| assessment.error()));
     let Some(slot) = &usage.slot else { return Ok(findings) };
     let remedy = "see \"WAL grows\" in docs/runbook.md";
     let left = slot.safe_bytes.map(|safe| u64::try_from(safe).unwrap_or_default());
     if slot.wal_status.as_deref() == Some("unreserved") {
-        let message = "[slot_unreserved] the slot is about to be invalidated: PostgreSQL may remove WAL that the slot \
-                       needs at the server's next checkpoint";
-        findings.push(Finding::error("source.slot", message, remedy));
+        let message = "the slot is about to be invalidated: PostgreSQL may remove WAL that the slot needs at the \
+                       server's next checkpoint";
+        findings.push(Finding::error(codes::SLOT_UNRESERVED, "source.slot", message, remedy));
     } else if let Some((left, limit)) = left.zip(usage.limit)
         && left < limit / SAFE_SHARE
     {
         let message = format!(
-            "[slot_near_limit] the slot may be invalidated after {} more WAL, when it reaches max_slot_wal_keep_size",
+            "the slot may be invalidated after {} more WAL, when it reaches max_slot_wal_keep_size",
             HumanBytes(left)
         );
-        findings.push(Finding::error("source.slot", message, remedy));
+        findings.push(Finding::error(codes::SLOT_NEAR_LIMIT, "source.slot", message, remedy));
     }
     Ok(findings)
 }

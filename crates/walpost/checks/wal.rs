@@ -1,10 +1,11 @@
 //! Checks the server, the publications and the outbox tables of WAL mode.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::{Finding, Severity};
 use walpost_core::router::Input;
 use walpost_postgres::admin::repair::{self, TracksCommits};
-use walpost_postgres::admin::{failover, inspect, patroni, preflight, synchronous};
+use walpost_postgres::admin::{failover, inspect, patroni};
+use walpost_postgres::internal::preflight;
 
 use super::{Checked, Context, User, is_error};
 use crate::backends::factory;
@@ -29,7 +30,7 @@ pub(super) async fn bypasses(context: &Context) -> Checked {
     let publications = coverage::publications_on(context.sql().await?, &subject.publications, &paths).await?;
     let bypasses = preflight::bypasses(&paths, &publications);
     // The preflight names all inheriting tables in one warning.
-    Ok(bypasses.into_iter().filter(|bypass| !bypass.is_inheritance()).map(|bypass| bypass.finding).collect())
+    Ok(bypasses.into_iter().filter(|bypass| bypass.code != codes::OUTBOX_INHERITANCE_CHILD).collect())
 }
 
 /// Reports the first outbox that is not published, with the fill that then becomes necessary.
@@ -64,7 +65,7 @@ pub(super) async fn preflight_errors(context: &Context) -> Checked {
 }
 
 pub(super) async fn dead_letter_access(context: &Context) -> Checked {
-    preflight(context, |finding| STORAGE_ERRORS.iter().any(|code| code.is_code_of(&finding.sentence))).await
+    preflight(context, |finding| STORAGE_ERRORS.contains(&finding.code)).await
 }
 
 pub(super) async fn row_filters(context: &Context) -> Checked {
@@ -77,9 +78,7 @@ pub(super) async fn preflight_advice(context: &Context) -> Checked {
     let mut findings = preflight(context, |finding| !is_error(finding) && !is_unavoidable(finding)).await?;
     // PostgreSQL's default is a valid choice, so only `check` warns about it, and not if the guard limits the WAL.
     if context.user != User::Check || settings.guard().max.is_some() {
-        for finding in
-            findings.iter_mut().filter(|finding| codes::WAL_RETENTION_UNLIMITED.is_code_of(&finding.sentence))
-        {
+        for finding in findings.iter_mut().filter(|finding| finding.code == codes::WAL_RETENTION_UNLIMITED) {
             finding.severity = Severity::Note;
         }
     }
@@ -94,7 +93,7 @@ pub(super) async fn schemas(context: &Context) -> Checked {
         let Some(table) = &inspected.found else { continue };
         let has = |required: &&str| table.columns.iter().any(|column| column.name == **required);
         if context.user == User::Takeover || outbox.router.required_columns().iter().all(has) {
-            findings.extend(schema_check::of_outbox(outbox, table, &inspection.publications));
+            findings.extend(schema_check::mismatches(outbox, table, &inspection.publications));
         }
     }
     Ok(findings)
@@ -104,9 +103,11 @@ pub(super) async fn schemas(context: &Context) -> Checked {
 pub(super) async fn standbys(context: &Context) -> Checked {
     let sql = context.sql().await?;
     let source = context.configured.source();
-    let mut findings = failover::findings(&failover::look(sql, source.slot()).await?, source.is_for_standbys());
-    findings.extend(synchronous::name_finding(sql).await?);
-    findings.extend(patroni::finding(sql, source.slot()).await?);
+    let mut findings = preflight::failover(&failover::look(sql, source.slot()).await?, source.is_for_standbys());
+    findings.extend(preflight::synchronous_name(sql).await?);
+    if patroni::is_present(sql).await? {
+        findings.push(preflight::patroni(source.slot()));
+    }
     Ok(findings)
 }
 
@@ -126,11 +127,11 @@ pub(super) async fn unfillable_tables(context: &Context) -> Checked {
         let Some(table) = &inspected.found else { continue };
         if !matches!(time_column(settings, outbox, table, None), Ok(Some(_))) {
             let problem = format!(
-                "[time_column_needed] the rows of {} have no time, so a fill could not find those in the gap after a drop",
+                "the rows of {} have no time, so a fill could not find those in the gap after a drop",
                 outbox.table
             );
             let remedy = "turn track_commit_timestamp on, or set outbox.time_column";
-            findings.push(Finding::warning("guard.drop_slot", problem, remedy));
+            findings.push(Finding::warning(codes::TIME_COLUMN_NEEDED, "guard.drop_slot", problem, remedy));
         }
     }
     Ok(findings)

@@ -1,6 +1,6 @@
 //! Renders `docs/codes.md` from the table of codes.
 
-use walpost_core::internal::codes::SECTIONS;
+use walpost_core::internal::codes::{Nature, SECTIONS};
 
 const HEADER: &str = "\
 # Error and log codes
@@ -15,6 +15,14 @@ Each section starts with the usual next step. To search by symptom, use the [run
 - In command output, `/readyz` and a dead letter's reason, the code is in brackets: `error: [slot_missing] …`.
 - A message that includes its cause has several codes, with the outermost first.
 - Command-line syntax errors and debug events have no code. [cli.md](cli.md) lists the exit codes.
+
+The column *kind* describes the warnings and errors of a running relay:
+
+- *passing*: an event, such as one failed attempt. If its cause lasts, another code reports that.
+- *lasting*: a [finding](monitoring.md#findings-of-the-running-relay). The page, `walpost status`,
+  `walpost_findings` and an alert show it until its cause ends.
+
+Any error can also end the relay. Its log event then has the field `exit`.
 ";
 
 pub(super) fn render() -> String {
@@ -24,9 +32,14 @@ pub(super) fn render() -> String {
         if !section.introduction.is_empty() {
             page += &format!("{}\n\n", section.introduction);
         }
-        page += "| code | meaning |\n|---|---|\n";
+        page += "| code | meaning | kind |\n|---|---|---|\n";
         for entry in section.entries {
-            page += &format!("| `{}` | {} |\n", entry.code.name(), entry.meaning);
+            let kind = match entry.nature {
+                Some(Nature::Passing) => "passing ",
+                Some(Nature::Lasting) => "lasting ",
+                None => "",
+            };
+            page += &format!("| `{}` | {} | {kind}|\n", entry.code.name(), entry.meaning);
         }
     }
     page

@@ -52,6 +52,6 @@ pub(super) fn has_doubtful_target(command: &Command) -> bool {
     let refusal = Diagnostic::new(codes::CONFIG_VARIABLE_EMPTY, "nothing was changed")
         .cause(format!("{name} is empty, and the file's value may name another database, relay or table than you mean"))
         .hint(hint);
-    output::error_line(&output::diagnostic("error", &refusal));
+    output::error_problem(&output::Problem::new("error", refusal));
     true
 }

@@ -4,30 +4,37 @@ use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::time::Duration;
 
-use walpost_core::diagnostics::code;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Diagnostic, Finding, codes, leading_code};
 
 use super::ConfigFile;
 use crate::commands::Outcome;
 use crate::config::raw::LogFormat;
 use crate::config::{self, Error, Loaded, Process, Purpose, Settings};
 use crate::exit::{CommandError, Exit};
-use crate::output;
+use crate::output::{self, Problem};
 use crate::runtime::signals::within_deadline;
-use crate::telemetry::{lock_wait, log};
+use crate::telemetry::{findings, lock_wait, log};
 
 /// Runs a command, and prints its errors to standard error.
 pub(super) fn finish(command: impl Future<Output = Outcome>) -> Exit {
     output::settled(block_on(command).unwrap_or_else(|error| {
-        if let Some(diagnostic) = error.cause.downcast_ref() {
-            output::error_line(&output::diagnostic("error", diagnostic));
-            return error.exit;
-        }
-        for message in error.coded_messages() {
-            output::error_line(&output::labelled("error", &message));
-        }
+        print_error(&error);
         error.exit
     }))
+}
+
+fn print_error(error: &CommandError) {
+    for diagnostic in error.diagnostics() {
+        output::error_problem(&Problem::new("error", diagnostic));
+    }
+}
+
+/// Logs the error with which the process exits.
+fn log_error(error: &CommandError) {
+    for diagnostic in error.diagnostics() {
+        let message = diagnostic.without_code();
+        tracing::error!(code = diagnostic.code.name(), exit = error.exit.code(), "{message}");
+    }
 }
 
 /// Loads the configuration and runs an interactive command.
@@ -71,7 +78,6 @@ where
     for warning in warnings {
         output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
     }
-    crate::hint::set_config_file(&config.path);
     finish(command(settings))
 }
 
@@ -97,22 +103,24 @@ where
     log::start(settings.log());
     // A person at a terminal sees errors laid out as in other commands. Log collectors get one line per event.
     let is_interactive = io::stderr().is_terminal() && settings.log().format() == LogFormat::Text;
-    for warning in warnings {
-        let (code, reason) = code::split(&warning.reason);
-        let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
-        tracing::warn!(code, config = %label(&config.path), "{uncoded}");
-    }
+    findings::keep_conditions(warnings.iter().map(|warning| log_warning(&config.path, warning)).collect());
     block_on(command(settings)).unwrap_or_else(|error| {
-        for message in error.coded_messages() {
-            if is_interactive {
-                output::error_line(&output::labelled("error", &message));
-            } else {
-                let (code, message) = code::split(&message);
-                tracing::error!(code, exit = error.exit.code(), "{message}");
-            }
+        if is_interactive {
+            print_error(&error);
+        } else {
+            log_error(&error);
         }
         error.exit
     })
+}
+
+/// Logs a warning about the configuration, and returns the note that the relay shows for it.
+fn log_warning(path: &Path, warning: &config::Finding) -> Finding {
+    let (code, reason) = leading_code(&warning.reason);
+    let code = code.unwrap_or(codes::CONFIG_WARNING);
+    let uncoded = config::Finding { reason: reason.to_owned(), ..warning.clone() };
+    tracing::warn!(code = code.name(), config = %label(path), "{uncoded}");
+    Finding::note(code, &warning.key, reason, "")
 }
 
 /// How long the process waits for blocking tasks before it exits.
@@ -134,6 +142,7 @@ fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 
 /// Loads the configuration, or prints its errors.
 pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
+    crate::hint::set_config_file(path);
     match config::load_for(purpose, path, &Process) {
         Ok(loaded) => Some(loaded),
         Err(error @ Error::Unreadable { .. }) => {
@@ -142,7 +151,7 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
                  > walpost.toml",
                 anyhow::Error::from(error)
             );
-            output::error_line(&output::labelled("error", &message));
+            output::error_problem(&Problem::new("error", Diagnostic::parse(codes::CONFIG_UNREADABLE, &message)));
             None
         }
         Err(invalid) => {

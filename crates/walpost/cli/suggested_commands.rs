@@ -11,6 +11,9 @@ use super::Cli;
 /// Punctuation that ends a command inside a message.
 const PUNCTUATION: &[char] = &[',', ';', ':', '.', ')', '`', '\'', '"'];
 
+/// The calls whose first literal holds the arguments of a walpost command.
+const CALLS: [&str; 3] = [".walpost(", "Hint::run(", "command("];
+
 /// Returns the product's source files, without their tests.
 fn sources() -> Vec<(PathBuf, String)> {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
@@ -53,7 +56,8 @@ fn literals(source: &str) -> Vec<String> {
             rest = after;
         } else if first == '"' {
             let length = length_of_literal(&rest[1..]);
-            found.push(unescaped(&rest[1..=length]));
+            let program = if is_in_call(&source[..source.len() - rest.len()]) { "walpost " } else { "" };
+            found.push(format!("{program}{}", unescaped(&rest[1..=length])));
             rest = &rest[length + 2..];
         } else if first == '\'' {
             rest = skip_character(rest);
@@ -62,6 +66,12 @@ fn literals(source: &str) -> Vec<String> {
         }
     }
     found
+}
+
+/// Returns whether the literal after `code` is the argument of one of [`CALLS`].
+fn is_in_call(code: &str) -> bool {
+    let code = code.trim_end().trim_end_matches("format!(").trim_end_matches('&');
+    CALLS.iter().any(|call| code.ends_with(call))
 }
 
 fn length_of_literal(rest: &str) -> usize {
@@ -205,7 +215,7 @@ fn every_suggested_command_parses() {
             try_parse(&words).unwrap_or_else(|error| panic!("{}: walpost {typed}\n{error}", path.display()));
         }
     }
-    assert!(count > 60, "only {count} commands are named");
+    assert!(count > 150, "only {count} commands are named");
 }
 
 #[test]
@@ -225,6 +235,8 @@ fn detects_suggestions_that_do_not_parse() {
     for text in ["run: walpost repair --refill", "walpost repair --recreate --yes", "walpost dlq list --state gone"] {
         try_parse(&commands(text)[0]).unwrap_err();
     }
-    let source = "// \"no\"\nlet a: &'static str = \"one \\\"two\\\" \\\n    three\"; let b = ['\"', '\\'']; let c = r#\"four \"five\"\"#;";
+    let source = "// \"no\"\nlet a: &'static str = \"one \\\"two\\\" \\\n    three\"; let b = ['\"', '\\'']; let c = \
+                  r#\"four \"five\"\"#;";
     assert_eq!(literals(source), ["one \"two\" three", "four \"five\""]);
+    assert_eq!(literals(r#"Hint::new("a").walpost(format!("init {b}"))"#), ["a", "walpost init {b}"]);
 }

@@ -34,15 +34,15 @@ pub async fn check(settings: Settings) -> Outcome {
             _ => {}
         }
         for finding in found {
-            match CONFIRMATIONS.iter().any(|code| code.is_code_of(&finding.sentence)) {
-                true => report!("ok: {}", finding.without_severity()),
+            match CONFIRMATIONS.contains(&finding.code) {
+                true => output::report_finding("ok", &finding),
                 false => findings.push(finding),
             }
         }
     }
     findings.sort_by_key(|finding| Reverse(finding.severity));
     for finding in &findings {
-        output::report(&output::finding(severity_name(finding.severity), finding));
+        output::report_finding(severity_name(finding.severity), finding);
     }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
     let name = settings.name();

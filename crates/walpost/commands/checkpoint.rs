@@ -14,6 +14,7 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::config::settings::Store as StoreKind;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::error::start_error;
 use crate::operations::history::Audit;
 use crate::telemetry::events;
@@ -118,7 +119,7 @@ fn print_checkpoint(stored: &Stored) {
 async fn adopt_slot(settings: &Settings) -> Outcome {
     let (server, slot) = server_and_slot(settings).await?;
     let Some(slot) = slot else {
-        let message = format!("[slot_missing] the slot {} does not exist; run: walpost init", settings.slot());
+        let message = format!("[slot_missing] the slot {} does not exist; run: {}", settings.slot(), command("init"));
         return Err(CommandError::with_message(Exit::SourceRefused, message));
     };
     let state = startup::compare(&server, Some(&slot), None, &factory::wanted(settings));

@@ -22,6 +22,7 @@ mod topic;
 mod url;
 
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -34,6 +35,7 @@ use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::support;
 use crate::operations::trial;
@@ -118,6 +120,11 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     if let Some(library) = library {
         complain!("note: {} is the outbox of {}; see docs/libraries.md", facts.name, library.name);
     }
+    if let Some(message) = outbox.ignored_meaning(&request) {
+        output::warning(
+            &Diagnostic::new(codes::COLUMN_IGNORED, message).hint("insert such rows only when they are due"),
+        );
+    }
     if request.is_polling && request.with_backfill {
         complain!("note: poll mode publishes every pending row, so the file needs no backfill");
     } else if !request.is_polling && !request.with_backfill && facts.has_rows {
@@ -175,7 +182,7 @@ async fn try_rows(sql: &sql::Session, text: &str) {
             for finding in findings {
                 // The command has still succeeded, because the file is written.
                 let label = if finding.severity == Severity::Note { "note" } else { "warning" };
-                complain!("{label}: {}", finding.without_severity());
+                crate::output::error_problem(&crate::output::Problem::new(label, finding));
             }
         }
         Err(error) => complain!("note: no rows were tried: {error}"),
@@ -186,10 +193,13 @@ async fn try_rows(sql: &sql::Session, text: &str) {
 fn init_step(role: &inspect::Role, request: &Request<'_>) -> String {
     let password = if request.has_password { "put the password into the variable PGPASSWORD, " } else { "" };
     if role.may_create && (role.may_replicate || request.is_polling) {
-        return format!("{password}and run: walpost init");
+        return format!("{password}and run: {}", command("init"));
     }
     let role = support::role_argument(&role.name);
-    format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: walpost init --grant-to {role}")
+    format!(
+        "{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: {}",
+        command(&format!("init --grant-to {role}"))
+    )
 }
 
 fn print_next_step(draft: &Draft, init: &str) {

@@ -20,7 +20,7 @@ pub(crate) fn config_sql(settings: &Settings, extras: &Extras) -> Outcome {
         return Err(CommandError::refusal(error));
     }
     for note in &plan.findings {
-        complain!("note: {}", note.without_severity());
+        crate::output::error_problem(&crate::output::Problem::new("note", note.clone()));
     }
     output::bytes(script::migration(&plan, settings.is_polling()).as_bytes());
     Ok(Exit::Success)

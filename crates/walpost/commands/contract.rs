@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use walpost_core::diagnostics::code;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_events::contract::{Contracts, Files, Problem, SAMPLES};
 
 use super::dlq::printable;
@@ -69,6 +70,7 @@ fn print(directory: &Path, problem: &Problem, is_json: bool) {
         let file = &directory.join(&problem.file).display().to_string();
         say!("{}", serde_json::to_string(&Line { file, code, message }).unwrap_or_default());
     } else {
-        say!("{}", output::labelled("error", &located(directory, problem)));
+        let error = Diagnostic::parse(codes::CONTRACT_INVALID, &located(directory, problem));
+        output::report_problem(&output::Problem::new("error", error));
     }
 }

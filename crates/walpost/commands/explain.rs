@@ -99,7 +99,7 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
         complain!("note: logical messages leave no rows, so only their dead letters are found");
     }
     for finding in destination::changes(sql, settings).await? {
-        complain!("warning: {}", finding.without_severity());
+        output::warning(&finding.into());
     }
     require_setup(sql, settings).await?;
     let explainer = Explainer { sql, settings, tables: &tables };
@@ -145,9 +145,7 @@ impl<'a> Explainer<'a> {
             Err(error) => CommandError::from(error),
         };
         let what = "using the progress that the relay stored last, so recently published rows count as pending";
-        output::warning(
-            &Diagnostic::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_messages().join("; ")),
-        );
+        output::warning(&Diagnostic::new(codes::EXPLAIN_PROGRESS_STORED, what).cause(error.coded_message()));
         Ok(Evidence::Progress(slot_copy::last_stored(sql, settings).await?))
     }
 
@@ -190,7 +188,7 @@ impl<'a> Explainer<'a> {
             let what = format!("this command must scan all rows of {}", tables::summary(&names).unwrap_or_default());
             let note =
                 Diagnostic::new(codes::EXPLAIN_SCANS, what).cause(format!("no index starts with the column {path:?}"));
-            output::error_line(&output::diagnostic("note", &note));
+            output::error_problem(&output::Problem::new("note", note));
         }
         let mut rows = Vec::new();
         for (table, query) in queries {

@@ -64,7 +64,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
         say!("{}", script::dry_run(&preparation.plan).trim_end());
         if preparation.plan.is_empty() {
             for finding in preparation.missing_support(settings).await? {
-                say!("{}", script::comment(&format!("warning: {}", finding.without_severity())).trim_end());
+                say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
             }
         }
         say!("-- dry run: nothing was changed");
@@ -84,7 +84,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
         report!("note: {warning}");
     }
     for finding in preparation.missing_support(settings).await? {
-        report!("warning: {}", finding.without_severity());
+        crate::output::report_finding("warning", &finding);
     }
     match position {
         _ if preparation.plan.creates_slot() => {}
@@ -108,7 +108,7 @@ fn announce(plan: &setup::Plan) {
         }
     }
     for finding in &plan.findings {
-        report!("note: {}", finding.without_severity());
+        crate::output::report_finding("note", finding);
     }
 }
 
@@ -118,12 +118,13 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     if let Some(access) = Access::read(context.sql().await?).await? {
         report!("{access}");
     }
-    let exposures = checks::exposed_dead_letters(&context).await?;
-    for finding in exposures.iter().chain(&context.trial().await.findings) {
+    let mut warnings = checks::exposed_dead_letters(&context).await?;
+    warnings.extend(checks::shared_ids(&context).await?);
+    for finding in warnings.iter().chain(&context.trial().await.findings) {
         match finding.severity {
-            Severity::Note if codes::ROWS_NOT_TRIED.is_code_of(&finding.sentence) => {}
-            Severity::Note => report!("note: {}", finding.without_severity()),
-            Severity::Warning | Severity::Error => report!("warning: {}", finding.without_severity()),
+            Severity::Note if finding.code == codes::ROWS_NOT_TRIED => {}
+            Severity::Note => crate::output::report_finding("note", finding),
+            Severity::Warning | Severity::Error => crate::output::report_finding("warning", finding),
         }
     }
     report!("Next: {}", hint::command("run"));

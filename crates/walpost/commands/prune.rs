@@ -23,7 +23,7 @@ use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
 use crate::operations::schema_check::local_time;
-use crate::operations::{long_reads, orphaned_dlq, slot_copy};
+use crate::operations::{long_reads, orphaned_dlq, slot_copy, updates};
 use crate::progress;
 
 /// The options of `walpost prune`.
@@ -72,7 +72,7 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
 async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     for finding in local_time::of_outboxes(&sql, settings).await? {
-        say!("warning: {}", finding.without_severity());
+        crate::output::report_finding("warning", &finding);
     }
     Ok(())
 }
@@ -118,8 +118,8 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     }
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
-    for finding in changes::findings(&sql, settings).await? {
-        say!("warning: {}", finding.without_severity());
+    for finding in [changes::findings(&sql, settings).await?, updates::findings(&sql, settings).await?].concat() {
+        crate::output::report_finding("warning", &finding);
     }
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
@@ -133,7 +133,7 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
         drop(spinner);
         print_tally(&target, &tally);
         for finding in prune::table_findings(&sql, target.name(), true).await? {
-            say!("  warning: {}", finding.without_severity());
+            crate::output::report_finding("warning", &finding);
         }
         if is_agreed {
             let entry = audit.begin_prune(target.name(), request).await;

@@ -18,6 +18,7 @@ use crate::checks::{self, User};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::{CommandError, Exit, Outcome};
+use crate::hint::command;
 use crate::operations::delivery::{Unsettled, Watch};
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
@@ -117,7 +118,7 @@ async fn has_idle_slot(sql: &sql::Session, settings: &Settings) -> Result<bool, 
 /// Says what the relay has not published. An error means that this is unknown.
 async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> Result<Vec<String>, SetupError> {
     if !has_slot && !settings.is_polling() {
-        let loss = "the slot is missing, and only `walpost repair` can find them".to_owned();
+        let loss = format!("the slot is missing, and only {} can find them", command("repair"));
         return Ok(if removal.was_interrupted().await? { Vec::new() } else { vec![loss] });
     }
     checks::refuse_skipped_events(settings, User::Wait).await?;
@@ -159,7 +160,8 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     if matches!(settings.checkpoint().store(), Store::File(_) | Store::Kafka(_)) {
         let forget = crate::hint::command("checkpoint forget");
         report!(
-            "The checkpoint outside the database remains, and a fill could resume from it. Unless this database is a copy, run: {forget}"
+            "The checkpoint outside the database remains, and a fill could resume from it. Unless this database is a \
+             copy, run: {forget}"
         );
     }
     if settings.dead_letter().is_used() && !settings.dead_letter().is_used_table() {
@@ -171,7 +173,7 @@ async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     let roles = removal.roles(&settings.outbox_names()).await?;
     let rest = Uninstallation::plan(&Installed::read(removal.session).await?, publications, &roles);
     for note in &rest.kept {
-        report!("note: {}", note.without_severity());
+        crate::output::report_finding("note", note);
     }
     report!("To start afresh, run: {}", crate::hint::command("init"));
     if removal.has_neighbours().await? {

@@ -24,6 +24,7 @@ use walpost_postgres::internal::{erased, origin};
 use super::counted;
 use super::resend::{Sorted, Spool};
 use crate::config::Settings;
+use crate::hint::command;
 
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
@@ -64,7 +65,8 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     } else if tally.events() < ids {
         complain!(
             "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
-             spelling, pass the same --id options to `walpost explain`"
+             spelling, pass the same --id options to {}",
+            command("explain")
         );
     }
     reject_bad_rows(&tally, request)?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tally::Tally;
 use tokio::task::LocalSet;
 use tokio::time::{Instant, timeout};
+use walpost_core::internal::Hint;
 use walpost_core::wal::preview::Preview;
 use walpost_kafka::TopicReader;
 use walpost_kafka::internal::{partition_count, partitioner_name};
@@ -72,8 +73,9 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
 async fn watch<'a>(settings: &Settings, options: &'a Shadow) -> Result<Tally<'a>, SetupError> {
     let (source, reader) = (settings.source(), compare::topic_reader(settings)?);
     let sql = sql::Session::connect(source.connection(), sql::BULK_TIMEOUT).await?;
-    let remedy = "name the other relay's publication in source.publication, or create one with the SQL from: \
-                  walpost init --dry-run";
+    let remedy =
+        Hint::new("name the other relay's publication in source.publication, or create one with the SQL from: ")
+            .walpost("init --dry-run");
     let slot = preview::new_slot(&sql, settings, remedy).await?;
     let partitioner = settings.kafka().map_or("", partitioner_name);
     let topics = compare::known_topics(settings, &options.topics);

@@ -7,16 +7,14 @@ mod delivery;
 mod dlq;
 mod json;
 mod poll;
-
+mod problems;
 mod report;
 mod watch;
 
 use delivery::Delivery;
-use walpost_core::internal::codes;
-
-use walpost_core::diagnostics::code;
+use problems::Problems;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::{Finding, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::Summary;
 pub(crate) use watch::watch;
@@ -44,11 +42,9 @@ struct Status<'a> {
     relay: Readiness,
     /// What the database shows, if the relay has not answered.
     delivery: Option<Delivery>,
-    /// One message per problem. Empty if the relay is healthy.
-    findings: Vec<String>,
-    /// These two do not affect the exit code.
-    warnings: Vec<String>,
-    notes: Vec<String>,
+    problems: Problems,
+    /// The rows in the DLQ that leave it without an operator.
+    deferred: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -64,24 +60,24 @@ enum Source<'a> {
 pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
     let context = Context::new(&settings, User::Status);
     let (source, relay) = tokio::join!(read_source(&context), endpoint::query(&settings));
-    let mut status =
-        Status { source: None, relay, delivery: None, findings: Vec::new(), warnings: Vec::new(), notes: Vec::new() };
+    let mut status = Status { source: None, relay, delivery: None, problems: Problems::default(), deferred: 0 };
     match source {
         Ok(source) => {
             status.source = source;
             status.add_checks(&context).await;
         }
         Err(error) => {
-            status.findings.push(format!("[database_unavailable] cannot query the database: {}", chain(&error)));
+            let finding = Finding::error(codes::DATABASE_UNAVAILABLE, "", "cannot query the database", "");
+            status.problems.add(finding.because(&chain(&error)));
         }
     }
-    status.add_relay();
+    status.problems.add_relay(&status.relay);
     status.add_delivery(&context).await;
     match format {
         StatusFormat::Table => report::table(&settings, &status),
         StatusFormat::Json => json::print(&settings, &status),
     }
-    Ok(if status.findings.is_empty() { Exit::Success } else { Exit::Unwell })
+    Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })
 }
 
 async fn read_source(context: &Context) -> Result<Option<Source<'_>>, PostgresError> {
@@ -95,35 +91,13 @@ impl Status<'_> {
     async fn add_checks(&mut self, context: &Context) {
         let report = checks::run(context, Server::Postgres).await;
         for finding in report.findings {
-            self.messages(finding.severity).push(finding.without_severity());
+            self.problems.add(finding);
         }
-        self.findings
-            .extend(report.failure.map(|error| format!("[check_failed] cannot finish the checks: {}", chain(&error))));
-    }
-
-    /// Adds what the relay reports. Its findings can be a minute old, so they are at most warnings.
-    fn add_relay(&mut self) {
-        if !self.relay.is_standby() {
-            self.findings.extend(self.relay.reasons());
-        }
-        // The relay's warning of the guard also has an estimate of the time left.
-        for problem in self.relay.problems() {
-            self.findings.retain(|finding| !has_same_code(finding, &problem));
-            self.findings.push(problem);
-        }
-        let known = [self.findings.clone(), self.warnings.clone(), self.notes.clone()].concat();
-        for (severity, message) in self.relay.findings() {
-            // This command has just looked for these itself, and they can end at any moment.
-            let rechecked = [
-                codes::ROWS_DEFERRED,
-                codes::OUTBOX_ROWS_SKIPPED,
-                codes::OUTBOX_TABLE_MISSING,
-                codes::OUTBOX_NOT_PUBLISHED,
-            ];
-            let is_outdated = rechecked.iter().any(|code| code.is_code_of(&message));
-            if !is_outdated && !known.iter().any(|known| has_same_code(known, &message)) {
-                self.messages(severity).push(message);
-            }
+        if let Some(error) = report.failure {
+            let finding = Finding::error(codes::CHECK_FAILED, "", "cannot finish the checks", "");
+            self.problems.add(finding.because(&chain(&error)));
+        } else if let Some(Source::Slot(..)) = self.source {
+            self.deferred = context.waiting_rows().await.unwrap_or_default().iter().map(|route| route.rows).sum();
         }
     }
 
@@ -134,25 +108,24 @@ impl Status<'_> {
         let has_answered = matches!(self.relay, Readiness::Responded { .. }) && !is_standby;
         let delivery = match delivery::without_relay(context, source).await {
             Some(delivery) => delivery,
-            None if has_answered => return,
-            None => delivery::judge(&context.configured, source, &self.findings).await,
+            None if has_answered => return self.add_stuck_event(context, source).await,
+            None => delivery::judge(&context.configured, source, &self.problems).await,
         };
-        self.findings.extend(delivery.problem.clone());
+        if let Some(problem) = &delivery.problem {
+            self.problems.add(problem.clone());
+        }
         if is_standby && delivery.state == delivery::State::Unknown {
-            self.findings.extend(self.relay.reasons());
+            self.problems.add_reasons(&self.relay);
         }
         self.delivery = Some(delivery);
     }
 
-    fn messages(&mut self, severity: Severity) -> &mut Vec<String> {
-        match severity {
-            Severity::Error => &mut self.findings,
-            Severity::Warning => &mut self.warnings,
-            Severity::Note => &mut self.notes,
+    /// A relay stays ready while one partition or key is stuck and the others flow.
+    async fn add_stuck_event(&mut self, context: &Context, source: Source<'_>) {
+        if self.relay.oldest_pending() > Some(delivery::MAX_AGE)
+            && let Some(problem) = delivery::judge(&context.configured, source, &self.problems).await.problem
+        {
+            self.problems.add(problem);
         }
     }
-}
-
-fn has_same_code(one: &str, other: &str) -> bool {
-    code::split(one).0 == code::split(other).0
 }

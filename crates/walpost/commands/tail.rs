@@ -13,7 +13,7 @@ use printer::Printer;
 use table::Tables;
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::inspect;
@@ -71,7 +71,7 @@ async fn run(configured: &Settings, options: &Tail) -> Result<(), SetupError> {
 async fn tail_wal(configured: &Settings, tables: &Tables<'_>, printer: &mut Printer) -> Result<(), SetupError> {
     let Tables { sql, settings, .. } = *tables;
     let timeline = inspect::server_state(sql, settings.connection()).await?.timeline;
-    let remedy = "run walpost init, or read only the table with --last 10 --no-follow";
+    let remedy = Hint::new("run ").walpost("init").text(", or read only the table with --last 10 --no-follow");
     let (mut follower, next_xid) = Follower::start(preview::new_slot(sql, settings, remedy).await?).await?;
     let newest = tokio::select! {
         newest = tables.newest(|query| query.restrict_to_before(next_xid)) => newest?,

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Finding, Hint, codes};
 
 use super::Outcome;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
-use crate::operations::delivery::{OpenDeadLetters, Watch, no_relay};
+use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch, no_relay};
 use crate::operations::polled::refuse_errors;
 use crate::output;
+use crate::telemetry::closed_route;
 
 use crate::operations::error::SetupError;
 use crate::operations::slot_copy;
@@ -25,6 +25,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         watch: Watch::new(&settings),
         settings,
         is_verified: false,
+        oldest: None,
         cause: "the database has not answered".to_owned(),
     };
     let outcome = timeout(limit, waiter.until_settled()).await;
@@ -36,14 +37,18 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         }
     };
     if let Some(failure) = open.diagnostic() {
-        let hint = format!("replay or drop the dead letters; to see why they failed, run: {}", command("dlq list"));
+        let hint = Hint::new("replay or drop the dead letters; to see why they failed, run: ").walpost("dlq list");
         return Err(CommandError::because(Exit::Findings, failure.hint(hint)));
     }
     if !is_settled {
         let what = format!("some events are not settled after {} s", limit.as_secs_f64());
-        let hint = format!("wait longer with --timeout, or run: {}", command("status"));
-        let failure = Diagnostic::new(codes::EVENTS_UNSETTLED, what).cause(waiter.cause).hint(hint);
-        return Err(CommandError::because(Exit::ForcedStop, failure));
+        let hint = Hint::new("wait longer with --timeout, or run: ").walpost("status");
+        let mut failure = Finding::error(codes::EVENTS_UNSETTLED, "", what, hint).cause(&waiter.cause);
+        if let Ok(Some(closed)) = timeout(DEAD_LETTER_LIMIT, waiter.closed_route()).await {
+            let cause = format!("{}: {} {}", waiter.cause, closed.code, closed.message_with_cause());
+            failure = Finding { hint: closed.hint.also(failure.hint.clone()), ..failure }.cause(cause);
+        }
+        return Err(CommandError::of_findings(Exit::ForcedStop, vec![failure]));
     }
     say!("all earlier events are settled");
     Ok(Exit::Success)
@@ -55,6 +60,7 @@ struct Waiter {
     is_verified: bool,
     /// Why the command is still waiting.
     cause: String,
+    oldest: Option<Unsettled>,
 }
 
 impl Waiter {
@@ -83,7 +89,11 @@ impl Waiter {
         let is_connected = self.watch.is_connected().await?;
         if let Some(oldest) = look.oldest {
             let relay = if is_connected { "a relay is connected" } else { no_relay(&self.settings) };
-            self.cause = format!("{relay}, and {oldest}");
+            self.cause = match &oldest {
+                Unsettled::Deferred(_) => format!("{relay}, and events are deferred"),
+                _ => format!("{relay}, and {oldest}"),
+            };
+            self.oldest = Some(oldest);
             return Ok(None);
         }
         // No relay connects to a slot that someone has moved past its events.
@@ -96,6 +106,26 @@ impl Waiter {
         Ok(Some(open))
     }
 
+    /// Returns the closed route that the oldest events wait for, if there is one.
+    async fn closed_route(&mut self) -> Option<Finding> {
+        match self.oldest.as_ref()? {
+            Unsettled::Deferred(reason) => {
+                let finding = closed_route::deferred(String::new(), reason)?;
+                Some(Finding {
+                    code: codes::ROW_DEFERRED,
+                    message: format!("{} is closed", finding.subject),
+                    ..finding
+                })
+            }
+            Unsettled::Row(_) => {
+                let reason = self.watch.retry_reason().await.ok()??;
+                let finding = Finding::error(codes::POLL_ROWS_RETRYING, "", "the relay retries rows", "");
+                Some(closed_route::explain(finding, &reason))
+            }
+            _ => None,
+        }
+    }
+
     /// Fails if the relay would not see some events, or could not start.
     async fn verify(&mut self) -> Result<(), SetupError> {
         let sql = self.watch.connect().await?;
@@ -106,7 +136,7 @@ impl Waiter {
         }
         let warnings = checks::refuse_skipped_events(&self.settings, User::Wait).await?;
         for warning in warnings.iter().filter(|_| !self.is_verified) {
-            output::error_line(&output::labelled("warning", &warning.without_severity()));
+            output::warning(&warning.clone().into());
         }
         Ok(())
     }

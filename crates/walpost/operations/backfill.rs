@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -26,8 +25,10 @@ use crate::operations::rows::coverage;
 use crate::operations::rows::tables::Readable;
 
 /// The next step for a table whose existing rows would not be published.
-pub(crate) const SUGGESTION: &str = "to publish them, add [outbox.backfill] with order_by = \"COLUMN\" below that \
-     [[outbox]], and run: walpost init";
+pub(crate) fn suggestion() -> Hint {
+    Hint::new("to publish them, add [outbox.backfill] with order_by = \"COLUMN\" below that [[outbox]], and run: ")
+        .walpost("init")
+}
 
 /// A backfill that has not finished.
 #[derive(Debug)]
@@ -68,9 +69,9 @@ pub(crate) async fn pending(
     }
     let may_write = inspect::may_write(sql, "backfill").await?;
     if may_write != Some(true) && !will_create {
-        let message = "[backfill_table_missing] the table does not exist, or the role cannot read and write it";
+        let message = "the table does not exist, or the role cannot read and write it";
         let remedy = super::support::remedy(sql).await?;
-        return Ok(vec![Err(Finding::error("walpost.backfill", message, remedy))]);
+        return Ok(vec![Err(Finding::error(codes::BACKFILL_TABLE_MISSING, "walpost.backfill", message, remedy))]);
     }
     let mut found = Vec::new();
     for (backfill, outbox) in settings.backfills().into_iter().filter_map(|backfill| {
@@ -94,7 +95,9 @@ pub(crate) async fn pending(
                 mark(sql).await?;
                 let problem = long_reads::yielding(settings.connection(), pending.problem(sql, settings)).await?;
                 unmark(sql).await?;
-                problem.map_or(Ok(pending), |(message, remedy)| Err(Finding::error(subject, message, remedy)))
+                problem.map_or(Ok(pending), |(message, remedy)| {
+                    Err(Finding::error(codes::BACKFILL_TABLE_MISSING, subject, message, remedy))
+                })
             }
             Err(finding) => Err(finding),
         });
@@ -104,22 +107,17 @@ pub(crate) async fn pending(
 
 impl Pending {
     /// Returns the message and the remedy for a backfill that cannot run.
-    async fn problem(
-        &self,
-        sql: &sql::Session,
-        settings: &Settings,
-    ) -> Result<Option<(String, String)>, PostgresError> {
+    async fn problem(&self, sql: &sql::Session, settings: &Settings) -> Result<Option<(String, Hint)>, PostgresError> {
         let (selection, Readable { table, shape, .. }) = (&self.backfill.selection, &self.readable);
-        let invalid =
-            |cause: String, remedy: &str| Ok(Some((format!("[backfill_invalid] {cause}"), remedy.to_owned())));
+        let invalid = |cause: String, remedy: &str| Ok(Some((cause, Hint::new(remedy))));
         if let Some(stored) = &self.stored {
             if stored.format_version > FORMAT_VERSION {
                 return invalid("a newer walpost started the backfill".to_owned(), "finish it with that version");
             }
             if stored.order_by != selection.order_by {
                 let restart = restart_statement(settings, &table.name);
-                let remedy = format!("restore order_by, or start again, with duplicates, by running: {restart}");
-                return invalid(format!("the backfill started with order_by = {:?}", stored.order_by), &remedy);
+                let remedy = Hint::new("restore order_by, or start again, with duplicates, by running: ").sql(restart);
+                return Ok(Some((format!("the backfill started with order_by = {:?}", stored.order_by), remedy)));
             }
         }
         for name in &selection.order_by {
@@ -178,13 +176,11 @@ pub(crate) async fn changed_conditions(sql: &sql::Session, settings: &Settings) 
             continue;
         }
         if configured.selection.condition.is_none() || history::backfill_differs(sql, settings, configured).await? {
-            let message = format!(
-                "{} the backfill finished with another `where`, so the rows that it excluded are not published",
-                codes::BACKFILL_WHERE_CHANGED
-            );
+            let message = "the backfill finished with another `where`, so the rows that it excluded are not published";
             let restart = restart_statement(settings, table);
-            let remedy = format!("remove [outbox.backfill], or start again, with duplicates, by running: {restart}");
-            findings.push(Finding::warning(format!("outbox {table}"), message, remedy));
+            let remedy =
+                Hint::new("remove [outbox.backfill], or start again, with duplicates, by running: ").sql(restart);
+            findings.push(Finding::warning(codes::BACKFILL_WHERE_CHANGED, format!("outbox {table}"), message, remedy));
         }
     }
     Ok(findings)
@@ -226,9 +222,8 @@ pub(crate) async fn suggestions(sql: &sql::Session, settings: &Settings) -> Vec<
     for table in settings.outboxes().iter().map(|outbox| &outbox.table).filter(|table| !is_configured(settings, table))
     {
         if inspect::has_rows(sql, table).await.unwrap_or(false) {
-            let message =
-                "[rows_before_slot] the table has rows, and any that are older than the slot are not published";
-            findings.push(Finding::note(format!("outbox {table}"), message, SUGGESTION));
+            let message = "the table has rows, and any that are older than the slot are not published";
+            findings.push(Finding::note(codes::ROWS_BEFORE_SLOT, format!("outbox {table}"), message, suggestion()));
         }
     }
     findings

@@ -3,8 +3,8 @@
 //! A slot and a polled table each have one position, whichever sink reads from it. Events that go to `stdout` or `null`
 //! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -19,7 +19,6 @@ use crate::operations::backfill;
 use crate::operations::observed::{self, ADDRESS_PARTITIONS};
 use crate::operations::rows::coverage;
 use crate::operations::switch;
-use crate::telemetry::events;
 
 /// Returns an error for each change of the sink or the mode that needs a confirmation, and a warning for any other.
 pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
@@ -29,7 +28,7 @@ pub(crate) async fn changes(sql: &sql::Session, settings: &Settings) -> Result<V
     findings.extend(switch::findings(sql, settings, has_left_kafka).await?);
     for finding in findings.iter_mut().filter(|_| settings.confirms_change) {
         finding.severity = Severity::Warning;
-        finding.remedy.clear();
+        finding.hint = Hint::default();
     }
     findings.extend(partition_change(sql, settings).await?);
     Ok(findings)
@@ -42,12 +41,16 @@ async fn partition_change(sql: &sql::Session, settings: &Settings) -> Result<Opt
     let before: Option<u32> = observed::load(sql, settings, ADDRESS_PARTITIONS).await?;
     let Some(before) = before.filter(|before| *before != now) else { return Ok(None) };
     let message = format!(
-        "{} the setting was {before} and is now {now}, so a consumer that has not caught up can read a key's new events \
-         before its old ones",
-        codes::TOPIC_PARTITIONS_CHANGED
+        "the setting was {before} and is now {now}, so a consumer that has not caught up can read a key's new events \
+         before its old ones"
     );
     let subject = format!("sink.{}.partitions", settings.sink_type());
-    Ok(Some(Finding::warning(subject, message, "let the consumers read the older events first")))
+    Ok(Some(Finding::warning(
+        codes::TOPIC_PARTITIONS_CHANGED,
+        subject,
+        message,
+        "let the consumers read the older events first",
+    )))
 }
 
 /// Returns the error for open dead letters in Kafka that this configuration cannot reach.
@@ -69,13 +72,15 @@ fn sink_change(settings: &Settings, previous: Option<Destination>) -> Option<Fin
     let source = source(settings);
     let moved = format!("the events of {source} went to {}, and would now go to {}", previous.place, current.place);
     if is_broker(&previous) && !is_broker(&current) {
-        let message = format!("[sink_change_unconfirmed] {moved}, so the broker would never receive them");
-        let remedy = "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at \
-                      records, run: walpost tail";
-        return Some(Finding::error("sink.type", message, remedy));
+        let message = format!("{moved}, so the broker would never receive them");
+        let remedy = Hint::new(
+            "restore sink.type, or confirm the change by adding --confirm-sink-change once. To look at records, run: ",
+        )
+        .walpost("tail");
+        return Some(Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "sink.type", message, remedy));
     }
-    let message = format!("[sink_changed] {moved}, and earlier events are not published again");
-    Some(Finding::warning("sink", message, backfill_remedy(settings)))
+    let message = format!("{moved}, and earlier events are not published again");
+    Some(Finding::warning(codes::SINK_CHANGED, "sink", message, backfill_remedy(settings)))
 }
 
 /// A backfill keeps its progress, so the new sink lacks the rows that it has already published.
@@ -100,7 +105,11 @@ pub(crate) async fn adopt(
     settings: &Settings,
     walsender: Option<u32>,
 ) -> Result<(), PostgresError> {
-    changes(sql, settings).await?.iter().for_each(events::finding);
+    for finding in changes(sql, settings).await? {
+        log_finding!(&finding);
+        // The operator has made the change, and usually on purpose.
+        lasting::show_setting(finding, Lifetime::HOUR);
+    }
     if destination::load(sql, &source(settings)).await? != Some(current(settings)) {
         destination::store(sql, &source(settings), &current(settings)).await?;
     }

@@ -26,8 +26,7 @@ pub(crate) fn cache(settings: &Settings) -> ListingCache {
     let settings = settings.clone();
     ListingCache::new(Duration::from_secs(if is_topic { 60 } else { 10 }), move || {
         load(&settings).unwrap_or_else(|error| {
-            let message =
-                format!("[dlq_unreadable] cannot read the dead letters: {}", error.coded_messages().join("; "));
+            let message = format!("[dlq_unreadable] cannot read the dead letters: {}", error.coded_message());
             Listing { rows: Vec::new(), error: Some(shortened(&message)) }
         })
     })

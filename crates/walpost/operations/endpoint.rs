@@ -8,11 +8,12 @@ use hyper::header::AUTHORIZATION;
 use serde_json::Value;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, codes};
 use walpost_http::{Client, Error, Limits, Request, Response, TlsFiles, Uri};
 
 use crate::config::Settings;
 use crate::config::settings::HttpToken;
+use crate::telemetry::findings::{Detail, List};
 
 /// How long to wait for the response.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,19 +34,29 @@ pub(crate) enum Readiness {
     /// A different relay or another program responded.
     Other { address: SocketAddr },
     /// This relay responded.
-    Responded { address: SocketAddr, response: Value, reasons: Vec<String> },
+    Responded { address: SocketAddr, response: Value, details: Vec<Reported> },
+}
+
+/// A problem that the relay reports.
+#[derive(Debug, Clone)]
+pub(crate) struct Reported {
+    pub(crate) list: List,
+    pub(crate) finding: Finding,
+    /// Whether `walpost status` has just looked for it itself. `None` for a relay that does not say so.
+    pub(crate) is_rechecked: Option<bool>,
 }
 
 impl Readiness {
     /// Returns the problems that the relay reports, or a message saying that it does not respond.
-    pub(crate) fn reasons(&self) -> Vec<String> {
+    pub(crate) fn reasons(&self) -> Vec<Finding> {
         match self {
-            Self::Responded { reasons, .. } => reasons.clone(),
-            Self::Unresponsive { address } => vec![format!(
-                "[relay_unresponsive] the process listening on {address} did not respond within {} s: it is frozen or \
-                 stuck; if it is the relay, restart it",
-                TIMEOUT.as_secs()
-            )],
+            Self::Responded { .. } => self.list(List::Reasons).map(|reported| reported.finding.clone()).collect(),
+            Self::Unresponsive { address } => {
+                let message =
+                    format!("the process listening on {address} did not respond within {} s", TIMEOUT.as_secs());
+                let finding = Finding::error(codes::RELAY_UNRESPONSIVE, "", message, "if it is the relay, restart it");
+                vec![finding.cause("it is frozen or stuck")]
+            }
             Self::Unauthorized { address } => vec![token_rejected(*address)],
             Self::NotQueried | Self::Unreachable { .. } | Self::Other { .. } => Vec::new(),
         }
@@ -53,8 +64,19 @@ impl Readiness {
 
     /// Returns whether the instance's only reason not to be ready is that another one has the slot.
     pub(crate) fn is_standby(&self) -> bool {
-        let reasons: Vec<&str> = self.list("reasons").filter_map(Value::as_str).collect();
-        matches!(reasons[..], [only] if codes::STANDING_BY.is_code_of(only))
+        matches!(self.reasons().as_slice(), [only] if only.code == codes::STANDING_BY)
+    }
+
+    /// Returns how long the relay's oldest event has waited.
+    pub(crate) fn oldest_pending(&self) -> Option<Duration> {
+        let Self::Responded { response, .. } = self else { return None };
+        Duration::try_from_secs_f64(response["oldest_pending_seconds"].as_f64()?).ok()
+    }
+
+    /// Returns whether the relay has responded that no event waits in its stream.
+    pub(crate) fn is_idle(&self) -> bool {
+        let Self::Responded { response, .. } = self else { return false };
+        response["pending_events"].as_f64().is_some_and(|count| count < 1.0)
     }
 
     /// Says how many events wait, and for how long.
@@ -68,31 +90,17 @@ impl Readiness {
         })
     }
 
-    /// Returns the problems that leave the relay ready: those of the guard and of `[reconcile]`.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        self.list("warnings").filter_map(Value::as_str).map(str::to_owned).collect()
-    }
-
-    /// Returns what the relay's own checks have found.
-    pub(crate) fn findings(&self) -> Vec<(Severity, String)> {
-        let finding = |finding: &Value| {
-            let severity = if finding["severity"] == "note" { Severity::Note } else { Severity::Warning };
-            Some((severity, finding["message"].as_str()?.to_owned()))
-        };
-        self.list("findings").filter_map(finding).collect()
-    }
-
-    fn list(&self, name: &str) -> impl Iterator<Item = &Value> {
-        let list = if let Self::Responded { response, .. } = self { response[name].as_array() } else { None };
-        list.into_iter().flatten()
+    /// Returns the entries of one list of `/readyz`.
+    pub(crate) fn list(&self, list: List) -> impl Iterator<Item = &Reported> {
+        let details = if let Self::Responded { details, .. } = self { details.as_slice() } else { &[] };
+        details.iter().filter(move |reported| reported.list == list)
     }
 }
 
-pub(crate) fn token_rejected(address: SocketAddr) -> String {
-    format!(
-        "[http_token_rejected] the relay on {address} requires a token: http.token is missing or different; use the \
-         token that the relay was started with"
-    )
+pub(crate) fn token_rejected(address: SocketAddr) -> Finding {
+    let message = format!("the relay on {address} requires a token");
+    let hint = "use the token that the relay was started with";
+    Finding::error(codes::HTTP_TOKEN_REJECTED, "", message, hint).cause("http.token is missing or different")
 }
 
 pub(crate) async fn query(settings: &Settings) -> Readiness {
@@ -109,9 +117,32 @@ pub(crate) async fn query(settings: &Settings) -> Readiness {
     if !is("relay", settings.name()) || !is("slot", settings.slot().as_str()) {
         return Readiness::Other { address };
     }
-    let messages = response["reasons"].as_array().into_iter().flatten();
-    let reasons = messages.filter_map(Value::as_str).map(|reason| format!("the relay reports: {reason}")).collect();
-    Readiness::Responded { address, response, reasons }
+    let details = details(&response).unwrap_or_else(|| details_of_earlier_release(&response));
+    Readiness::Responded { address, response, details }
+}
+
+fn details(response: &Value) -> Option<Vec<Reported>> {
+    let details: Vec<Detail> = serde_json::from_value(response["details"].clone()).ok()?;
+    let reported = |detail: Detail| Reported {
+        list: detail.list,
+        is_rechecked: Some(detail.rechecked),
+        finding: detail.into_finding(),
+    };
+    Some(details.into_iter().map(reported).collect())
+}
+
+/// Reads the lists of a relay that sends its problems only as text.
+fn details_of_earlier_release(response: &Value) -> Vec<Reported> {
+    let mut details = Vec::new();
+    for (list, name) in [(List::Reasons, "reasons"), (List::Warnings, "warnings"), (List::Findings, "findings")] {
+        for entry in response[name].as_array().into_iter().flatten() {
+            let Some(message) = entry.as_str().or(entry["message"].as_str()) else { continue };
+            let severity = if entry["severity"] == "note" { Severity::Note } else { Severity::Warning };
+            let finding = Finding { severity, ..Finding::parse(codes::RELAY_REPORTS, "", message) };
+            details.push(Reported { list, finding, is_rechecked: None });
+        }
+    }
+    details
 }
 
 /// Returns the address at which a local client can reach `listen`, or `None` if the operating system picks the port.

@@ -9,18 +9,19 @@ pub(crate) mod unfinished;
 
 use std::time::Duration;
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_postgres::admin::{failover, inspect, preflight};
+use walpost_postgres::admin::{failover, inspect};
 use walpost_postgres::client::connection::Endpoint;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::Horizon;
 use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::setup::Facts;
 
 use crate::backends::checkpoint::AnyStore;

@@ -7,7 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
@@ -72,7 +73,8 @@ impl<'a> Audit<'a> {
             history::add_to_today(&sql, start, events).await
         };
         if let Err(error) = add.await {
-            crate::telemetry::events::warning(&not_recorded().cause(chain(&error)).to_string());
+            let warning = not_recorded().cause(chain(&error));
+            raise!(Finding::of(Severity::Warning, "walpost.history", warning), Lifetime::HOUR);
         }
     }
 

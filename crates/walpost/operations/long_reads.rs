@@ -57,7 +57,7 @@ pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outc
 
 /// Runs work of the relay, and logs it if one of its reads is ended. The work then fails, and is retried.
 pub(crate) async fn yielding<T>(connection: &ConnectionSettings, work: impl Future<Output = T>) -> T {
-    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid).to_string()), events::warning);
+    let _watcher = start_watcher(connection, |pid| events::warning(&yielded(pid)), events::warning_text);
     Box::pin(work).await
 }
 

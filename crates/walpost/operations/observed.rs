@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::repair::{self, Changes};
@@ -28,6 +27,7 @@ const PARTITIONS: &str = "partitions";
 const PUBLICATIONS: &str = "publications";
 const DELETE_LIMIT: &str = "delete_limit_1";
 pub(super) const ADDRESS_PARTITIONS: &str = "address_partitions_1";
+pub(super) const UPDATES: &str = "updates_1";
 pub(super) const REDACTIONS: &str = "redactions_1";
 
 /// Fewer rows that disappear may be an error in the statistics, which are estimates.
@@ -120,12 +120,11 @@ pub(crate) fn partition_changes(before: &Partitions, now: &Partitions) -> Vec<Fi
     for (topic, partitions) in now {
         let Some(before) = before.get(topic).filter(|before| *before != partitions) else { continue };
         let message = format!(
-            "{} the topic had {before} partitions and now has {partitions}, so a consumer that has not caught up can \
-             read a key's new events before its old ones",
-            codes::TOPIC_PARTITIONS_CHANGED
+            "the topic had {before} partitions and now has {partitions}, so a consumer that has not caught up can read \
+             a key's new events before its old ones"
         );
         let remedy = "let the consumers read the older events first";
-        findings.push(Finding::warning(format!("topic \"{topic}\""), message, remedy));
+        findings.push(Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, format!("topic \"{topic}\""), message, remedy));
     }
     findings
 }
@@ -184,12 +183,12 @@ pub(crate) async fn excess_deletes(
         return Ok(None);
     };
     let message = format!(
-        "{} the statistics show {excess} more deleted rows than sent ones. Unless the application cancelled or sent \
-         those events itself, they are lost",
-        codes::POLL_ROWS_DELETED
+        "the statistics show {excess} more deleted rows than sent ones. Unless the application cancelled or sent those \
+         events itself, they are lost"
     );
-    let remedy = format!("delete only sent rows. To count from now, run: {}", reset_statement(settings, DELETE_LIMIT));
-    Ok(Some(Finding::warning(format!("outbox {}", table.outbox().table), message, remedy)))
+    let remedy =
+        Hint::new("delete only sent rows. To count from now, run: ").sql(reset_statement(settings, DELETE_LIMIT));
+    Ok(Some(Finding::warning(codes::POLL_ROWS_DELETED, format!("outbox {}", table.outbox().table), message, remedy)))
 }
 
 /// The changes of a polled table, as PostgreSQL's statistics count them. The field names are part of a stored format.
@@ -267,14 +266,13 @@ impl Counters {
     /// Warns if unmarked rows have disappeared with the table's file. `unsent` rows are waiting.
     pub(crate) fn truncation(self, polled: Polled<'_>, unsent: u64) -> Option<Finding> {
         let message = format!(
-            "{} the table was truncated or rewritten, and about {} inserted rows are neither sent nor waiting. Unless \
+            "the table was truncated or rewritten, and about {} inserted rows are neither sent nor waiting. Unless \
              they were rolled back, their events are lost",
-            codes::POLL_ROWS_DELETED,
             self.truncated_rows(unsent)?
         );
         let dismiss = reset_statement(polled.settings, COUNTERS);
-        let remedy = format!("delete only sent rows. To count from now, run: {dismiss}");
-        Some(Finding::warning(format!("outbox {}", polled.outbox.table), message, remedy))
+        let remedy = Hint::new("delete only sent rows. To count from now, run: ").sql(dismiss);
+        Some(Finding::warning(codes::POLL_ROWS_DELETED, format!("outbox {}", polled.outbox.table), message, remedy))
     }
 
     /// Returns how many rows were deleted without a mark, if they outnumber the marked ones. `unsent` rows are waiting.

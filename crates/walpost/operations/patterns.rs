@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -63,13 +62,13 @@ pub(crate) fn uncovered(settings: &Settings, publications: &[Publication]) -> Op
     let name = &publications.first().filter(|_| !publications.iter().any(covers))?.name;
     let name = walpost_postgres::client::identifier::quote_identifier(name);
     Some(Finding::error(
+        codes::PATTERN_NOT_PUBLISHED,
         format!("outbox {}", pattern.table),
-        "[pattern_not_published] no publication in source.publication is FOR ALL TABLES, so the first rows of a new \
-         table could be skipped",
-        format!(
-            "recreate it in one transaction: BEGIN; DROP PUBLICATION {name}; CREATE PUBLICATION {name} FOR ALL TABLES \
-             WITH (publish = 'insert', publish_via_partition_root = true); COMMIT"
-        ),
+        "no publication in source.publication is FOR ALL TABLES, so the first rows of a new table could be skipped",
+        Hint::new("recreate it in one transaction: ").sql(format!(
+            "BEGIN; DROP PUBLICATION {name}; CREATE PUBLICATION {name} FOR ALL TABLES WITH (publish = 'insert', \
+             publish_via_partition_root = true); COMMIT"
+        )),
     ))
 }
 
@@ -83,9 +82,10 @@ pub(crate) async fn unpublished(sql: &sql::Session, settings: &Settings) -> Resu
     let existing: BTreeSet<TableName> = inspect::all_tables(sql).await?.into_iter().collect();
     let finding = |table: &TableName| {
         Finding::error(
+            codes::PATTERN_TABLE_SKIPPED,
             format!("outbox {table}"),
-            "[pattern_table_skipped] the table matches a table_pattern, but the publication does not send its rows \
-             under its name, so walpost skips them",
+            "the table matches a table_pattern, but the publication does not send its rows under its name, so walpost \
+             skips them",
             "make it an ordinary, logged table that no EXCEPT clause names; for a partitioned table, set \
              publish_via_partition_root = true",
         )
@@ -95,5 +95,5 @@ pub(crate) async fn unpublished(sql: &sql::Session, settings: &Settings) -> Resu
 
 /// Returns whether this is the warning about the cost of FOR ALL TABLES, which a pattern cannot avoid.
 pub(crate) fn is_cost_warning(finding: &Finding) -> bool {
-    codes::PUBLICATION_ALL_TABLES.is_code_of(&finding.sentence)
+    finding.code == codes::PUBLICATION_ALL_TABLES
 }

@@ -1,8 +1,8 @@
 //! Inspects and opens the outbox table of poll mode.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::dlq::OnBadRow;
-use walpost_core::internal::codes;
+use walpost_core::dlq::admin::{CauseKind, Filter};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
@@ -16,6 +16,7 @@ use walpost_postgres::poll::{Options, PolledTable};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::profile::Profile;
 use crate::operations::rows::tables;
@@ -72,14 +73,14 @@ impl<'a> Polled<'a> {
         }
         // The router can be bound only once the plan has added its columns.
         if self.outbox.router.required_columns().iter().all(|name| table.description.column(name).is_some()) {
-            plan.findings.extend(schema_check::of_outbox(self.outbox, table, &[]));
+            plan.findings.extend(schema_check::mismatches(self.outbox, table, &[]));
         }
         Ok(Inspected { table: Some(table.clone()), plan })
     }
 
     pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {
         let message = tables::time_column(self.settings, self.outbox, shape, None).err()?;
-        Some(Finding::error("outbox.time_column", message, ""))
+        Some(Finding::parse(codes::TIME_COLUMN_INVALID, "outbox.time_column", &message))
     }
 
     /// Returns the table, unless a relay cannot poll it.
@@ -141,11 +142,16 @@ impl<'a> Polled<'a> {
         let all = plan.findings.iter().chain(&plan.missing_relay_privileges);
         let mut findings: Vec<Finding> = all.filter(|finding| finding.severity != Severity::Note).cloned().collect();
         let needs_init = plan.steps.iter().any(|step| step.is_required && !(may_create && is_created_by_relay(step)));
-        let needs_operator = findings.iter().any(|finding| codes::POLL_STATE_LOST.is_code_of(&finding.sentence));
+        let needs_operator = findings.iter().any(|finding| finding.code == codes::POLL_STATE_LOST);
         if inspected.table.is_some() && needs_init && !needs_operator {
-            let message = "[poll_not_set_up] columns, indexes or lease tables for poll mode are missing";
-            let remedy = "run: walpost init (with --dry-run, it prints the SQL)";
-            findings.push(Finding::error(format!("outbox {}", self.outbox.table), message, remedy));
+            let message = "columns, indexes or lease tables for poll mode are missing";
+            let remedy = Hint::run("init").text(" (with --dry-run, it prints the SQL)");
+            findings.push(Finding::error(
+                codes::POLL_NOT_SET_UP,
+                format!("outbox {}", self.outbox.table),
+                message,
+                remedy,
+            ));
         }
         findings
     }
@@ -167,8 +173,8 @@ pub(crate) fn refuse_to_join(conflict: &Conflict) -> CommandError {
 /// Fails if any finding is an error.
 pub(crate) fn refuse_errors(findings: &[Finding]) -> Result<(), CommandError> {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
-    let errors: Vec<String> = errors.map(Finding::without_severity).collect();
-    if errors.is_empty() { Ok(()) } else { Err(CommandError::with_messages(Exit::SourceRefused, &errors)) }
+    let errors: Vec<Finding> = errors.cloned().collect();
+    if errors.is_empty() { Ok(()) } else { Err(CommandError::of_findings(Exit::SourceRefused, errors)) }
 }
 
 /// Fails in poll mode if the table is not set up.
@@ -186,7 +192,8 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
     }
     let message = format!(
         "[needs_wal_mode] {what} works only in WAL mode, but source.mode is \"poll\"; to see the state of the table, \
-         run: walpost status"
+         run: {}",
+        command("status")
     );
     Err(CommandError::usage(message))
 }
@@ -194,4 +201,10 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
 /// Returns whether the later rows of a key wait behind a failed row.
 pub(crate) fn keeps_order(options: &Options) -> bool {
     options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter
+}
+
+/// Returns why the first row that waits for a retry has failed.
+pub(crate) async fn retry_reason(sql: &sql::Session, table: &PolledTable) -> Result<Option<String>, PostgresError> {
+    let filter = Filter { causes: vec![CauseKind::Route], limit: Some(1), ..Filter::default() };
+    Ok(table.blocking(sql, &filter).await?.pop().and_then(|row| row.reason))
 }

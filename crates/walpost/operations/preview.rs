@@ -5,15 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::{RouteError, unique_id};
+use walpost_core::internal::{Hint, RouteError, unique_id};
 use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
 use walpost_core::wal::preview::Preview;
 use walpost_events::internal::without_streaks;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::{inspect, preflight};
+use walpost_postgres::admin::inspect;
 use walpost_postgres::client::error::Phase;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::stored::StoredRow;
 use walpost_postgres::wal::describe::describe;
 use walpost_postgres::wal::temporary::TemporarySlot;
@@ -78,13 +79,13 @@ pub(crate) async fn route_stored(
 pub(crate) async fn new_slot(
     sql: &sql::Session,
     settings: &Settings,
-    remedy: &str,
+    remedy: Hint,
 ) -> Result<TemporarySlot, SetupError> {
     let subject = factory::subject(settings);
     let missing = inspect::missing_tables(sql, &subject.outboxes).await?;
     if let Some(mut finding) = preflight::gap(&coverage::publications(sql, settings).await?, &missing, &subject) {
         // The usual remedy repairs a relay's slot, and no such slot is involved.
-        remedy.clone_into(&mut finding.remedy);
+        finding.hint = remedy;
         return Err(CommandError::refusal(&finding).into());
     }
     let _spinner = progress::wait("creating a temporary slot, after the running transactions have ended");

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::internal;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -65,19 +64,20 @@ impl Profile {
             "has filters that pass none of this relay's rows"
         } else {
             let message = format!(
-                "{} a running instance of the relay {name:?} has another name, destination, topic, outbox or filter. \
-                 Each event is published by only one of the two",
-                codes::INSTANCE_DIFFERS
+                "a running instance of the relay {name:?} has another name, destination, topic, outbox or filter. Each \
+                 event is published by only one of the two"
             );
-            return Some(Finding::warning("name", message, "unless this is a rolling update, stop one of them"));
+            return Some(Finding::warning(
+                codes::INSTANCE_DIFFERS,
+                "name",
+                message,
+                "unless this is a rolling update, stop one of them",
+            ));
         };
-        let message = format!(
-            "{} the running relay {name:?} {cause}, and each event would go to only one of the two",
-            codes::ANOTHER_RELAY_RUNNING
-        );
+        let message = format!("the running relay {name:?} {cause}, and each event would go to only one of the two");
         let remedy =
             "for a second destination, use WAL mode with a slot of its own. To replace that relay, stop it first";
-        Some(Finding::error("name", message, remedy))
+        Some(Finding::error(codes::ANOTHER_RELAY_RUNNING, "name", message, remedy))
     }
 
     /// Returns the values of a column that this filter or another relay includes. Returns `None` unless the outbox has

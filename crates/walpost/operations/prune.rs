@@ -15,7 +15,7 @@ use std::time::Duration;
 use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
@@ -37,7 +37,7 @@ use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 use crate::operations::rows::dead_letters::DeadLetters;
 use crate::operations::rows::discarded::Expiring;
-use crate::operations::rows::proof::{Prover, SET_UP, unproven};
+use crate::operations::rows::proof::{Prover, set_up_hint, unproven};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::support;
 
@@ -93,21 +93,21 @@ pub(crate) async fn targets(
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let Some(older_than) = settings.retention().older_than else { return Ok(Vec::new()) };
     let request = Request { older_than, by: None, archive: None };
-    let (publications, mut messages) = (coverage::publications(sql, settings).await?, Vec::new());
+    let publications = coverage::publications(sql, settings).await?;
+    let mut problems = Vec::new();
     for outbox in settings.outboxes().iter() {
         match open(sql, settings, outbox, &publications, request).await {
             Err(SetupError::Postgres(error)) => return Err(error),
-            opened => messages.extend(opened.err().map(|error| CommandError::from(error).to_string())),
+            opened => {
+                problems.extend(opened.err().into_iter().flat_map(|error| CommandError::from(error).diagnostics()));
+            }
         }
     }
     if !settings.source().may_create() && Periods::open(sql, settings.name()).await?.is_none() {
-        messages.push(format!("[prune_unproven] the role cannot read and write walpost.coverage; {SET_UP}"));
+        let what = "the role cannot read and write walpost.coverage";
+        problems.push(Diagnostic::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint()));
     }
-    let finding = |message: &String| {
-        let (problem, remedy) = message.split_once("; ").unwrap_or((message, ""));
-        Finding::warning("retention", problem, remedy)
-    };
-    Ok(messages.iter().map(finding).collect())
+    Ok(problems.into_iter().map(|problem| Finding::of(Severity::Warning, "retention", problem)).collect())
 }
 
 /// Warns about what keeps a prune or the maintenance of partitions from doing its work on an existing outbox.
@@ -120,18 +120,18 @@ pub(crate) async fn table_findings(
     let mut findings = Vec::new();
     if is_pruned && let Some(key) = retention::cascading_key(sql, table).await? {
         let message = format!(
-            "[prune_cascade] the foreign key \"{key}\" changes other rows of the table when one is deleted, and a \
-             prune stops when that happens"
+            "the foreign key \"{key}\" changes other rows of the table when one is deleted, and a prune stops when \
+             that happens"
         );
-        findings.push(Finding::warning(&subject, message, "remove its ON DELETE action"));
+        findings.push(Finding::warning(codes::PRUNE_CASCADE, &subject, message, "remove its ON DELETE action"));
     }
     if !partitions::is_maintained(sql, table).await? {
         return Ok(findings);
     }
     if is_pruned && !retention::can_drop(sql).await? {
-        let message = "[partitions_not_dropped] the role cannot run walpost.drop_watched_partition, so a prune deletes \
-                       the rows of expired partitions and leaves them empty";
-        findings.push(Finding::warning(&subject, message, support::remedy(sql).await?));
+        let message = "the role cannot run walpost.drop_watched_partition, so a prune deletes the rows of expired \
+                       partitions and leaves them empty";
+        findings.push(Finding::warning(codes::PARTITIONS_NOT_DROPPED, &subject, message, support::remedy(sql).await?));
     }
     if retention::upcoming(sql, table).await? == Upcoming::Blocked {
         findings.push(partitions_blocked(table));
@@ -141,22 +141,21 @@ pub(crate) async fn table_findings(
 
 /// Returns the warning about a default partition that is too large for new partitions.
 fn partitions_blocked(table: &TableName) -> Finding {
-    let message = "[partitions_not_created] new rows go to the default partition, which is too large to create daily \
-                   partitions beside it: the server would block all writers while it reads that partition";
-    let remedy = format!(
-        "at a quiet time, run: SELECT walpost.add_partitions({}), and repeat that weekly until pruning has emptied the \
-         default partition",
-        quote_literal(&quote_table(table))
-    );
-    Finding::warning(format!("outbox {table}"), message, remedy)
+    let message = "new rows go to the default partition, which is too large to create daily partitions beside it: the \
+                   server would block all writers while it reads that partition";
+    let remedy = Hint::new("at a quiet time, run: ")
+        .sql(format!("SELECT walpost.add_partitions({})", quote_literal(&quote_table(table))))
+        .text(", and repeat that weekly until pruning has emptied the default partition");
+    Finding::warning(codes::PARTITIONS_NOT_CREATED, format!("outbox {table}"), message, remedy)
 }
 
 /// Explains why rows stay for another relay, and how to release them.
 pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
     let name = quote_literal(&relay.name);
     format!(
-        "the relay {:?} has not confirmed them, has missed them, or has open dead letters in Kafka. If it is retired, run: \
-         DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}",
+        "the relay {:?} has not confirmed them, has missed them, or has open dead letters in Kafka. If it is retired, \
+         run: DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = \
+         {name}",
         relay.name
     )
 }

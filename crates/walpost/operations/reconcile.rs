@@ -21,7 +21,7 @@ use std::time::Duration;
 use collect::{Collector, Table};
 use matching::Matcher;
 use topics::Topics;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
@@ -143,8 +143,8 @@ async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> R
 
 /// Returns the usual harmless causes of the differences, and the tables that were left out.
 async fn notes(sql: &sql::Session, settings: &Settings, report: &Report) -> Result<Vec<String>, SetupError> {
-    let mut notes: Vec<_> = patterns::unpublished(sql, settings).await?.iter().map(Finding::without_severity).collect();
-    notes.extend(local_time::of_outboxes(sql, settings).await?.iter().map(Finding::without_severity));
+    let mut notes: Vec<_> = patterns::unpublished(sql, settings).await?.iter().map(Finding::to_string).collect();
+    notes.extend(local_time::of_outboxes(sql, settings).await?.iter().map(Finding::to_string));
     if report.count(Kind::Unknown) > 0 {
         notes.push("the events of pruned rows count as unknown; shorten --since, or add --ignore unknown".to_owned());
     }

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_events::internal::{MAX_KINDS, Matches, Streaks};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -84,17 +83,15 @@ pub(crate) async fn findings(
         for (kind, streaks) in stored.get(&key(outbox, matches)).into_iter().flatten() {
             for (rule, streak) in streaks.iter().filter(|(_, streak)| streak.has_stopped()) {
                 let message = format!(
-                    "{} the rule matched {} events of {kind:?}, but none of the last {}, so a renamed value may be \
-                     going out in plain text",
-                    codes::REDACTION_STOPPED,
-                    streak.matched,
-                    streak.misses
+                    "the rule matched {} events of {kind:?}, but none of the last {}, so a renamed value may be going \
+                     out in plain text",
+                    streak.matched, streak.misses
                 );
                 let dismiss = observed::reset_statement(settings, REDACTIONS);
-                let remedy =
-                    format!("add a rule for the new name. If the events no longer have the value, run: {dismiss}");
+                let remedy = Hint::new("add a rule for the new name. If the events no longer have the value, run: ")
+                    .sql(dismiss);
                 let subject = format!("outbox {outbox}, rule {rule}");
-                findings.insert(subject.clone(), Finding::warning(subject, message, remedy));
+                findings.insert(subject.clone(), Finding::warning(codes::REDACTION_STOPPED, subject, message, remedy));
             }
         }
     }

@@ -9,14 +9,16 @@
 
 pub(crate) mod local_time;
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding as released;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::protocol::pgoutput::{Column, Relation};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::description::{ColumnDescription, Description};
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{Publication, Table};
-use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::preflight;
 
 use crate::backends::factory;
 use crate::config::Settings;
@@ -34,7 +36,7 @@ pub async fn of_outboxes(
     let mut found = Vec::new();
     for (outbox, subject) in settings.outboxes().iter().zip(factory::subject(settings).outboxes) {
         let inspected = inspect::inspect_table(sql, &subject).await?;
-        found.extend(inspected.found.iter().flat_map(|table| of_outbox(outbox, table, publications)));
+        found.extend(inspected.found.iter().flat_map(|table| mismatches(outbox, table, publications)));
     }
     Ok(found)
 }
@@ -61,7 +63,12 @@ pub async fn of_references(
 /// Returns the mismatches that would make every row of an outbox fail: required columns that are not published or have
 /// an unsupported type.
 #[must_use]
-pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<Finding> {
+pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<released::Finding> {
+    walpost_core::internal::released(mismatches(outbox, table, publications))
+}
+
+/// Like [`of_outbox`], with typed findings.
+pub(crate) fn mismatches(outbox: &Outbox, table: &Table, publications: &[Publication]) -> Vec<Finding> {
     let columns = table.description.columns.iter();
     let published = columns.filter(|column| is_published(&column.name, outbox, table, publications));
     let relation = Relation {
@@ -74,7 +81,7 @@ pub fn of_outbox(outbox: &Outbox, table: &Table, publications: &[Publication]) -
     let remedy = "add the column, change its type, or name another column in [[outbox]]";
     let subject = format!("outbox {}", outbox.table);
     let binding = outbox.router.bind(&relation, &table.description);
-    binding.errors().map(|error| Finding::error(subject.clone(), error.reason.clone(), remedy)).collect()
+    binding.errors().map(|error| Finding::parse(codes::COLUMN_MISSING, &subject, &error.reason).also(remedy)).collect()
 }
 
 /// Converts a column to the form that the router binds, with a domain resolved to its base type.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Finding, Severity};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -77,10 +77,10 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     }
     let (applied, _) = preparation.apply(settings).await?;
     for warning in older_rows(settings, &applied) {
-        events::warning(&warning);
+        events::warning_text(&warning);
     }
     for warning in preparation.warnings(settings).await {
-        events::warning(&warning);
+        events::warning_text(&warning);
     }
     Ok(())
 }
@@ -96,7 +96,7 @@ pub(crate) async fn refuse_foreign_code(sql: &sql::Session, settings: &Settings)
 /// Reports the rows that are older than a new slot, unless a backfill will publish them.
 pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<String> {
     let without_backfill = applied.unpublished.iter().filter(|rows| !backfill::is_configured(settings, &rows.table));
-    without_backfill.map(|rows| format!("{rows}; {}", backfill::SUGGESTION)).collect()
+    without_backfill.map(|rows| format!("{rows}; {}", backfill::suggestion())).collect()
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
@@ -202,7 +202,7 @@ impl Preparation {
         for outbox in settings.outboxes().iter() {
             let gets_reference = self.wanted.with_outbox && !settings.has_walpost_layout(&outbox.table);
             if let Some(table) = self.facts.table(&outbox.table).or(gets_reference.then_some(&reference)) {
-                findings.extend(schema_check::of_outbox(outbox, table, &self.facts.publications));
+                findings.extend(schema_check::mismatches(outbox, table, &self.facts.publications));
             }
         }
         findings
@@ -221,7 +221,7 @@ impl Preparation {
             let message = format!(
                 "[rows_before_publication] rows committed to {table} before it was added to the publication are not \
                  published ({rows}); {}",
-                backfill::SUGGESTION
+                backfill::suggestion()
             );
             warnings.push(message);
         }
@@ -244,8 +244,8 @@ impl Preparation {
         }
         if settings.reads(Input::Messages) && matches!(switch::active_instance(&self.sql, settings).await, Ok(Some(_)))
         {
-            let message = "[outbox_added_while_streaming] the running relay has another file, and skips the messages of \
-                           a prefix that its file lacks; restart it before the application emits them";
+            let message = "[outbox_added_while_streaming] the running relay has another file, and skips the messages \
+                           of a prefix that its file lacks; restart it before the application emits them";
             warnings.push(message.to_owned());
         }
         warnings
@@ -270,7 +270,8 @@ impl Preparation {
                 }
                 result => return Ok(result?),
             }
-            let report = if self.wanted.caller == Caller::Relay { events::warning } else { crate::output::error_line };
+            let report =
+                if self.wanted.caller == Caller::Relay { events::warning_text } else { crate::output::error_line };
             writers::wait(&self.sql, &self.plan.added_tables, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
             let checkpoint = self.facts.checkpoint.take();
@@ -376,7 +377,7 @@ async fn read_facts(sql: &sql::Session, settings: &Settings, wanted: &Wanted) ->
 }
 
 fn refusal<'a>(problems: impl IntoIterator<Item = &'a Finding>) -> CommandError {
-    let messages: Vec<String> = problems.into_iter().map(Finding::without_severity).collect();
+    let messages: Vec<String> = problems.into_iter().map(Finding::to_string).collect();
     CommandError::with_messages(Exit::SourceRefused, &messages)
 }
 

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_core::record::Record;
 use walpost_sink::{Connection, ErrorKind, Message, SendError};
 
@@ -22,7 +21,7 @@ pub(crate) async fn findings(
 ) -> Vec<Finding> {
     let subject = format!("sink.{}", destination.kind.name);
     if let Some(cause) = destination.certificate_error() {
-        return vec![Finding::error(subject, format!("{} {cause}", codes::DESTINATION_DENIED), "renew it")];
+        return vec![Finding::error(codes::DESTINATION_DENIED, subject, cause, "renew it")];
     }
     let checked = async {
         let connection = connect(destination).await?;
@@ -32,10 +31,7 @@ pub(crate) async fn findings(
         }
         Ok(findings)
     };
-    checked.await.unwrap_or_else(|SendError { mut message, .. }| {
-        let remedy = message.hint.take().unwrap_or_default();
-        vec![Finding::error(subject, message.to_string(), remedy)]
-    })
+    checked.await.unwrap_or_else(|SendError { message, .. }| vec![Finding::of(Severity::Error, subject, message)])
 }
 
 /// Fails if the destination's protocol cannot carry a record.

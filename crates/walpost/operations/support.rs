@@ -1,6 +1,6 @@
 //! Reports the missing tables and functions that protect a relay's events.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_identifier;
@@ -19,16 +19,16 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     let unusable = setup::plan(&wanted, &facts).unusable_tables;
     let mut findings = Vec::new();
     if wanted.reads_json && !settings.is_polling() && !facts.has_functions(Functions::Json) {
-        let message = "[json_function_missing] the function is missing, so fills, backfills and prunes may fail";
-        findings.push(Finding::warning("walpost.json_text", message, remedy(sql).await?));
+        let message = "the function is missing, so fills, backfills and prunes may fail";
+        findings.push(Finding::warning(codes::JSON_FUNCTION_MISSING, "walpost.json_text", message, remedy(sql).await?));
     }
     if unusable.is_empty() {
         return Ok(findings);
     }
     let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");
     let purposes = unusable.iter().map(|table| table.purpose()).collect::<Vec<_>>().join(", or ");
-    let message = format!("[support_table_missing] missing or not writable, so walpost cannot {purposes}");
-    findings.push(Finding::warning(subject, message, remedy(sql).await?));
+    let message = format!("missing or not writable, so walpost cannot {purposes}");
+    findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, subject, message, remedy(sql).await?));
     Ok(findings)
 }
 
@@ -37,21 +37,19 @@ pub(crate) async fn hidden_erasures(sql: &sql::Session) -> Result<Option<Finding
     for table in ["erased", "dropped"] {
         if erased::may_read(sql, table).await? == Some(false) {
             let role = quote_identifier(&inspect::role(sql).await?.name);
-            let message =
-                format!("[support_table_missing] the role cannot read the table, so it could publish {table} events");
-            let remedy = format!(
-                "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.{table} TO {role}"
-            );
-            return Ok(Some(Finding::error(format!("walpost.{table}"), message, remedy)));
+            let message = format!("the role cannot read the table, so it could publish {table} events");
+            let remedy = Hint::new("as the owner, run: ")
+                .sql(format!("GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON walpost.{table} TO {role}"));
+            return Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, format!("walpost.{table}"), message, remedy)));
         }
     }
     Ok(None)
 }
 
 /// Returns the next step for a table that the role cannot use.
-pub(crate) async fn remedy(sql: &sql::Session) -> Result<String, PostgresError> {
+pub(crate) async fn remedy(sql: &sql::Session) -> Result<Hint, PostgresError> {
     let role = role_argument(&inspect::role(sql).await?.name);
-    Ok(format!("run: walpost init --grant-to {role}, with the owner's URL in WALPOST_SOURCE__URL"))
+    Ok(Hint::run(format!("init --grant-to {role}")).text(", with the owner's URL in WALPOST_SOURCE__URL"))
 }
 
 /// Returns a role's name as the value of `--grant-to` in a shell.

@@ -1,9 +1,8 @@
 //! Keeps a relay that changes its mode or its sink from forgetting what it has left behind.
 
-use walpost_core::diagnostics::finding::Finding;
 use walpost_postgres::internal::table_shape;
 
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self};
@@ -120,11 +119,11 @@ pub(super) async fn abandoned_topic(
         _ => return Ok(None),
     };
     let message = format!(
-        "{} the relay {left}. With this configuration, they would never be published, and later events would overtake them",
-        codes::SINK_CHANGE_UNCONFIRMED
+        "the relay {left}. With this configuration, they would never be published, and later events would overtake them"
     );
-    let remedy = "replay or drop them with the previous configuration, or to abandon them, run once: walpost run --confirm-sink-change";
-    Ok(Some(Finding::error("dead_letter", message, remedy)))
+    let remedy = Hint::new("replay or drop them with the previous configuration, or to abandon them, run once: ")
+        .walpost("run --confirm-sink-change");
+    Ok(Some(Finding::error(codes::SINK_CHANGE_UNCONFIRMED, "dead_letter", message, remedy)))
 }
 
 /// Returns whether an earlier release kept other relays from pruning, as it does for open dead letters in Kafka.
@@ -159,13 +158,18 @@ async fn left_by_wal_mode(
     }
     let left = format!("WAL mode has left {}", left.join(", and "));
     if !is_first {
-        let message = format!("{} {left}, which poll mode ignores", codes::MODE_CHANGED);
-        return Ok(Some(Finding::warning("source.mode", message, "once the poller has sent their rows, delete them")));
+        let message = format!("{left}, which poll mode ignores");
+        return Ok(Some(Finding::warning(
+            codes::MODE_CHANGED,
+            "source.mode",
+            message,
+            "once the poller has sent their rows, delete them",
+        )));
     }
     let unsent = table.count_pending(sql).await?;
     Ok(Some(refusal(&format!(
-        "{left}. It marks no row as sent, so poll mode would publish all pending rows of {name} ({unsent}), even those that \
-         were published before"
+        "{left}. It marks no row as sent, so poll mode would publish all pending rows of {name} ({unsent}), even those \
+         that were published before"
     ))))
 }
 
@@ -196,9 +200,9 @@ async fn left_by_poll_mode(
 }
 
 fn refusal(cause: &str) -> Finding {
-    let remedy = "follow \"Switching modes\" in docs/polling.md, or to confirm the change, run once: walpost run --confirm-sink-change";
-    let message = format!("{} {cause}", codes::MODE_CHANGE_UNCONFIRMED);
-    Finding::error("source.mode", message, remedy)
+    let remedy = Hint::new("follow \"Switching modes\" in docs/polling.md, or to confirm the change, run once: ")
+        .walpost("run --confirm-sink-change");
+    Finding::error(codes::MODE_CHANGE_UNCONFIRMED, "source.mode", cause, remedy)
 }
 
 async fn is_first_poll(

@@ -12,12 +12,12 @@ use rows::Sample;
 use tokio::time::Instant;
 use walpost_core::connect::postgres_text::oid;
 use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::diagnostics::row_error::RowError;
-use walpost_core::internal::{RouteError, is_quotable};
+use walpost_core::internal::{Finding, RouteError, Severity, codes, is_quotable};
 use walpost_core::record::Record;
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
+use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{Publication, Table};
 use walpost_postgres::client::sql;
@@ -41,9 +41,21 @@ pub(crate) struct Trial {
     pub(crate) findings: Vec<Finding>,
     /// The topics that the rows need.
     pub(crate) topics: BTreeSet<String>,
+    topics_by_table: BTreeMap<TableName, BTreeSet<String>>,
 }
 
 impl Trial {
+    /// Returns the result of a trial that could not run.
+    pub(crate) fn failed(finding: Finding) -> Self {
+        Self { findings: vec![finding], ..Self::default() }
+    }
+
+    /// Returns whether rows of both tables went to one topic.
+    pub(crate) fn share_a_topic(&self, tables: [&TableName; 2]) -> bool {
+        let [Some(first), Some(second)] = tables.map(|table| self.topics_by_table.get(table)) else { return false };
+        !first.is_disjoint(second)
+    }
+
     /// Tries the rows of each outbox that names a table.
     pub(crate) async fn run(sql: &sql::Session, settings: &Settings) -> Result<Self, PostgresError> {
         let publications =
@@ -53,8 +65,8 @@ impl Trial {
         for (index, outbox) in settings.outboxes().iter().enumerate() {
             if index > 0 && Instant::now() > deadline {
                 let total = settings.outboxes().len();
-                let message = format!("[rows_not_tried] there was time to try the rows of {index} of {total} tables");
-                trial.findings.push(Finding::note("outboxes", message, ""));
+                let message = format!("there was time to try the rows of {index} of {total} tables");
+                trial.findings.push(Finding::note(codes::ROWS_NOT_TRIED, "outboxes", message, ""));
                 break;
             }
             let found = table_shape(sql, &outbox.table).await?;
@@ -88,12 +100,13 @@ impl TableTrial<'_> {
         let description = &self.shape.description;
         let column = description.column(&self.outbox.router.options().table_field_event_payload)?;
         let message = format!(
-            "[payload_large_object] column \"{}\" has the type oid, so each record would hold the number of a large \
-             object instead of its content",
+            "column \"{}\" has the type oid, so each record would hold the number of a large object instead of its \
+             content",
             column.name
         );
         let remedy = "store the payload in a text, jsonb or bytea column";
-        (description.base_of(column.type_id) == oid::OID).then(|| Finding::error(&self.subject, message, remedy))
+        (description.base_of(column.type_id) == oid::OID)
+            .then(|| Finding::error(codes::PAYLOAD_LARGE_OBJECT, &self.subject, message, remedy))
     }
 
     /// A `@Lob` that is mapped to a text column leaves only its number there.
@@ -107,18 +120,23 @@ impl TableTrial<'_> {
         if self.large_object().is_some() || !has_large_object(sql, &numbers).await? {
             return Ok(None);
         }
-        let message =
-            format!("[payload_large_object] column \"{name}\" holds the numbers of large objects, not their content");
-        Ok(Some(Finding::error(&self.subject, message, "store the payload in the column; in Hibernate, remove @Lob")))
+        let message = format!("column \"{name}\" holds the numbers of large objects, not their content");
+        Ok(Some(Finding::error(
+            codes::PAYLOAD_LARGE_OBJECT,
+            &self.subject,
+            message,
+            "store the payload in the column; in Hibernate, remove @Lob",
+        )))
     }
 
     fn repeated_id(&self, sample: &Sample<'_>) -> Option<Finding> {
         let router = &self.outbox.router;
         let mut seen = BTreeSet::new();
         let are_unique = sample.values(&router.options().table_field_event_id).all(|id| seen.insert(id));
-        let message = "[event_ids_may_repeat] several rows have the same event ID";
+        let message = "several rows have the same event ID";
         let remedy = "remove id_is_unique, or the destination discards such events";
-        (router.extensions().id_is_unique && !are_unique).then(|| Finding::warning(&self.subject, message, remedy))
+        (router.extensions().id_is_unique && !are_unique)
+            .then(|| Finding::warning(codes::EVENT_IDS_MAY_REPEAT, &self.subject, message, remedy))
     }
 
     /// Reads the rows. Returns `None` if a column is missing or unusable, which other checks report.
@@ -128,7 +146,7 @@ impl TableTrial<'_> {
         publications: &[Publication],
     ) -> Result<Result<Option<Sample<'_>>, Unsampled>, PostgresError> {
         let Self { settings, outbox, shape, .. } = *self;
-        if !schema_check::of_outbox(outbox, shape, publications).is_empty() {
+        if !schema_check::mismatches(outbox, shape, publications).is_empty() {
             return Ok(Ok(None));
         }
         let mut columns = outbox.router.required_columns();
@@ -147,19 +165,27 @@ impl TableTrial<'_> {
     fn not_tried(&self, unsampled: &Unsampled) -> Finding {
         match unsampled {
             Unsampled::Denied => {
-                let message = "[rows_not_tried] no rows were tried, because the role may not read the table";
-                Finding::note(&self.subject, message, "to try some, run this command as a role with SELECT on it")
+                let message = "no rows were tried, because the role may not read the table";
+                Finding::note(
+                    codes::ROWS_NOT_TRIED,
+                    &self.subject,
+                    message,
+                    "to try some, run this command as a role with SELECT on it",
+                )
             }
-            Unsampled::Failed(reason) => {
-                Finding::warning(&self.subject, format!("[rows_not_tried] no rows were tried: {reason}"), "try again")
-            }
+            Unsampled::Failed(reason) => Finding::warning(
+                codes::ROWS_NOT_TRIED,
+                &self.subject,
+                format!("no rows were tried: {reason}"),
+                "try again",
+            ),
         }
     }
 
     async fn try_rows(&self, sample: &Sample<'_>, deadline: Instant, trial: &mut Trial) {
         if sample.rows.is_empty() {
-            let message = "[rows_not_tried] no rows were tried, because none were found";
-            return trial.findings.push(Finding::note(&self.subject, message, ""));
+            let message = "no rows were tried, because none were found";
+            return trial.findings.push(Finding::note(codes::ROWS_NOT_TRIED, &self.subject, message, ""));
         }
         let mut topics = BTreeSet::new();
         let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();
@@ -187,41 +213,50 @@ impl TableTrial<'_> {
         let rows = &sample.description;
         let severity = if passed == 0 { Severity::Error } else { Severity::Warning };
         for (count, reason) in failures.into_values().take(MAX_LISTED) {
-            let message = format!("[rows_would_fail] {count} of {rows} would fail: {reason}");
-            trial.findings.push(Finding::new(severity, &self.subject, message, ""));
+            let message = format!("{count} of {rows} would fail");
+            trial
+                .findings
+                .push(Finding::new(severity, codes::ROWS_WOULD_FAIL, &self.subject, message, "").because(&reason));
         }
         if let Some(pending) = waiting {
-            let message = format!("[rows_would_wait] some of {rows} would wait: {}", pending.reason);
+            let message = format!("some of {rows} would wait");
             let severity = if pending.is_missing { severity } else { Severity::Warning };
-            trial.findings.push(Finding::new(severity, &self.subject, message, ""));
+            trial.findings.push(
+                Finding::new(severity, codes::ROWS_WOULD_WAIT, &self.subject, message, "").because(&pending.reason),
+            );
         }
         if tombstones > 0 {
-            let message = format!(
-                "[rows_without_payload] {tombstones} of {rows} would have no value, which deletes the key from a \
-                 compacted topic"
-            );
+            let message =
+                format!("{tombstones} of {rows} would have no value, which deletes the key from a compacted topic");
             trial.findings.push(Finding::warning(
+                codes::ROWS_WITHOUT_PAYLOAD,
                 &self.subject,
                 message,
                 "fill their payload, unless that is intended",
             ));
         }
         if passed > 0 {
-            let message = format!("[rows_tried] {passed} of {rows} would go to {}", listed(&topics));
-            trial.findings.push(Finding::note(&self.subject, message, ""));
+            let message = format!("{passed} of {rows} route to {}", listed(&topics));
+            trial.findings.push(Finding::note(codes::ROWS_TRIED, &self.subject, message, ""));
             trial.findings.extend(self.unmatched_rules(sample, &matches_before));
         }
-        trial.topics.extend(topics);
+        trial.topics.extend(topics.clone());
+        trial.topics_by_table.insert(self.outbox.table.clone(), topics);
         trial.findings.extend(self.unmatched_fields(sample));
     }
 
     /// A mistyped filter would otherwise skip every row without a sign.
     fn filtered(&self, sample: &Sample<'_>, count: usize) -> Option<Finding> {
-        let message = format!("[rows_filtered] the filters exclude {count} of {}", sample.description);
+        let message = format!("the filters exclude {count} of {}", sample.description);
         if count == sample.rows.len() {
-            return Some(Finding::warning(&self.subject, message, "check their values, which are case-sensitive"));
+            return Some(Finding::warning(
+                codes::ROWS_FILTERED,
+                &self.subject,
+                message,
+                "check their values, which are case-sensitive",
+            ));
         }
-        (count > 0).then(|| Finding::note(&self.subject, message, ""))
+        (count > 0).then(|| Finding::note(codes::ROWS_FILTERED, &self.subject, message, ""))
     }
 
     fn fit_for_sink(&self, record: Record) -> Result<Record, RouteError> {
@@ -246,13 +281,14 @@ impl TableTrial<'_> {
             let name = &field.name;
             let missing = sample.rows.len() - sample.count_values(Source::Json(field));
             let message = if missing == sample.rows.len() {
-                format!("[json_field_unmatched] none of {rows} has the field {name:?}")
+                format!("none of {rows} has the field {name:?}")
             } else if missing > 0 && *name == router.options().table_field_event_key {
-                format!("[json_field_unmatched] {missing} of {rows} lack the key {name:?}, and so have no order")
+                format!("{missing} of {rows} lack the key {name:?}, and so have no order")
             } else {
                 continue;
             };
             findings.push(Finding::warning(
+                codes::JSON_FIELD_UNMATCHED,
                 &self.subject,
                 message,
                 "check its path in [outbox.json_fields], unless it is optional",
@@ -269,9 +305,13 @@ impl TableTrial<'_> {
 
     fn unmatched_rules(&self, sample: &Sample<'_>, before: &[(&str, u64)]) -> Vec<Finding> {
         let warning = |(rule, _)| {
-            let message =
-                format!("[redaction_unmatched] the rule for {rule} matches nothing in {}", sample.description);
-            Finding::warning(&self.subject, message, "check its spelling, unless only other events have that value")
+            let message = format!("the rule for {rule} matches nothing in {}", sample.description);
+            Finding::warning(
+                codes::REDACTION_UNMATCHED,
+                &self.subject,
+                message,
+                "check its spelling, unless only other events have that value",
+            )
         };
         self.rule_matches().into_iter().filter(|matches| before.contains(matches)).map(warning).collect()
     }

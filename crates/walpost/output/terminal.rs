@@ -1,18 +1,11 @@
 //! Colours and wraps the lines of a report for a terminal.
 
-use std::sync::LazyLock;
-
 use console::{Style, Term};
-use fancy_regex::{Captures, Regex};
 use textwrap::{Options, WordSplitter};
-use walpost_core::diagnostics::code;
+use walpost_core::internal::hint::Part;
+use walpost_core::internal::{Hint, leading_code};
 
-/// A command or statement in a message. It ends where the sentence goes on.
-const COMMAND: &str = r"(?x)
-    ( (run:?|with:|from:|then|[Nn]ext:) \s+ \K walpost\s
-    | WALPOST_\w+= | kafka-[\w-]+\.sh\s-- | \b(ALTER|BEGIN;|CREATE\s[A-Z]+|DELETE\sFROM|DROP|GRANT|UPDATE\s\S+\sSET)\s
-    | :\s \K SELECT\s )
-    .*? (?= [;,]\s(and|for|if|or|otherwise|the|then|to|which|with)\b | \.\s[A-Z] | $ )";
+use super::escaped;
 
 /// Stands for the spaces of a command while its line is wrapped. Escaped text cannot contain it.
 const GLUE: &str = "\u{2028}";
@@ -20,15 +13,24 @@ const GLUE: &str = "\u{2028}";
 /// A longer line quotes a huge value, and is left to the terminal.
 const MAX_WRAPPED_BYTES: usize = 4000;
 
-/// Returns the text as this stream should show it.
-pub(super) fn laid_out(text: &str, stream: &Term) -> String {
+/// Like [`laid_out`], for lines whose commands are known only from their text.
+pub(super) fn laid_out_text(text: &str, stream: &Term) -> String {
     if !stream.is_term() {
-        return text.to_owned();
+        return escaped(text);
+    }
+    let lines: Vec<String> = text.split('\n').map(|line| laid_out(&Hint::parse(line), stream)).collect();
+    lines.join("\n")
+}
+
+/// Returns the text as this stream should show it.
+pub(super) fn laid_out(text: &Hint, stream: &Term) -> String {
+    if !stream.is_term() {
+        return escaped(&text.to_string());
     }
     let mut lines = Vec::new();
-    for line in text.split('\n') {
+    for line in glued(text).split('\n') {
         // Nobody needs to look up the code of a part that is fine.
-        let line = &line.strip_prefix("ok: ").map_or(line.to_owned(), |text| format!("ok: {}", code::split(text).1));
+        let line = &line.strip_prefix("ok: ").map_or(line.to_owned(), |text| format!("ok: {}", leading_code(text).1));
         // The label comes first, or in `explain` after the event's ID.
         let mut words = line.split_whitespace().take(2);
         let word = words.find(|word| word.ends_with(':') || *word == "Creating").unwrap_or_default();
@@ -36,6 +38,16 @@ pub(super) fn laid_out(text: &str, stream: &Term) -> String {
         lines.push(wrapped(line, stream.size().1.into()).replacen(word, &label.to_string(), 1));
     }
     lines.join("\n")
+}
+
+/// Escapes the text, and makes one word of each command.
+fn glued(text: &Hint) -> String {
+    let mut glued = String::new();
+    for part in text.parts() {
+        let words = escaped(&part.to_string());
+        glued += &if matches!(part, Part::Text(_)) { words } else { words.replace(' ', GLUE) };
+    }
+    glued
 }
 
 /// Returns whether the user wants colours on a terminal.
@@ -50,22 +62,20 @@ fn style_of(word: &str, line: &str) -> Style {
         "ok" | "Creating" | "Next" | "published" => bold.green(),
         "error" | "problem" | "status" | "dead" => bold.red(),
         "warning" | "pending" | "parked" | "unproven" => bold.yellow(),
-        "note" | "cause" | "hint" => bold.cyan(),
+        "note" | "cause" | "hint" | "effect" => bold.cyan(),
         _ => Style::new(),
     }
 }
 
 /// Continues a line under the text after its label.
 fn wrapped(line: &str, width: usize) -> String {
-    static COMMANDS: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(COMMAND).ok());
-    let commands = COMMANDS.as_ref().filter(|_| line.len() <= MAX_WRAPPED_BYTES);
-    let glued =
-        commands.map(|regex| regex.try_replacen(line, 0, |found: &Captures<'_, str>| found[0].replace(' ', GLUE)));
-    let Some(Ok(glued)) = glued else { return line.to_owned() };
+    if line.len() > MAX_WRAPPED_BYTES {
+        return line.replace(GLUE, " ");
+    }
     let text = line.trim_start().split_once(' ').filter(|(label, _)| label.ends_with(':'));
     let indent = " ".repeat(text.map_or(2, |(_, text)| line.len() - text.trim_start().len()).min(12));
     let options = Options::new(width).subsequent_indent(&indent).break_words(false);
-    textwrap::fill(&glued, options.word_splitter(WordSplitter::NoHyphenation)).replace(GLUE, " ")
+    textwrap::fill(line, options.word_splitter(WordSplitter::NoHyphenation)).replace(GLUE, " ")
 }
 
 #[cfg(test)]
@@ -84,6 +94,6 @@ mod tests {
             "then run:",
             "walpost init --with-outbox",
         ];
-        assert_eq!(wrapped(&line, 30), expected.join("\n      "));
+        assert_eq!(wrapped(&glued(&Hint::parse(&line)), 30), expected.join("\n      "));
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::lasting::log_finding;
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::internal::standby;
 use walpost_postgres::poll::internal::old_snapshot;
@@ -15,8 +16,9 @@ use crate::checks::{self, Check, Context, Kind, Server, User};
 use crate::config::Settings;
 use crate::operations::observed::{self, Counters};
 use crate::operations::polled::Polled;
-use crate::telemetry::events;
+use crate::telemetry::findings::is_raised;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 
 /// Keeps the first round from slowing down the first events.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
@@ -36,16 +38,18 @@ struct Checker {
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     let mut checker =
         Checker { status, results: BTreeMap::new(), standbys: Standbys::default(), idle_slots: IdleSlots::default() };
+    let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
+    let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
     sleep(FIRST_DELAY).await;
-    if let Err(error) = checker.round(&settings).await {
-        tracing::warn!(code = "check_failed", reason = chain(&error), "cannot check the database");
+    let mut outcome = checker.round(&settings).await;
+    checker.status.measurements().has_checked = true;
+    if let Err(error) = &outcome {
+        log_finding!(&finding.cause(chain(error)));
     }
     loop {
+        upkeep.record(outcome.map_err(|error| chain(&error)));
         sleep(INTERVAL).await;
-        // The relay reports an unreachable database itself.
-        if let Err(error) = checker.round(&settings).await {
-            tracing::debug!(reason = chain(&error), "cannot check the database");
-        }
+        outcome = checker.round(&settings).await;
     }
 }
 
@@ -96,8 +100,8 @@ impl Checker {
             self.status.measurements().standbys = self.standbys.times(now);
             findings.extend(self.standbys.findings(now));
         }
-        self.status.show_findings(STANDBYS, findings.clone());
-        self.log_new(STANDBYS, findings);
+        self.status.show_findings(STANDBYS, findings.clone(), false);
+        self.log_new(STANDBYS, findings, Severity::Error);
         Ok(())
     }
 
@@ -109,24 +113,24 @@ impl Checker {
     fn record(&mut self, check: &Check, findings: Vec<Finding>) {
         let shown = findings.iter().filter_map(|finding| match finding.severity {
             Severity::Note => None,
-            // The relay's readiness shows a failing broker, and clears as soon as that recovers.
-            Severity::Error if check.server() == Server::Broker => None,
+            // The relay's readiness shows a failing broker or route, and clears as soon as that recovers.
+            Severity::Error if check.server() == Server::Broker && !finding.code.is_lasting() => None,
             Severity::Warning if check.kind == Kind::Advice => {
                 Some(Finding { severity: Severity::Note, ..finding.clone() })
             }
             _ => Some(finding.clone()),
         });
-        self.status.show_findings(check.name, shown.collect());
-        self.log_new(check.name, findings);
+        self.status.show_findings(check.name, shown.collect(), check.is_rechecked());
+        let highest_level = if check.kind == Kind::Health { Severity::Warning } else { Severity::Error };
+        self.log_new(check.name, findings, highest_level);
     }
 
-    fn log_new(&mut self, check: &'static str, findings: Vec<Finding>) {
+    fn log_new(&mut self, check: &'static str, findings: Vec<Finding>, highest_level: Severity) {
         let known = self.results.get(check).map_or(&[][..], Vec::as_slice);
-        // The numbers in a message can change while the problem stays.
-        for finding in
-            findings.iter().filter(|finding| !known.iter().any(|known| checks::is_same_problem(known, finding)))
-        {
-            events::finding(finding);
+        for finding in &findings {
+            if !is_raised(finding) && !known.iter().any(|known| known.is_same_problem(finding)) {
+                log_finding!(&Finding { severity: finding.severity.min(highest_level), ..finding.clone() });
+            }
         }
         self.results.insert(check, findings);
     }

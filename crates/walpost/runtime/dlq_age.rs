@@ -12,6 +12,7 @@ use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 use crate::wall_clock::wall_clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -45,6 +46,8 @@ pub(super) fn oldest_open() -> Filter {
 }
 
 async fn run(settings: &Settings, status: &SharedStatus) {
+    let message = "cannot read the age of the oldest row, so its metric is out of date";
+    let mut upkeep = Upkeep::new(settings, status, "walpost.dead_letter", message);
     let mut ended_at_last_read = None;
     // The session stays open only while the DLQ keeps changing.
     let mut kept = None;
@@ -54,6 +57,7 @@ async fn run(settings: &Settings, status: &SharedStatus) {
         if !has_open(status) {
             status.measurements().oldest_dead_letter = None;
             ended_at_last_read = None;
+            upkeep.record(Ok(()));
             continue;
         }
         // The oldest one changes only when this relay ends a dead letter.
@@ -62,8 +66,13 @@ async fn run(settings: &Settings, status: &SharedStatus) {
         if ended_at_last_read == Some(ended) {
             continue;
         }
-        // The relay reports a store that it cannot read, and the last known time stays until then.
-        if let Ok(Ok((admin, age))) = timeout(TIMEOUT, oldest(settings, admin)).await {
+        let read = match timeout(TIMEOUT, oldest(settings, admin)).await {
+            Ok(read) => read.map_err(|error| CommandError::from(error).to_string()),
+            Err(elapsed) => Err(elapsed.to_string()),
+        };
+        upkeep.record(read.as_ref().map(drop).map_err(String::clone));
+        // After a failure, the last known time stays.
+        if let Ok((admin, age)) = read {
             status.measurements().oldest_dead_letter = age.map(|age| wall_clock().before(age));
             ended_at_last_read = age.map(|_| ended);
             kept = Some(admin);

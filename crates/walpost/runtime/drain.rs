@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::lasting::log_finding;
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::protocol::lsn::Lsn;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -14,6 +15,7 @@ use crate::operations::delivery::{OpenDeadLetters, Unsettled, Watch};
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::telemetry::events;
+use crate::telemetry::findings::Shown;
 use crate::telemetry::health::{Limits, evaluate};
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::takeover::Role;
@@ -73,9 +75,18 @@ async fn until_settled(status: &SharedStatus, end: Option<Lsn>) {
     }
 }
 
+/// Lets the relay's first checks end, because a short drain would otherwise never log their findings.
+async fn await_checks(status: &SharedStatus) {
+    const LIMIT: Duration = Duration::from_secs(20);
+    let deadline = Instant::now() + LIMIT;
+    while !status.measurements().has_checked && Instant::now() < deadline {
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Returns why the relay in this process is not ready.
 fn reasons(settings: &Settings, status: &SharedStatus) -> Vec<String> {
-    evaluate(&status.read(), status.table_work(), status.clock().now(), Limits::of(settings)).unready
+    evaluate(&status.read(), status.table_work(), status.clock().now(), Limits::of(settings)).to_health().unready
 }
 
 /// Returns an error once `run --until` has stalled. A standby waits for its turn.
@@ -101,6 +112,8 @@ pub(crate) struct Drain {
     /// What the last look was waiting for.
     oldest: Option<Unsettled>,
     open: OpenDeadLetters,
+    /// The findings that the relay in this process has logged.
+    logged: Vec<Shown>,
 }
 
 impl Drain {
@@ -120,7 +133,14 @@ impl Drain {
             patience.check(|| reason)?;
             sleep(INTERVAL).await;
         }
-        Ok(Self { settings: settings.clone(), watch, patience, oldest: None, open: OpenDeadLetters::default() })
+        Ok(Self {
+            settings: settings.clone(),
+            watch,
+            patience,
+            oldest: None,
+            open: OpenDeadLetters::default(),
+            logged: Vec::new(),
+        })
     }
 
     /// Returns the WAL position after which the relay need not read.
@@ -153,6 +173,10 @@ impl Drain {
             // Until then, the relay may still refuse to start.
             let has_started = own.is_some() || is_standby || status.poll().is_some();
             if has_started && self.is_done(own).await? {
+                if !is_standby {
+                    await_checks(status).await;
+                }
+                self.logged = status.measurements().findings.all();
                 return Ok(());
             }
             // A poller also publishes later rows, which are no progress of these.
@@ -169,10 +193,14 @@ impl Drain {
 
     /// Logs the end, and what remains. Fails if the relay does not see some events.
     pub(crate) async fn finish(&self) -> Result<(), CommandError> {
-        checks::refuse_skipped_events(&self.settings, User::Drain).await?.iter().for_each(events::finding);
+        for finding in checks::refuse_skipped_events(&self.settings, User::Drain).await? {
+            if !self.logged.iter().any(|logged| logged.finding.is_same_problem(&finding)) {
+                log_finding!(&finding);
+            }
+        }
         if let Some(warning) = self.open.diagnostic() {
             events::warning(
-                &warning.hint("replay or drop the dead letters; to list them, run: walpost dlq list").to_string(),
+                &warning.hint(Hint::new("replay or drop the dead letters; to list them, run: ").walpost("dlq list")),
             );
         }
         tracing::info!(code = "drained", "all events from before the start are settled");

@@ -26,13 +26,15 @@ pub(crate) use throttled_log::LossLog;
 use throttled_log::{ConclusionLog, DeadLetterLog};
 use tokio::time::{Sleep, sleep_until};
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::lasting::Lifetime;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::port::{Source, Ticket, TransactionalSink, Window};
 use walpost_core::protocol::frame::Frame;
 use walpost_core::wal::internal::{DeferRows as _, FollowRenames as _};
 use walpost_core::wal::session::{Cause, End, Session};
 
 pub use crate::telemetry::clock::Clock;
+use crate::telemetry::findings::raise_once;
 use crate::telemetry::recorder::Recorder;
 
 /// The outcome of driving a session.
@@ -251,17 +253,16 @@ impl<S: Source> Driver<'_, S> {
     fn report_writers(&mut self) {
         let skipped_messages = self.session.non_transactional_messages();
         if std::mem::replace(&mut self.skipped_messages, skipped_messages) < skipped_messages {
-            let message =
-                "[message_not_transactional] skipping non-transactional messages that have an outbox's prefix";
+            let message = "skipping non-transactional messages that have an outbox's prefix";
             let remedy = "pass true as the first argument of pg_logical_emit_message";
-            self.recorder.status().report_event(Finding::warning("outbox", message, remedy));
+            raise_once(Finding::warning(codes::MESSAGE_NOT_TRANSACTIONAL, "outbox", message, remedy), Lifetime::HOUR);
         }
         let early_rows = self.session.early_rows();
         if std::mem::replace(&mut self.early_rows, early_rows) < early_rows {
-            let message = "[schedule_ignored] publishing a row at once although it is scheduled for later, because WAL \
-                           mode ignores not_before and next_attempt_at";
+            let message = "publishing a row at once although it is scheduled for later, because WAL mode ignores \
+                           not_before and next_attempt_at";
             let remedy = "use poll mode for scheduled events";
-            self.recorder.status().report_event(Finding::warning("outbox", message, remedy));
+            raise_once(Finding::warning(codes::SCHEDULE_IGNORED, "outbox", message, remedy), Lifetime::HOUR);
         }
     }
 

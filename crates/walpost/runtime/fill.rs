@@ -43,6 +43,7 @@ use crate::backends::factory;
 use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{Diagnosis, Fill, backfills, dead_letters, impossible, unfinished};
 use crate::operations::history::{Audit, Entry};
@@ -225,7 +226,7 @@ impl Filling<'_> {
         let held = self.read(&slot.snapshot).await?;
         for message in [self.analysis.warnings(), self.analysis.notes()].concat() {
             if self.diagnosis.is_automatic || !printed.contains(&message) {
-                events::warning(&message);
+                events::warning_text(&message);
             }
         }
         Ok((created, held))
@@ -393,8 +394,10 @@ impl Filling<'_> {
             let Some((identity, reason)) = bad else { return Err(self.early_end_error(&end, source_error)) };
             if !self.request.skips_bad {
                 let next_step = match self.diagnosis.is_automatic {
-                    true => "restart the relay, or skip such rows with walpost repair --fill --skip-bad",
-                    false => "run this command again, or skip such rows with --skip-bad",
+                    true => {
+                        format!("restart the relay, or skip such rows with {}", command("repair --fill --skip-bad"))
+                    }
+                    false => "run this command again, or skip such rows with --skip-bad".to_owned(),
                 };
                 let message = format!(
                     "{reason}; fix the configuration, the topic or the row and {next_step} ({} published so far, and \

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use indicatif::HumanBytes;
 use tokio::time::sleep;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::guard::{GRACE_PERIOD, Growth, Overflow};
+use walpost_core::internal::lasting::{Lifetime, log_finding, raise};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::time::Moment;
 use walpost_postgres::admin::usage::drop_slot_if_retaining;
 
 use crate::config::Settings;
+use crate::hint::command;
 use crate::operations::backfill;
 use crate::telemetry::guard::Assessment;
 use crate::telemetry::metrics::{COUNT_STALE_AFTER, STALE_AFTER};
@@ -100,8 +102,7 @@ fn log(assessment: &Assessment, now: Moment, logged: &mut Option<(Moment, bool)>
         .is_none_or(|(at, had_estimate)| now.since(at) >= LOG_INTERVAL || (seconds_left.is_some() && !had_estimate))
     {
         *logged = Some((now, seconds_left.is_some()));
-        let (code, message) = code::split(&warning);
-        tracing::warn!(code, amount = assessment.amount, max = assessment.max, seconds_left, "{message}");
+        log_finding!(&warning, amount = assessment.amount, max = assessment.max, seconds_left);
     }
 }
 
@@ -114,8 +115,9 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
         slot,
         oldest_writer_seconds,
         "dropping the slot, because it retains more than {} of WAL (guard.max_retained_wal); once the cause is fixed, \
-         publish the gap from the outbox tables: walpost repair --fill",
-        HumanBytes(max)
+         publish the gap from the outbox tables: {}",
+        HumanBytes(max),
+        command("repair --fill")
     );
     let dropped = async {
         let session = settings.connect(STATEMENT_TIMEOUT).await?;
@@ -126,10 +128,7 @@ async fn drop_slot(settings: &Settings, max: u64, oldest_writer_seconds: Option<
         Ok(false) => "the slot is below the maximum again, or is not a pgoutput slot of this database".to_owned(),
         Err(error) => chain(&error),
     };
-    tracing::error!(
-        code = "guard_drop_failed",
-        slot,
-        reason,
-        "cannot drop the slot; retrying while delivery falls behind"
-    );
+    let hint = "the relay retries while delivery falls behind";
+    let finding = Finding::error(codes::GUARD_DROP_FAILED, "guard.drop_slot", "cannot drop the slot", hint);
+    raise!(finding.cause(reason), Lifetime::UNLESS_RENEWED, slot);
 }

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::lasting::Lifetime;
 use walpost_postgres::Error as PostgresError;
 
 use crate::config::Settings;
 use crate::operations::observed::{self, Partitions};
 use crate::operations::redactions;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -20,7 +22,9 @@ const LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs the relay, and records what its producer sees meanwhile. At the end, it also records the last redactions.
 pub(crate) async fn recording<T>(settings: &Settings, status: &SharedStatus, relay: impl Future<Output = T>) -> T {
-    let mut recorder = PartitionRecorder { settings, status, seen: Partitions::new() };
+    let message = "cannot record their number, so the next start may not notice a change";
+    let upkeep = Upkeep::new(settings, status, "the topics' partitions", message);
+    let mut recorder = PartitionRecorder { settings, status, seen: Partitions::new(), upkeep };
     let outcome = tokio::select! {
         outcome = relay => outcome,
         never = recorder.run() => match never {},
@@ -34,6 +38,7 @@ struct PartitionRecorder<'a> {
     status: &'a SharedStatus,
     /// What the producer had seen at the last write.
     seen: Partitions,
+    upkeep: Upkeep,
 }
 
 impl PartitionRecorder<'_> {
@@ -46,7 +51,9 @@ impl PartitionRecorder<'_> {
 
     async fn try_to_record(&mut self) -> bool {
         let Ok(outcome) = timeout(LIMIT, self.record()).await else { return false };
-        outcome.inspect_err(|error| tracing::debug!(reason = chain(error), "cannot record the partitions")).is_ok()
+        let is_recorded = outcome.is_ok();
+        self.upkeep.record(outcome.map_err(|error| chain(&error)));
+        is_recorded
     }
 
     async fn record(&mut self) -> Result<(), PostgresError> {
@@ -56,15 +63,10 @@ impl PartitionRecorder<'_> {
         }
         let sql = self.settings.connect(LIMIT).await?;
         let mut recorded = observed::partitions(&sql, self.settings).await?;
-        // The producer has logged the changes that it saw itself.
-        let logged = observed::partition_changes(&self.seen, &seen);
+        // The producer has reported the changes that it saw itself, and a check may have found the others.
         recorded.extend(self.seen.clone());
         for finding in observed::partition_changes(&recorded, &seen) {
-            if logged.contains(&finding) {
-                self.status.show_event(finding);
-            } else {
-                self.status.report_event(finding);
-            }
+            self.status.raise_unless_shown(finding, Lifetime::HOUR);
         }
         recorded.extend(seen.clone());
         observed::store_partitions(&sql, self.settings, &recorded).await?;

@@ -5,7 +5,7 @@ mod unrepaired;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::time::Timestamp;
 
 use self::unrepaired::Unrepaired;
@@ -51,10 +51,10 @@ async fn round(settings: &Settings, interval: Duration, unrepaired: &mut Unrepai
     let compared = long_reads::yielding(settings.connection(), compare_window(settings, interval, unrepaired)).await;
     let (counts, problem) = compared.map_err(CommandError::from).unwrap_or_else(|error| {
         let failure = Diagnostic::new(codes::RECONCILE_FAILED, "cannot compare the outbox with the topics");
-        (Vec::new(), Some(failure.cause(error.coded_messages().join("; "))))
+        (Vec::new(), Some(failure.cause(error.coded_message())))
     });
     if let Some(problem) = &problem {
-        events::warning(&problem.to_string());
+        events::warning(problem);
     }
     Reconciliation { ended_at: wall_clock(), interval, counts, problem }
 }
@@ -140,6 +140,6 @@ fn differences(settings: &Settings, report: &Report, since: Timestamp) -> Option
     };
     let problem = Diagnostic::new(codes::RECONCILE_DIFFERS, "the topics differ from the outbox")
         .cause(found.join(", ") + pruned)
-        .hint(format!("to list the events, run: walpost reconcile --since {since}"));
+        .hint(Hint::new("to list the events, run: ").walpost(format!("reconcile --since {since}")));
     (!found.is_empty()).then_some(problem)
 }

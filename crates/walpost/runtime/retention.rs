@@ -3,20 +3,19 @@
 //! It runs on its own thread, so that compressing and syncing an archive cannot delay events. Each batch is one
 //! transaction, so the process may exit at any time without waiting for it.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+mod warnings;
+
+use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Finding;
 use walpost_postgres::internal::retention::Confirmed;
 
-use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::retention::Tally;
 
+use self::warnings::Warnings;
 use super::background;
 use crate::operations::rows::changes;
 use crate::operations::rows::dead_letters::DeadLetters;
@@ -28,17 +27,13 @@ use crate::operations::history::Audit;
 use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::prune::{self, PolledTarget, Pruned, Request, Settled, Target};
-use crate::telemetry::events;
 use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often to repeat a warning.
-const WARNING_INTERVAL: Duration = Duration::from_hours(1);
-
-/// A running relay advances its horizon at least once a minute.
-const STUCK_AFTER: Duration = Duration::from_mins(5);
+/// The subject of a failure that concerns no single table.
+const SUBJECT: &str = "retention";
 
 /// Starts the thread, if `retention.older_than` is set.
 pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), CommandError> {
@@ -60,8 +55,9 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
             }
         };
         if let Err(error) = long_reads::yielding(settings.connection(), work).await {
-            log_failure(&error.into());
+            warnings.failed(SUBJECT, &error.into());
         }
+        warnings.end_round(settings.retention().interval);
         sleep(settings.retention().interval).await;
     }
 }
@@ -89,19 +85,27 @@ async fn round(
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
     changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for an open transaction")).await?;
     mark(&sql).await?;
-    warnings.log_updates(&changes::findings(&sql, settings).await?);
+    for finding in changes::findings(&sql, settings).await? {
+        warnings.add(finding);
+    }
     let mut kept = KeptRows::default();
     for target in prune::targets(&sql, settings, request, &settled).await? {
-        let Ok(target) = target.inspect_err(log_failure) else { continue };
+        let target = match target {
+            Ok(target) => target,
+            Err(error) => {
+                warnings.failed(SUBJECT, &error);
+                continue;
+            }
+        };
         match prune_table(&sql, settings, &target, request).await {
             Ok(tally) => {
-                warnings.log(&target, &tally);
+                warnings.kept(&target, &tally);
                 kept.unproven += tally.unproven.unsigned_abs();
                 kept.dead_letters += tally.dead_letters.unsigned_abs();
                 kept.for_other_relays += tally.for_other_relays.unsigned_abs();
             }
             Err(error) => {
-                log_failure(&error.into());
+                warnings.failed(&format!("outbox {}", target.name()), &error.into());
                 sql = sql::Session::connect_to(connection, sql.endpoint(), sql::BULK_TIMEOUT).await?;
                 mark(&sql).await?;
             }
@@ -145,59 +149,4 @@ async fn await_settled(
         }
     };
     Ok(Some(Settled { confirmed: Confirmed::before(sample.xid), dead_letters }))
-}
-
-/// Warns about expired rows that stay until an operator acts, and about updates of filtered tables.
-#[derive(Default)]
-struct Warnings {
-    /// When each table's warning was last logged.
-    logged_at: BTreeMap<TableName, Instant>,
-    /// The horizon of each table's slowest other relay, and since when it has had that value.
-    other_horizons: BTreeMap<TableName, (i64, Instant)>,
-    updates_logged_at: Option<Instant>,
-}
-
-impl Warnings {
-    fn log(&mut self, target: &Target, tally: &Tally) {
-        let table = target.name();
-        let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
-        let stuck = stuck.filter(|_| tally.for_other_relays > 0);
-        let is_due = self.logged_at.get(table).is_none_or(|logged_at| logged_at.elapsed() >= WARNING_INTERVAL);
-        if !is_due || (tally.unproven == 0 && stuck.is_none()) {
-            return;
-        }
-        self.logged_at.insert(table.clone(), Instant::now());
-        if tally.unproven > 0 {
-            let reason = "they are not proven to be published; see docs/retention.md";
-            tracing::warn!(code = "prune_keeps_rows", %table, rows = tally.unproven, reason, "keeping expired rows");
-        }
-        if let Some(reason) = stuck.map(prune::other_relay_reason) {
-            tracing::warn!(code = "prune_keeps_rows", %table, rows = tally.for_other_relays, reason, "keeping expired rows");
-        }
-    }
-
-    fn log_updates(&mut self, findings: &[Finding]) {
-        if self.updates_logged_at.is_some_and(|logged_at| logged_at.elapsed() < WARNING_INTERVAL) {
-            return;
-        }
-        for finding in findings {
-            events::finding(finding);
-            self.updates_logged_at = Some(Instant::now());
-        }
-    }
-
-    fn is_stuck(&mut self, table: &TableName, horizon: i64) -> bool {
-        let known = self.other_horizons.entry(table.clone()).or_insert((horizon, Instant::now()));
-        if known.0 != horizon {
-            *known = (horizon, Instant::now());
-        }
-        known.1.elapsed() >= STUCK_AFTER
-    }
-}
-
-fn log_failure(error: &CommandError) {
-    for message in error.coded_messages() {
-        let (cause, reason) = code::split(&message);
-        tracing::warn!(code = "prune_failed", cause, reason, "cannot prune; retrying in the next round");
-    }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
 use walpost_postgres::internal::standby::{Server, SlotCopy};
@@ -34,11 +34,13 @@ impl Standbys {
     }
 
     pub(super) fn findings(&self, now: Moment) -> Vec<Finding> {
-        let message = "[standby_lacks_slot] it has had no synchronized copy of the slot for five minutes, so a failover \
-                       to it may lose the slot";
+        let message =
+            "it has had no synchronized copy of the slot for five minutes, so a failover to it may lose the slot";
         let remedy = "set sync_replication_slots there, and drop any older slot of that name; see docs/failover.md";
         let overdue = self.times(now).into_iter().filter(|(_, time)| *time >= GRACE_PERIOD);
-        overdue.map(|(host, _)| Finding::warning(format!("standby {host}"), message, remedy)).collect()
+        overdue
+            .map(|(host, _)| Finding::warning(codes::STANDBY_LACKS_SLOT, format!("standby {host}"), message, remedy))
+            .collect()
     }
 }
 
@@ -65,11 +67,11 @@ impl IdleSlots {
             let since = before.get(host).filter(|(known, _)| *known == confirmed).map_or(now, |(_, since)| *since);
             self.0.insert(host.clone(), (confirmed, since));
             if now.since(since) >= IDLE_PERIOD {
-                let message = "[standby_retains_wal] it has an old slot of the relay that nothing advances, so it \
-                               retains WAL until its disk is full";
-                let remedy =
-                    format!("on that server, run: SELECT pg_drop_replication_slot('{slot}') WHERE pg_is_in_recovery()");
-                findings.push(Finding::warning(format!("standby {host}"), message, remedy));
+                let message =
+                    "it has an old slot of the relay that nothing advances, so it retains WAL until its disk is full";
+                let remedy = Hint::new("on that server, run: ")
+                    .sql(format!("SELECT pg_drop_replication_slot('{slot}') WHERE pg_is_in_recovery()"));
+                findings.push(Finding::warning(codes::STANDBY_RETAINS_WAL, format!("standby {host}"), message, remedy));
             }
         }
         findings

@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
+
 use super::signals::Stop;
 use crate::telemetry::health::{self, Limits};
 use crate::telemetry::status::SharedStatus;
@@ -23,9 +26,11 @@ pub(crate) async fn notify(status: SharedStatus, limits: Limits, mut stop: Stop)
     loop {
         let health = health::evaluate(&status.read(), status.table_work(), status.clock().now(), limits);
         let mut states = vec![NotifyState::Status(health.state)];
-        states.extend(change.take().into_iter().chain(health.is_live().then_some(NotifyState::Watchdog)));
+        states.extend(change.take().into_iter().chain(health.dead.is_none().then_some(NotifyState::Watchdog)));
         if let Err(error) = sd_notify::notify(&states) {
-            tracing::warn!(code = "systemd_notify_failed", %error, "cannot write to NOTIFY_SOCKET; giving up on it");
+            let message = "cannot write to NOTIFY_SOCKET; giving up on it";
+            let finding = Finding::warning(codes::SYSTEMD_NOTIFY_FAILED, "systemd", message, "");
+            raise!(finding, Lifetime::UntilCleared, %error);
             return;
         }
         let was_stopping = stop.is_asked();

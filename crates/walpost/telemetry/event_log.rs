@@ -5,7 +5,10 @@ use std::time::{Duration, Instant};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Cause, Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::internal::deferral;
 use walpost_core::position::Identity;
+
+use crate::hint::command;
 
 /// How many dead letters per connection are logged individually, and the sampling interval after that.
 const DEAD_LETTER_LOG_LIMIT: u64 = 100;
@@ -52,7 +55,12 @@ pub(crate) fn retried(Failure { class, reason }: &Failure, attempt: &Attempt) {
 
 /// Logs a failure that is not simply retried, because the policy for bad rows applies to it.
 pub(crate) fn rejected(Failure { class, reason }: &Failure, attempt: &Attempt) {
-    about!(warn, attempt, code = "record_refused", ?class, reason, "the sink rejected a record");
+    about!(warn, attempt, code = "record_refused", ?class, reason, "{}", refusal(*class));
+}
+
+/// A closed route is no fault of the record.
+fn refusal(class: Class) -> &'static str {
+    if class == Class::Route { "the route of a record is closed" } else { "the sink rejected a record" }
 }
 
 /// Returns whether a limit on those lines starts again. A reset also does that, but a sink that isolates keys has none.
@@ -71,7 +79,7 @@ pub(crate) fn refused((topic, identity): (&str, Identity), Failure { class, reas
         let Identity { commit_lsn, ordinal, .. } = identity;
         about!(
             warn, attempt, code = "record_refused", ?class, topic, %commit_lsn, ordinal, reason,
-            "the sink rejected a record"
+            "{}", refusal(*class)
         );
     }
 }
@@ -89,7 +97,12 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
     }
     let (reason, attempts) = match &entry.cause {
         Cause::Row(reason) | Cause::Route(reason) => (reason.as_str(), failures.max(1)),
-        Cause::Parked => ("[dlq_parked] parked behind an earlier dead letter with the same key", failures),
+        Cause::Parked => ("[dlq_parked] parked behind an earlier row with the same key", failures),
+    };
+    let outcome = match &entry.cause {
+        Cause::Route(reason) if deferral::is_deferred(reason) => "deferred a row, which goes out once its route opens",
+        Cause::Parked => "parked a row in the DLQ",
+        Cause::Row(_) | Cause::Route(_) => "moved a row to the DLQ",
     };
     about!(warn, &(EventLabel::of_dead_letter(entry), attempts), code = "row_dead_lettered",
         table = %entry.table,
@@ -98,14 +111,15 @@ pub(crate) fn dead_lettered(entry: &DeadLetter, count: u64, failures: u32) {
         id = entry.event_id.as_deref(),
         reason,
         set_aside = count,
-        "moved a row to the DLQ; to inspect it, run: walpost dlq list"
+        "{outcome}; to inspect it, run: {}",
+        command("dlq list")
     );
 }
 
 /// Logs the outcome of a marked dead letter. A replay counts as one attempt.
 pub(crate) fn concluded(DeadLetterId(id): DeadLetterId, conclusion: &Conclusion, label: EventLabel) {
     match conclusion {
-        Conclusion::Sent => about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "replayed a dead letter"),
+        Conclusion::Sent => about!(info, &(label, 1), code = "dlq_entry_sent", letter = id, "sent a row from the DLQ"),
         Conclusion::Dropped => {
             about!(info, &(label, 0), code = "dlq_entry_dropped", letter = id, "dropped a dead letter");
         }

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Failure;
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::diagnostics::finding as released;
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding, raise};
+use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::port::Refusal;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::record::Record;
@@ -22,6 +24,7 @@ use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight::Change;
 
 use super::event_log;
+use crate::hint::command;
 
 /// Appends the remedy, if there is one, to an error message.
 #[must_use]
@@ -32,10 +35,14 @@ pub fn with_remedy(message: &str, remedy: Option<&str>) -> String {
     }
 }
 
-/// Logs a warning whose message starts with its code.
-pub(crate) fn warning(message: &str) {
-    let (code, message) = code::split(message);
-    tracing::warn!(code, "{message}");
+/// Logs a warning about something that has passed.
+pub(crate) fn warning(warning: &Diagnostic) {
+    tracing::warn!(code = warning.code.name(), "{}", warning.without_code());
+}
+
+/// Like [`warning`], for a message that starts with its code.
+pub(crate) fn warning_text(message: &str) {
+    warning(&Diagnostic::parse(codes::UNEXPECTED, message));
 }
 
 /// Logs the result of a startup check that allows the relay to start.
@@ -59,23 +66,29 @@ pub fn not_retraced(slot: &str, position: Lsn) {
     );
 }
 
-/// Logs that an outbox's publication has changed since the last check.
+/// Reports that an outbox's publication has changed since the last check.
 pub fn publication_changed(table: &TableName, change: Change) {
-    match change {
-        Change::Broken => tracing::error!(code = "publication_interrupted",
-            %table,
-            "outbox rows may have been skipped: the table was removed from its publication and added back, the \
-             publication was altered and restored (or set to the same values), or either was recreated; unless that \
-             happened in one transaction, stop the relay and publish the rows from the table, with a TIME before the \
-             change: walpost repair --fill --since TIME"
-        ),
-        Change::Altered => tracing::warn!(code = "publication_altered",
-            %table,
-            "the outbox's publication was altered and still includes it; rows were skipped only if the change took \
-             several steps and left the outbox unpublished in between. In that case, stop the relay and publish them \
-             from the table, with a TIME before the change: walpost repair --fill --since TIME"
-        ),
-    }
+    let subject = format!("outbox {table}");
+    let finding = match change {
+        Change::Broken => {
+            let cause = "the table was removed from its publication and added back, the publication was altered and \
+                         restored (or set to the same values), or either was recreated";
+            let hint = fill_hint("unless that happened in one transaction, ");
+            Finding::error(codes::PUBLICATION_INTERRUPTED, subject, "rows may have been skipped", hint).cause(cause)
+        }
+        Change::Altered => {
+            let message = "its publication was altered and still includes it, so rows were skipped only if the change \
+                           took several steps";
+            let hint = fill_hint("if it left the outbox unpublished in between, ");
+            Finding::warning(codes::PUBLICATION_ALTERED, subject, message, hint)
+        }
+    };
+    raise!(finding, Lifetime::HOUR, %table);
+}
+
+fn fill_hint(condition: &str) -> Hint {
+    let steps = "stop the relay and publish the rows from the table, with a TIME before the change: ";
+    Hint::new(format!("{condition}{steps}")).walpost("repair --fill --since TIME")
 }
 
 /// Warns about each outbox that may not have been published throughout the WAL that the slot retains.
@@ -84,27 +97,24 @@ pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
         if !outboxes.iter().any(|outbox| outbox.table == *table) {
             continue;
         }
-        if *is_added {
-            tracing::warn!(code = "outbox_added_after_slot",
-                %table,
-                "the outbox was added to its publication after the start of the slot's WAL: rows committed before \
-                 that are not in the stream; if the outbox had been published earlier, rows from the gap were \
-                 skipped. To publish them from the table, stop the relay and run, with a TIME before the gap: \
-                 walpost repair --fill --since TIME"
-            );
+        let subject = format!("outbox {table}");
+        let finding = if *is_added {
+            let message = "it was added to its publication after the start of the slot's WAL, so the rows from before \
+                           that are not in the stream";
+            let hint = fill_hint("if it had been published earlier, ");
+            Finding::warning(codes::OUTBOX_ADDED_AFTER_SLOT, subject, message, hint)
         } else {
-            tracing::warn!(code = "publication_altered_after_slot",
-                %table,
-                "the outbox's publication was altered after the start of the slot's WAL: rows were skipped if it \
-                 excluded the outbox's inserts for a while; to publish them from the table, stop the relay and run, \
-                 with a TIME before the change: walpost repair --fill --since TIME"
-            );
-        }
+            let message =
+                "its publication was altered after the start of the slot's WAL, so rows may have been skipped";
+            let hint = fill_hint("if it excluded the outbox's inserts for a while, ");
+            Finding::warning(codes::PUBLICATION_ALTERED_AFTER_SLOT, subject, message, hint)
+        };
+        raise!(finding, Lifetime::HOUR, %table);
     }
 }
 
 /// Logs the row filters that exclude outbox rows from the stream.
-pub fn row_filters(filters: &[Finding]) {
+pub fn row_filters(filters: &[released::Finding]) {
     for filter in filters {
         let message = filter.without_severity();
         let (code, message) = code::split(&message);
@@ -145,15 +155,16 @@ pub(crate) fn open_dead_letters(count: u64) {
         tracing::warn!(
             code = "stopped_with_dead_letters",
             open = count,
-            "stopping with open dead letters, which stay for the next instance of this relay. Another relay cannot \
-             publish them; to list them, run: walpost dlq list"
+            "stopping with open rows in the DLQ, which stay for the next instance of this relay. Another relay cannot \
+             publish them; to list them, run: {}",
+            command("dlq list")
         );
     }
 }
 
 /// Logs a preflight finding at the level that matches its severity.
-pub fn finding(finding: &Finding) {
-    let Finding { subject, sentence: text, remedy, .. } = finding;
+pub fn finding(finding: &released::Finding) {
+    let released::Finding { subject, sentence: text, remedy, .. } = finding;
     let remedy = (!remedy.is_empty()).then_some(remedy.as_str());
     let (code, message) = code::split(text);
     match finding.severity {
@@ -247,11 +258,17 @@ pub fn undescribed(table: &TableName, reason: &str, tries: u32, wait: Duration) 
 /// Logs a notice from the session.
 pub fn notice(notice: &Notice) {
     match notice {
-        Notice::Updated(table, InvalidOperation::Error) => {
-            tracing::error!(code = "outbox_updated", %table, "outbox rows were updated; updates are not published");
-        }
-        Notice::Updated(table, InvalidOperation::Warn | InvalidOperation::Fatal) => {
-            tracing::warn!(code = "outbox_updated", %table, "outbox rows were updated; updates are not published");
+        Notice::Updated(table, operation) => {
+            let finding = Finding::warning(
+                codes::OUTBOX_UPDATED,
+                format!("outbox {table}"),
+                "outbox rows were updated; updates are not published",
+                "insert each row with its final values",
+            );
+            // Debezium's setting chooses only the level of the log event.
+            let severity = if *operation == InvalidOperation::Error { Severity::Error } else { Severity::Warning };
+            log_finding!(&Finding { severity, ..finding.clone() }, %table);
+            lasting::show(finding, Lifetime::HOUR);
         }
         Notice::Removed(table) => {
             tracing::info!(
@@ -261,12 +278,11 @@ pub fn notice(notice: &Notice) {
             );
         }
         Notice::Renamed(table) => {
-            tracing::warn!(
-                code = "outbox_renamed",
-                %table,
-                "the outbox was renamed, and rows inserted under its new name are not published; to publish them, \
-                 configure the new name as an outbox"
-            );
+            let message = "the outbox was renamed, and rows inserted under its new name are not published";
+            let hint = "to publish them, configure the new name as an outbox";
+            let finding = Finding::warning(codes::OUTBOX_RENAMED, format!("outbox {table}"), message, hint);
+            log_finding!(&finding, %table);
+            lasting::show(Finding { severity: Severity::Error, ..finding }, Lifetime::HOUR);
         }
         Notice::GroupOld(age, timeout) => {
             tracing::warn!(

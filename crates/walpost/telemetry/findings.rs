@@ -1,51 +1,183 @@
 //! The findings of the running relay. The metrics, the status page and `walpost status` show them.
+//!
+//! A check replaces its whole result. Any other code [raises](walpost_core::internal::lasting) a single condition.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::time::Moment;
+use serde::{Deserialize, Serialize};
+use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, Hint, Severity};
 
-use super::events;
 use super::status::SharedStatus;
 
-/// How long a finding is shown if it is about something that has happened, and that no check can see again.
-const EVENT_LIFETIME: Duration = Duration::from_hours(1);
+/// Rows choose some subjects, such as topics, so the oldest condition gives way at this number.
+const MAX_CONDITIONS: usize = 200;
 
+/// The conditions of this process, oldest first. The adapters raise them before and outside any session.
+static CONDITIONS: Conditions = Conditions(Mutex::new(Vec::new()));
+
+static CONFIGURATION: OnceLock<Vec<Finding>> = OnceLock::new();
+
+struct Conditions(Mutex<Vec<Condition>>);
+
+struct Condition {
+    finding: Finding,
+    expires_at: Option<Instant>,
+}
+
+impl Conditions {
+    fn current(&self) -> MutexGuard<'_, Vec<Condition>> {
+        let mut conditions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        conditions.retain(|condition| condition.expires_at.is_none_or(|at| now < at));
+        conditions
+    }
+}
+
+impl lasting::Findings for &Conditions {
+    fn show(&self, finding: Finding, lifetime: Lifetime) {
+        let expires_at = match lifetime {
+            Lifetime::UntilCleared => None,
+            Lifetime::For(duration) => Instant::now().checked_add(duration),
+        };
+        let mut conditions = self.current();
+        conditions.retain(|known| !known.finding.is_same_problem(&finding));
+        if conditions.len() >= MAX_CONDITIONS {
+            // A flood of warnings must not push out an error.
+            let lowest = conditions.iter().map(|known| known.finding.severity).min();
+            let oldest = conditions.iter().position(|known| Some(known.finding.severity) == lowest);
+            conditions.remove(oldest.unwrap_or_default());
+        }
+        conditions.push(Condition { finding, expires_at });
+    }
+
+    fn clear(&self, code: Code, subject: &str) {
+        self.current().retain(|known| known.finding.code != code || known.finding.subject != subject);
+    }
+}
+
+/// Starts to keep the conditions that this process raises, after the notes about its configuration.
+pub(crate) fn keep_conditions(configuration: Vec<Finding>) {
+    CONFIGURATION.get_or_init(|| configuration);
+    lasting::show_in(&CONDITIONS);
+}
+
+/// Returns whether a condition with this code and subject is shown.
+pub(crate) fn is_raised(finding: &Finding) -> bool {
+    CONDITIONS.current().iter().any(|known| known.finding.is_same_problem(finding))
+}
+
+/// Shows a finding, and logs it unless it is already shown.
+pub(crate) fn raise_once(finding: Finding, lifetime: Lifetime) {
+    if !is_raised(&finding) {
+        log_finding!(&finding);
+    }
+    lasting::show(finding, lifetime);
+}
+
+/// The last result of each of the relay's checks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Findings {
-    /// The last result of each check, by its name.
-    pub(super) current: BTreeMap<&'static str, Vec<Finding>>,
-    events: Vec<(Finding, Moment)>,
+    results: BTreeMap<&'static str, CheckResult>,
+}
+
+#[derive(Debug, Clone)]
+struct CheckResult {
+    findings: Vec<Finding>,
+    is_rechecked: bool,
+}
+
+/// A finding of the relay.
+#[derive(Debug, Clone)]
+pub(crate) struct Shown {
+    pub(crate) finding: Finding,
+    /// Whether `walpost status` runs the same check, and so has a later result.
+    pub(crate) is_rechecked: bool,
 }
 
 impl Findings {
-    pub(super) fn at(&self, now: Moment) -> impl Iterator<Item = &Finding> {
-        let recent = self.events.iter().filter(move |(_, at)| now.since(*at) < EVENT_LIFETIME);
-        self.current.values().flatten().chain(recent.map(|(finding, _)| finding))
+    pub(super) fn replace(&mut self, check: &'static str, findings: Vec<Finding>, is_rechecked: bool) {
+        self.results.insert(check, CheckResult { findings, is_rechecked });
+    }
+
+    /// Returns the results of the checks and the conditions, each problem once.
+    pub(crate) fn all(&self) -> Vec<Shown> {
+        let mut all: Vec<Shown> = Vec::new();
+        for CheckResult { findings, is_rechecked } in self.results.values() {
+            all.extend(findings.iter().map(|finding| Shown { finding: finding.clone(), is_rechecked: *is_rechecked }));
+        }
+        for finding in CONFIGURATION.get().into_iter().flatten() {
+            if all.iter().all(|known| known.finding.code != finding.code) {
+                all.push(Shown { finding: finding.clone(), is_rechecked: true });
+            }
+        }
+        for Condition { finding, .. } in CONDITIONS.current().iter() {
+            match all.iter_mut().find(|known| known.finding.is_same_problem(finding)) {
+                Some(known) => known.finding.severity = known.finding.severity.max(finding.severity),
+                None => all.push(Shown { finding: finding.clone(), is_rechecked: false }),
+            }
+        }
+        all
     }
 }
 
 impl SharedStatus {
     /// Shows the result of a check in place of its last one. The caller logs what is new.
-    pub(crate) fn show_findings(&self, check: &'static str, findings: Vec<Finding>) {
-        self.measurements().findings.current.insert(check, findings);
+    pub(crate) fn show_findings(&self, check: &'static str, findings: Vec<Finding>, is_rechecked: bool) {
+        self.measurements().findings.replace(check, findings, is_rechecked);
     }
 
-    /// Shows a finding for an hour. The caller logs it.
-    pub(crate) fn show_event(&self, finding: Finding) {
-        let now = self.clock().now();
-        let events = &mut self.measurements().findings.events;
-        events.retain(|(known, at)| *known != finding && now.since(*at) < EVENT_LIFETIME);
-        events.push((finding, now));
-    }
-
-    /// Shows a finding for an hour, and logs it unless it is already shown.
-    pub(crate) fn report_event(&self, finding: Finding) {
-        if !self.measurements().findings.at(self.clock().now()).any(|known| *known == finding) {
-            events::finding(&finding);
+    /// Like [`raise_once`], for a problem that a check reports too.
+    pub(crate) fn raise_unless_shown(&self, finding: Finding, lifetime: Lifetime) {
+        let shown = self.measurements().findings.all();
+        if !shown.iter().any(|known| known.finding.is_same_problem(&finding)) {
+            log_finding!(&finding);
         }
-        self.show_event(finding);
+        lasting::show(finding, lifetime);
+    }
+}
+
+/// The list of `/readyz` that has a finding as text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum List {
+    Reasons,
+    Warnings,
+    Findings,
+}
+
+/// A finding in `/readyz`, with its parts. The field names are a stable interface.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Detail {
+    pub(crate) list: List,
+    severity: String,
+    code: String,
+    subject: String,
+    message: String,
+    cause: Option<String>,
+    hint: Hint,
+    pub(crate) rechecked: bool,
+}
+
+impl Detail {
+    pub(crate) fn new(list: List, finding: &Finding, is_rechecked: bool) -> Self {
+        let Finding { severity, code, subject, message, cause, hint } = finding.clone();
+        let severity = severity_name(severity).to_owned();
+        Self { list, severity, code: code.name().to_owned(), subject, message, cause, hint, rechecked: is_rechecked }
+    }
+
+    pub(crate) fn into_finding(self) -> Finding {
+        let Self { severity, code, subject, message, cause, hint, .. } = self;
+        let mut known = [Severity::Note, Severity::Error].into_iter();
+        let severity = known.find(|known| severity_name(*known) == severity).unwrap_or(Severity::Warning);
+        let (code, message) = match codes::find(&code) {
+            Some(entry) => (entry.code, message),
+            None => (codes::RELAY_REPORTS, format!("[{code}] {message}")),
+        };
+        Finding { severity, code, subject, message, cause, hint }
     }
 }
 
@@ -54,5 +186,55 @@ pub(crate) fn severity_name(severity: Severity) -> &'static str {
         Severity::Note => "note",
         Severity::Warning => "warning",
         Severity::Error => "error",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use walpost_core::internal::lasting::Findings as _;
+
+    use super::*;
+
+    fn warning(subject: &str) -> Finding {
+        Finding::warning(codes::PRUNE_FAILED, subject, "a", Hint::run("check"))
+    }
+
+    fn subjects(conditions: &Conditions) -> Vec<String> {
+        conditions.current().iter().map(|known| known.finding.subject.clone()).collect()
+    }
+
+    #[test]
+    fn condition_ends_when_it_is_cleared_or_expires() {
+        let conditions = &Conditions(Mutex::default());
+        for subject in ["a", "b", "a"] {
+            conditions.show(warning(subject), Lifetime::UntilCleared);
+        }
+        conditions.show(warning("c"), Lifetime::For(Duration::ZERO));
+        assert_eq!(subjects(conditions), ["b", "a"]);
+        conditions.clear(codes::PRUNE_FAILED, "a");
+        conditions.clear(codes::ARCHIVE_FAILED, "b");
+        assert_eq!(subjects(conditions), ["b"]);
+    }
+
+    #[test]
+    fn many_warnings_do_not_push_out_an_error() {
+        let conditions = &Conditions(Mutex::default());
+        conditions.show(Finding { severity: Severity::Error, ..warning("error") }, Lifetime::HOUR);
+        for number in 0..2 * MAX_CONDITIONS {
+            conditions.show(warning(&number.to_string()), Lifetime::HOUR);
+        }
+        let subjects = subjects(conditions);
+        assert_eq!((subjects.len(), subjects[0].as_str()), (MAX_CONDITIONS, "error"));
+    }
+
+    #[test]
+    fn detail_keeps_all_parts_and_the_code_of_a_later_release() {
+        let finding = warning("a").cause("b");
+        let detail = Detail::new(List::Findings, &finding, false);
+        assert_eq!(detail.clone().into_finding(), finding);
+        let later = Detail { code: "later_code".to_owned(), ..detail }.into_finding();
+        assert_eq!((later.code, later.message.as_str()), (codes::RELAY_REPORTS, "[later_code] a"));
     }
 }

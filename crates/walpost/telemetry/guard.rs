@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_postgres::admin::usage::Usage;
 
 use crate::config::settings::Guard;
@@ -46,19 +47,17 @@ impl Assessment {
         Self { backlog, amount, max, is_exceeded, drops_slot: guard.drops_slot, time_left: None }
     }
 
-    /// Returns the warning, which starts with its code.
-    pub(crate) fn warning(&self) -> Option<String> {
+    /// Returns the warning, if the amount has reached its level.
+    pub(crate) fn warning(&self) -> Option<Finding> {
         let &Self { backlog, amount, max, is_exceeded, drops_slot, time_left } = self;
-        let state = match backlog {
-            Backlog::Wal => format!(
-                "[guard_retained_wal] the slot retains {} of WAL, and the maximum is {}",
-                HumanBytes(amount),
-                HumanBytes(max)
+        let (code, state) = match backlog {
+            Backlog::Wal => (
+                codes::GUARD_RETAINED_WAL,
+                format!("the slot retains {} of WAL, and the maximum is {}", HumanBytes(amount), HumanBytes(max)),
             ),
-            Backlog::Rows => format!(
-                "[guard_pending_rows] the outbox has {} unsent rows, and the maximum is {}",
-                HumanCount(amount),
-                HumanCount(max)
+            Backlog::Rows => (
+                codes::GUARD_PENDING_ROWS,
+                format!("the outbox has {} unsent rows, and the maximum is {}", HumanCount(amount), HumanCount(max)),
             ),
         };
         let outlook = match time_left.filter(|_| amount < max) {
@@ -66,7 +65,13 @@ impl Assessment {
             None => String::new(),
         };
         let action = if drops_slot { "; guard.drop_slot is on" } else { "" };
-        is_exceeded.then(|| format!("{state}{outlook}{action}; see \"The guard warns\" in docs/runbook.md"))
+        let hint = "see \"The guard warns\" in docs/runbook.md";
+        is_exceeded.then(|| Finding::warning(code, "", format!("{state}{outlook}{action}"), hint))
+    }
+
+    /// Like [`warning`](Self::warning), as the error of a check.
+    pub(crate) fn error(&self) -> Option<Finding> {
+        Some(Finding { severity: Severity::Error, subject: "guard".to_owned(), ..self.warning()? })
     }
 }
 

@@ -10,9 +10,11 @@
 
 use std::time::Duration;
 
-use walpost_core::internal::codes;
+use walpost_core::internal::Finding;
+use walpost_core::internal::codes::{self, Code};
 use walpost_core::time::Moment;
 
+use super::closed_route;
 use super::recorder::class_label;
 use super::status::{Phase, Snapshot, StreamSnapshot, TableWork};
 use crate::config::Settings;
@@ -71,16 +73,34 @@ impl Health {
     }
 }
 
+/// [`Health`] with typed reasons.
+#[derive(Debug, Clone)]
+pub(crate) struct Evaluation {
+    pub(crate) dead: Option<Finding>,
+    pub(crate) unready: Vec<Finding>,
+    pub(crate) state: &'static str,
+}
+
+impl Evaluation {
+    pub(crate) fn to_health(&self) -> Health {
+        Health {
+            dead: self.dead.as_ref().map(Finding::to_string),
+            unready: self.unready.iter().map(Finding::to_string).collect(),
+            state: self.state,
+        }
+    }
+}
+
 /// Evaluates the health of a relay from its status.
 #[must_use]
 pub fn judge(snapshot: &Snapshot, now: Moment, limits: Limits) -> Health {
-    evaluate(snapshot, None, now, limits)
+    evaluate(snapshot, None, now, limits).to_health()
 }
 
 /// Like [`judge`], but distinguishes a backfill or a fill from a reconnect, which the snapshot cannot.
-pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment, limits: Limits) -> Health {
+pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment, limits: Limits) -> Evaluation {
     let dead = dead(snapshot, now, limits.stuck_after);
-    let mut unready: Vec<String> = dead.clone().into_iter().collect();
+    let mut unready = Vec::from_iter(dead.clone());
     unready.extend(phase_reason(snapshot, work, now));
     let mut state = match snapshot.phase {
         Phase::Reconnecting(_) if work == Some(TableWork::Backfill) => "backfilling",
@@ -95,52 +115,64 @@ pub(crate) fn evaluate(snapshot: &Snapshot, work: Option<TableWork>, now: Moment
         unready.extend(hold);
         if stream.view.is_stopping && snapshot.phase == Phase::Streaming {
             state = Phase::Stopping.word();
-            unready.push("[stopping] the relay is draining in-flight records before it exits".to_owned());
+            unready.push(reason(codes::STOPPING, "the relay is draining in-flight records before it exits"));
         }
         unready.extend(stall_reasons(snapshot, stream, now, limits));
         if is_held_by_route(stream) {
-            unready.retain(|reason| !codes::SINK_STALLED.is_code_of(reason));
+            unready.retain(|reason| reason.code != codes::SINK_STALLED);
         }
     }
-    Health { dead, unready, state }
+    Evaluation { dead, unready, state }
 }
 
-fn dead(snapshot: &Snapshot, now: Moment, limit: Duration) -> Option<String> {
-    let stuck = |since: Moment| Some(now.since(since)).filter(|age| *age >= limit);
-    if let Some(age) = stuck(snapshot.beat_at) {
-        return Some(format!(
-            "[process_stuck] the process is stuck: its event loop has not run for {} s",
-            age.as_secs()
-        ));
-    }
-    let age = stuck(snapshot.turned_at).filter(|_| snapshot.link.is_some())?;
-    Some(format!("[process_stuck] the process is stuck: the stream driver has not run for {} s", age.as_secs()))
+/// Returns a reason why the relay is not ready.
+pub(super) fn reason(code: Code, message: impl Into<String>) -> Finding {
+    Finding::error(code, "", message, "")
 }
 
-fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Option<String> {
-    match &snapshot.phase {
-        Phase::Streaming => None,
-        Phase::Starting => Some("[starting] the relay is starting and has not streamed yet".to_owned()),
-        Phase::StandingBy(reason) => Some(format!("[standing_by] standing by: {reason}")),
-        Phase::Reconnecting(reason) if work == Some(TableWork::Backfill) => Some(format!("[backfilling] {reason}")),
-        Phase::Reconnecting(reason) if work == Some(TableWork::Fill) => Some(format!("[filling] {reason}")),
-        Phase::Reconnecting(reason) => {
-            let since = now.since(snapshot.down_since).as_secs();
-            Some(format!("[reconnecting] this instance has been disconnected for {since} s: {reason}"))
-        }
-        Phase::Stopping => Some("[stopping] the relay is exiting".to_owned()),
-    }
-}
-
-fn held(stream: &StreamSnapshot, now: Moment) -> Option<String> {
-    let (failure, since) = (stream.view.trouble.as_ref()?, now.since(stream.held_since?).as_secs());
-    let class = class_label(failure.class);
-    let hint = if is_held_by_route(stream) {
-        ". With dead_letter.on_closed_route = \"defer\", only this route's rows would wait"
-    } else {
-        ""
+/// Returns whether a reason is a lasting condition by now. A restart of a server causes a short reconnect or hold.
+pub(super) fn has_lasted(reason: &Finding, snapshot: &Snapshot, now: Moment, limits: Limits) -> bool {
+    let since = match reason.code {
+        codes::RECONNECTING => Some(snapshot.down_since),
+        codes::ROWS_HELD => snapshot.link.as_ref().and_then(|stream| stream.held_since),
+        _ => None,
     };
-    Some(format!("[rows_held] rows have been held for {since} s ({class}): {}{hint}", failure.reason))
+    reason.code.is_lasting() && since.is_none_or(|since| now.since(since) >= limits.stalled_after)
+}
+
+fn dead(snapshot: &Snapshot, now: Moment, limit: Duration) -> Option<Finding> {
+    let stuck = |since: Moment| Some(now.since(since)).filter(|age| *age >= limit);
+    let (part, age) = match stuck(snapshot.beat_at) {
+        Some(age) => ("its event loop", age),
+        None => ("the stream driver", stuck(snapshot.turned_at).filter(|_| snapshot.link.is_some())?),
+    };
+    Some(reason(codes::PROCESS_STUCK, format!("the process is stuck: {part} has not run for {} s", age.as_secs())))
+}
+
+fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Option<Finding> {
+    Some(match &snapshot.phase {
+        Phase::Streaming => return None,
+        Phase::Starting => reason(codes::STARTING, "the relay is starting and has not streamed yet"),
+        Phase::StandingBy(cause) => reason(codes::STANDING_BY, "standing by").because(cause),
+        Phase::Reconnecting(progress) if work == Some(TableWork::Backfill) => reason(codes::BACKFILLING, progress),
+        Phase::Reconnecting(progress) if work == Some(TableWork::Fill) => reason(codes::FILLING, progress),
+        Phase::Reconnecting(cause) => {
+            let since = now.since(snapshot.down_since).as_secs();
+            reason(codes::RECONNECTING, format!("this instance has been disconnected for {since} s")).because(cause)
+        }
+        Phase::Stopping => reason(codes::STOPPING, "the relay is exiting"),
+    })
+}
+
+fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
+    let failure = stream.view.trouble.as_ref()?;
+    let since = now.since(stream.held_since?).as_secs();
+    let held = reason(codes::ROWS_HELD, format!("rows have been held for {since} s ({})", class_label(failure.class)));
+    if !is_held_by_route(stream) {
+        return Some(held.because(&failure.reason));
+    }
+    let defer = "with dead_letter.on_closed_route = \"defer\", only this route's rows would wait";
+    Some(closed_route::explain(held, &failure.reason).also(defer))
 }
 
 fn is_held_by_route(stream: &StreamSnapshot) -> bool {
@@ -152,84 +184,87 @@ fn is_held_by_route(stream: &StreamSnapshot) -> bool {
 /// Returns the reasons why a streaming relay is stalled. If it is stalled and rows are held, that reason comes first.
 #[must_use]
 pub fn stalls(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<String> {
+    stall_findings(snapshot, now, limits).iter().map(Finding::to_string).collect()
+}
+
+/// Like [`stalls`], with typed reasons.
+pub(super) fn stall_findings(snapshot: &Snapshot, now: Moment, limits: Limits) -> Vec<Finding> {
     let Some(stream) = &snapshot.link else { return Vec::new() };
     let stalls = stall_reasons(snapshot, stream, now, limits);
     held(stream, now).filter(|_| !stalls.is_empty()).into_iter().chain(stalls).collect()
 }
 
-fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Vec<String> {
+fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Vec<Finding> {
     let stalled = |since: Moment| Some(now.since(since)).filter(|age| *age >= limits.stalled_after);
     let mut reasons = Vec::new();
-    if let Some(age) = stalled(stream.acknowledged_at).filter(|_| stream.view.owed.records > 0) {
-        let (age, records) = (age.as_secs(), stream.view.owed.records);
-        reasons.push(format!(
-            "[sink_stalled] the sink has not acknowledged anything for {age} s (pending records: {records})"
-        ));
+    let records = stream.view.owed.records;
+    if let Some(age) = stalled(stream.acknowledged_at).filter(|_| records > 0) {
+        let age = age.as_secs();
+        let message = format!("the sink has not acknowledged anything for {age} s (pending records: {records})");
+        reasons.push(reason(codes::SINK_STALLED, message));
     }
     // An outage is detected some seconds after the last acknowledgement, but it explains a stall from the start.
     let is_delivery_stalled = !reasons.is_empty();
-    if let Some((reason, since)) = &snapshot.sink_away
+    if let Some((cause, since)) = &snapshot.sink_away
         && (is_delivery_stalled || stalled(*since).is_some())
     {
-        let age = now.since(*since).as_secs();
-        reasons.push(format!("[sink_unreachable] the sink has been unavailable for {age} s: {reason}"));
+        let message = format!("the sink has been unavailable for {} s", now.since(*since).as_secs());
+        reasons.push(reason(codes::SINK_UNREACHABLE, message).because(cause));
     }
     if let Some(age) = stream.checkpoint_due_since.and_then(stalled) {
-        let age = age.as_secs();
-        reasons.push(format!(
-            "[checkpoint_overdue] a checkpoint that was due {age} s ago has not been written; see the log"
-        ));
+        let message = format!("a checkpoint that was due {} s ago has not been written", age.as_secs());
+        reasons.push(reason(codes::CHECKPOINT_OVERDUE, message).also("see the log"));
     }
     if let Some(age) = stream.undescribed_since.and_then(stalled) {
-        let age = age.as_secs();
-        reasons.push(format!(
-            "[outbox_describe_failed] the stream has been paused for {age} s, waiting for an outbox's description \
-             from the PostgreSQL catalog"
-        ));
+        let message = format!(
+            "the stream has been paused for {} s, waiting for an outbox's description from the PostgreSQL catalog",
+            age.as_secs()
+        );
+        reasons.push(reason(codes::OUTBOX_DESCRIBE_FAILED, message));
     }
     // Rows with other keys may still be delivered meanwhile.
     if let Some(age) = stream.letters_due_since.and_then(stalled) {
-        let age = age.as_secs();
-        reasons.push(format!(
-            "[dlq_writer_stalled] the DLQ store has not responded for {age} s, so rows for the DLQ stay pending; check \
-             for locks on walpost.dead_letter, or that the brokers of dead_letter.topic respond"
-        ));
+        let message =
+            format!("the DLQ store has not responded for {} s, so rows for the DLQ stay pending", age.as_secs());
+        let hint = "check for locks on walpost.dead_letter, or that the brokers of dead_letter.topic respond";
+        reasons.push(reason(codes::DLQ_WRITER_STALLED, message).also(hint));
     }
-    reasons.extend(snapshot.marks_unread.as_ref().and_then(|(reason, since)| {
-        let reason = reason.as_deref().unwrap_or("the DLQ store has not responded");
-        let age = stalled(*since)?.as_secs();
-        Some(format!("[dlq_requests_unreadable] DLQ replay requests have been unreadable for {age} s: {reason}"))
-    }));
+    if let Some((cause, since)) = &snapshot.marks_unread
+        && let Some(age) = stalled(*since)
+    {
+        let message = format!("DLQ replay requests have been unreadable for {} s", age.as_secs());
+        let cause = cause.as_deref().unwrap_or("the DLQ store has not responded");
+        reasons.push(reason(codes::DLQ_REQUESTS_UNREADABLE, message).because(cause));
+    }
     reasons.extend(silence(stream, now, limits).or_else(|| unsent(snapshot, stream, now, limits)));
     reasons
 }
 
-fn silence(stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
+fn silence(stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<Finding> {
     let half = limits.silence_timeout / 2;
     let silence = now.since(stream.view.heard_at);
-    let is_silent = stream.view.wants_frames && silence >= half + ANSWER_TIME.min(half / 2);
-    let timeout = limits.silence_timeout.as_secs();
-    is_silent.then(|| {
-        format!(
-            "[postgres_silent] the server has sent nothing for {} s; the relay reconnects after {timeout} s",
-            silence.as_secs()
-        )
-    })
+    if !stream.view.wants_frames || silence < half + ANSWER_TIME.min(half / 2) {
+        return None;
+    }
+    let message = format!("the server has sent nothing for {} s", silence.as_secs());
+    let hint = format!("the relay reconnects after {} s", limits.silence_timeout.as_secs());
+    Some(reason(codes::POSTGRES_SILENT, message).also(hint))
 }
 
-fn unsent(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<String> {
+fn unsent(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limits: Limits) -> Option<Finding> {
     let ahead = now.since(snapshot.server.horizon.ahead_since(stream.view.received)?);
     let idle = now.since(stream.progressed_at);
     if !stream.view.wants_frames || ahead < limits.stalled_after || idle < limits.stalled_after {
         return None;
     }
-    Some(format!(
-        "[wal_not_sent] the server has had WAL after {} for {} s but has sent nothing for {} s: it is decoding a large \
-         transaction, or a slot in synchronized_standby_slots is lagging",
+    let message = format!(
+        "the server has had WAL after {} for {} s but has sent nothing for {} s",
         stream.view.received,
         ahead.as_secs(),
         idle.as_secs()
-    ))
+    );
+    let cause = "it is decoding a large transaction, or a slot in synchronized_standby_slots is lagging";
+    Some(reason(codes::WAL_NOT_SENT, message).cause(cause))
 }
 
 #[cfg(test)]

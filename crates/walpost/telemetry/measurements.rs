@@ -63,7 +63,9 @@ pub(crate) struct Measurements {
     /// The expired rows that the last round of `[retention]` kept.
     pub(crate) kept_rows: Option<KeptRows>,
     pub(crate) takeover: Takeover,
-    pub(super) findings: Findings,
+    pub(crate) findings: Findings,
+    /// Whether the first round of the relay's checks has ended.
+    pub(crate) has_checked: bool,
     /// While the relay streams, its progress, and the process that serves the stream.
     pub(crate) progress: Option<Report>,
     pub(crate) walsender: Option<Walsender>,

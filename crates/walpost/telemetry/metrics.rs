@@ -10,12 +10,13 @@ use std::sync::Arc;
 pub use catalogue::METRICS;
 use prometheus::proto::{Counter, Gauge, LabelPair, Metric as Sample, MetricFamily, MetricType};
 use prometheus::{TEXT_FORMAT, TextEncoder};
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Severity};
 use walpost_core::time::{Moment, Timestamp};
 use walpost_postgres::admin::usage::{SlotUsage, Usage};
 
+use super::findings::Shown;
 use super::guard::Assessment;
-use super::health::{Health, Limits, evaluate, judge};
+use super::health::{Evaluation, Health, Limits, evaluate, has_lasted};
 use super::lag::behind;
 use super::measurements::Measurements;
 use super::process::{self, Process};
@@ -31,6 +32,9 @@ pub(crate) const STALE_AFTER: std::time::Duration = std::time::Duration::from_se
 
 /// A count of pending rows that is older than this is omitted. A large table is counted less often than a slot is read.
 pub(crate) const COUNT_STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(600);
+
+/// How long a polled table counts as empty after a count of zero. An empty table is counted every two seconds.
+const EMPTY_FOR: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The relay's identity and health thresholds.
 #[derive(Debug, Clone)]
@@ -53,6 +57,7 @@ pub struct Facts<'a> {
     now: Moment,
     wall: Timestamp,
     health: Health,
+    evaluation: Evaluation,
     process: Option<Process>,
     lossy_values: u64,
     poll: Option<PollSnapshot>,
@@ -63,9 +68,10 @@ impl<'a> Facts<'a> {
     /// Collects the inputs for one request.
     #[must_use]
     pub fn new(snapshot: &'a Snapshot, about: &'a About, now: Moment, wall: Timestamp) -> Self {
-        let health = judge(snapshot, now, about.limits);
+        let evaluation = evaluate(snapshot, None, now, about.limits);
+        let health = evaluation.to_health();
         let (process, measurements) = (process::read(), Measurements::default());
-        Self { snapshot, about, now, wall, health, process, lossy_values: 0, poll: None, measurements }
+        Self { snapshot, about, now, wall, health, evaluation, process, lossy_values: 0, poll: None, measurements }
     }
 
     /// Collects all current inputs. `snapshot` must come from `status`.
@@ -73,25 +79,26 @@ impl<'a> Facts<'a> {
         let facts = Self::new(snapshot, about, status.clock().now(), wall_clock());
         let measurements = status.measurements().clone();
         let poll = status.poll();
-        let mut health = evaluate(snapshot, status.table_work(), facts.now, about.limits);
+        let mut evaluation = evaluate(snapshot, status.table_work(), facts.now, about.limits);
         // An outage that the sink reports has its own reason.
-        if health.is_ready() || snapshot.sink_away.is_none() {
-            health.unready.splice(..0, measurements.takeover.failures());
+        if evaluation.unready.is_empty() || snapshot.sink_away.is_none() {
+            evaluation.unready.splice(..0, measurements.takeover.failures());
         }
         // A rollout of polling instances waits for their readiness.
-        if poll.is_some() && health.is_ready() {
-            health.unready.extend(measurements.takeover.pending());
+        if poll.is_some() && evaluation.unready.is_empty() {
+            evaluation.unready.extend(measurements.takeover.pending());
         }
-        Self { health, lossy_values: status.lossy_values(), poll, measurements, ..facts }
+        let health = evaluation.to_health();
+        Self { health, evaluation, lossy_values: status.lossy_values(), poll, measurements, ..facts }
     }
 
     /// Returns why this instance must not replace another, if there is a reason.
-    pub(crate) fn takeover_obstacle(&self) -> Option<String> {
+    pub(crate) fn takeover_obstacle(&self) -> Option<Finding> {
         let takeover = &self.measurements.takeover;
         if takeover.role == Role::Standby && matches!(self.snapshot.phase, Phase::Reconnecting(_)) {
-            return self.health.unready.first().cloned();
+            return self.evaluation.unready.first().cloned();
         }
-        self.health.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
+        self.evaluation.dead.clone().or_else(|| takeover.failures().next()).or_else(|| takeover.pending())
     }
 
     /// Returns the result of the health check.
@@ -106,6 +113,12 @@ impl<'a> Facts<'a> {
         // A standby that loses its connection knows nothing about the active instance's lag.
         if self.measurements.takeover.role == Role::Standby {
             return None;
+        }
+        // A poller's age of its oldest row comes from a sweep, and that row may have been sent since.
+        if self.snapshot.link.is_some()
+            && matches!(self.measurements.pending_rows, Some((0, at)) if self.now.since(at) < EMPTY_FOR)
+        {
+            return Some(0.0);
         }
         Some(behind(self.snapshot, self.now, self.wall)?.as_secs_f64())
     }
@@ -142,15 +155,34 @@ impl<'a> Facts<'a> {
         self.measurements.publishing.breaker.name()
     }
 
-    /// Returns the problems that leave the relay ready. Each starts with its code.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let guard = self.measurements.guard.as_ref().and_then(Assessment::warning);
-        let reconciliation = self.measurements.reconciliation.as_ref().and_then(|last| last.problem.as_ref());
-        guard.into_iter().chain(reconciliation.map(ToString::to_string)).collect()
+    /// Returns why the relay is not live.
+    pub(crate) fn dead(&self) -> Option<&Finding> {
+        self.evaluation.dead.as_ref()
     }
 
-    pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
-        self.measurements.findings.at(self.now)
+    /// Returns why the relay is not ready.
+    pub(crate) fn reasons(&self) -> &[Finding] {
+        &self.evaluation.unready
+    }
+
+    /// Returns the problems that leave the relay ready, but make `walpost status` fail.
+    pub(crate) fn warnings(&self) -> Vec<Finding> {
+        let guard = self.measurements.guard.as_ref().and_then(Assessment::warning);
+        let reconciliation = self.measurements.reconciliation.as_ref().and_then(|last| last.problem.clone());
+        guard.into_iter().chain(reconciliation.map(|problem| Finding::of(Severity::Warning, "", problem))).collect()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Shown> {
+        self.measurements.findings.all()
+    }
+
+    /// Returns every lasting condition: the findings, the warnings, and the reasons that are not a passing state.
+    fn conditions(&self) -> Vec<Finding> {
+        let mut conditions = self.reasons().to_vec();
+        conditions.retain(|reason| has_lasted(reason, self.snapshot, self.now, self.about.limits));
+        conditions.extend(self.warnings());
+        conditions.extend(self.findings().into_iter().map(|shown| shown.finding));
+        conditions
     }
 
     fn slot(&self) -> Option<&SlotUsage> {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, codes};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
@@ -134,15 +136,22 @@ fn record_usage(status: &SharedStatus, usage: Usage) {
     let received = snapshot.last.as_ref().map(|view| view.received);
     snapshot.server.horizon.see(now, usage.flushed, received);
     snapshot.server.usage = Some((usage, now));
-    snapshot.server.failure = None;
+    if snapshot.server.failure.take().is_some() {
+        lasting::clear(codes::SLOT_METRICS_FAILED, "");
+    }
 }
 
 /// Counts a failed query. Only the first of a series is logged, because the reconnect loop reports the same outage.
 fn record_failure(status: &SharedStatus, reason: String) {
+    let finding = Finding::warning(codes::SLOT_METRICS_FAILED, "", "cannot query the slot metrics; retrying", "");
+    let finding = finding.cause(&reason);
     let mut snapshot = status.lock();
-    if snapshot.server.failure.is_none() {
-        tracing::warn!(code = "slot_metrics_failed", reason, "cannot query the slot metrics; retrying");
-    }
     snapshot.server.failures += 1;
-    snapshot.server.failure = Some(reason);
+    if snapshot.server.failure.replace(reason).is_none() {
+        log_finding!(&finding);
+    } else if snapshot.link.is_some() {
+        lasting::show(finding, Lifetime::UntilCleared);
+    } else {
+        lasting::clear(finding.code, "");
+    }
 }

@@ -24,11 +24,10 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 
 use self::access::{Access, Policy};
-use super::findings::severity_name;
+use super::findings::{Detail, List, Shown, severity_name};
 use super::metrics::{self, About, Facts};
 use super::page::dead_letters::ListingCache;
 use super::page::history::{self, History};
@@ -172,9 +171,9 @@ impl Handler {
             "/" => document(),
             // Older versions ignore the query, so the same probe still works after a rollback of the image.
             "/livez" if uri.query() == Some("takeover") => {
-                self.with_facts(|_, facts| probe_response(facts.takeover_obstacle().as_deref(), access))
+                self.with_facts(|_, facts| probe_response(facts.takeover_obstacle().as_ref(), access))
             }
-            "/livez" => self.with_facts(|_, facts| probe_response(facts.health().dead.as_deref(), access)),
+            "/livez" => self.with_facts(|_, facts| probe_response(facts.dead(), access)),
             "/readyz" => self.with_facts(|_, facts| self.readiness(facts, access)),
             _ if access == Access::Unauthorized => unauthorized(),
             "/metrics" => {
@@ -204,19 +203,16 @@ impl Handler {
 
     fn readiness(&self, facts: &Facts<'_>, access: Access) -> Response<Full<Bytes>> {
         let health = facts.health();
-        let visible = |messages: &[String]| messages.iter().map(|message| visible(message, access)).collect::<Vec<_>>();
-        let finding = |finding: &Finding| {
-            let message = self::visible(&finding.without_severity(), access);
-            json!({ "severity": severity_name(finding.severity), "message": message })
-        };
+        let warnings = facts.warnings();
+        let findings = facts.findings();
         let mut body = json!({
             "live": health.is_live(),
             "ready": health.is_ready(),
             "state": health.state,
-            "reasons": visible(&health.unready),
+            "reasons": all_visible(facts.reasons(), access),
             "circuit_breaker": facts.circuit_breaker(),
-            "warnings": visible(&facts.warnings()),
-            "findings": facts.findings().map(finding).collect::<Vec<_>>(),
+            "warnings": all_visible(&warnings, access),
+            "findings": Vec::from_iter(findings.iter().map(|shown| summary(&shown.finding, access))),
         });
         if access == Access::Unauthorized {
             body["restricted"] = json!(true);
@@ -226,6 +222,7 @@ impl Handler {
             body["behind_seconds"] = json!(facts.behind_seconds());
             body["pending_events"] = json!(facts.pending_events());
             body["oldest_pending_seconds"] = json!(facts.oldest_pending_seconds());
+            body["details"] = json!(details(facts.reasons(), &warnings, &findings));
         }
         let code = if health.is_ready() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         response(code, "application/json", format!("{body}\n"))
@@ -247,19 +244,35 @@ impl Handler {
     }
 }
 
-fn probe_response(failure: Option<&str>, access: Access) -> Response<Full<Bytes>> {
+fn probe_response(failure: Option<&Finding>, access: Access) -> Response<Full<Bytes>> {
     match failure {
         None => text(StatusCode::OK, "ok\n".to_owned()),
         Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", visible(reason, access))),
     }
 }
 
-/// Returns a probe's message, or only its code if the caller lacks the token.
-fn visible(message: &str, access: Access) -> String {
+/// Returns a finding as one line, or only its code if the caller lacks the token.
+fn visible(finding: &Finding, access: Access) -> String {
     match access {
-        Access::Unauthorized => code::split(message).0.map(|code| format!("[{code}]")).unwrap_or_default(),
-        Access::Full | Access::Counts => message.to_owned(),
+        Access::Unauthorized => finding.code.to_string(),
+        Access::Full | Access::Counts => finding.to_string(),
     }
+}
+
+fn all_visible(findings: &[Finding], access: Access) -> Vec<String> {
+    findings.iter().map(|finding| visible(finding, access)).collect()
+}
+
+fn summary(finding: &Finding, access: Access) -> serde_json::Value {
+    json!({ "severity": severity_name(finding.severity), "message": visible(finding, access) })
+}
+
+/// Returns the entries of the three lists with their parts, for `walpost status`.
+fn details(reasons: &[Finding], warnings: &[Finding], findings: &[Shown]) -> Vec<Detail> {
+    let mut details = Vec::from_iter(reasons.iter().map(|reason| Detail::new(List::Reasons, reason, false)));
+    details.extend(warnings.iter().map(|warning| Detail::new(List::Warnings, warning, false)));
+    details.extend(findings.iter().map(|shown| Detail::new(List::Findings, &shown.finding, shown.is_rechecked)));
+    details
 }
 
 fn document() -> Response<Full<Bytes>> {

@@ -7,7 +7,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::Finding;
+use walpost_core::internal::codes::Code;
 
 use super::health::{self, Limits};
 use super::status::SharedStatus;
@@ -22,10 +23,11 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
         tokio::time::sleep(INTERVAL).await;
         let snapshot = status.read();
         let is_streaming = snapshot.link.as_ref().is_some_and(|stream| !stream.view.is_stopping);
-        let reason = health::stalls(&snapshot, status.clock().now(), limits).join("; ");
-        if logged.add(&reason) {
+        let reasons = health::stall_findings(&snapshot, status.clock().now(), limits);
+        if logged.add(&reasons) {
+            let reason = Vec::from_iter(reasons.iter().map(Finding::to_string)).join("; ");
             tracing::warn!(code = "delivery_stalled", reason, "delivery is stalled");
-        } else if is_streaming && reason.is_empty() && !logged.0.is_empty() {
+        } else if is_streaming && reasons.is_empty() && !logged.0.is_empty() {
             logged.0.clear();
             tracing::info!(code = "delivery_resumed", "delivery has resumed");
         }
@@ -37,12 +39,12 @@ pub async fn tell(status: SharedStatus, limits: Limits) -> Infallible {
 struct LoggedCodes(Vec<Code>);
 
 impl LoggedCodes {
-    /// Adds the codes of a reason, and returns whether any is new.
-    fn add(&mut self, reason: &str) -> bool {
+    /// Adds the codes of the reasons and their causes, and returns whether any is new.
+    fn add(&mut self, reasons: &[Finding]) -> bool {
         let before = self.0.len();
-        for entry in codes::in_message(reason) {
-            if !self.0.contains(&entry.code) {
-                self.0.push(entry.code);
+        for code in reasons.iter().flat_map(|reason| reason.codes_of_cause().chain([reason.code])) {
+            if !self.0.contains(&code) {
+                self.0.push(code);
             }
         }
         self.0.len() > before
@@ -51,15 +53,19 @@ impl LoggedCodes {
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::internal::codes;
+
     use super::*;
 
     #[test]
     fn a_stall_is_logged_again_only_when_its_cause_changes() {
+        let stalled = health::reason(codes::SINK_STALLED, "b");
+        let held = |message, cause| [health::reason(codes::ROWS_HELD, message).cause(cause), stalled.clone()];
         let mut logged = LoggedCodes::default();
-        assert!(!logged.add(""));
-        assert!(logged.add("[rows_held] for 2 s: [record_too_large] a; [sink_stalled] b"));
-        assert!(!logged.add("[rows_held] for 3 s: [record_too_large] a; [sink_stalled] b"));
-        assert!(logged.add("[rows_held] for 4 s: [dlq_parked_limit] c; [sink_stalled] b"));
-        assert!(!logged.add("[sink_stalled] b"));
+        assert!(!logged.add(&[]));
+        assert!(logged.add(&held("for 2 s", "[record_too_large] a")));
+        assert!(!logged.add(&held("for 3 s", "[record_too_large] a")));
+        assert!(logged.add(&held("for 4 s", "[dlq_parked_limit] c")));
+        assert!(!logged.add(&[stalled]));
     }
 }

@@ -1,5 +1,9 @@
 //! The result of the takeover check, which shows whether this instance could publish in place of another.
 
+use walpost_core::internal::{Finding, Hint, codes};
+
+use super::health::reason;
+
 /// A server that an instance needs in order to publish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Server {
@@ -34,7 +38,7 @@ pub(crate) enum Role {
 #[derive(Debug, Clone)]
 pub(crate) struct Obstacle {
     pub(crate) server: Server,
-    pub(crate) reason: String,
+    pub(crate) finding: Box<Finding>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -49,15 +53,18 @@ impl Takeover {
         self.obstacles.as_ref().is_some_and(Vec::is_empty)
     }
 
-    /// Returns one message for each obstacle.
-    pub(crate) fn failures(&self) -> impl Iterator<Item = String> {
-        let obstacles = self.obstacles.iter().flatten();
-        obstacles.map(|obstacle| format!("[takeover_check_failed] this instance cannot publish: {}", obstacle.reason))
+    /// Returns one reason for each obstacle.
+    pub(crate) fn failures(&self) -> impl Iterator<Item = Finding> {
+        self.obstacles.iter().flatten().map(|Obstacle { finding, .. }| {
+            let cause = Finding { hint: Hint::default(), ..Finding::clone(finding) };
+            let failure = reason(codes::TAKEOVER_CHECK_FAILED, "this instance cannot publish");
+            failure.cause(cause.to_string()).also(finding.hint.clone())
+        })
     }
 
-    /// Returns a message while the instance has not yet tried every server.
-    pub(crate) fn pending(&self) -> Option<String> {
+    /// Returns a reason while the instance has not yet tried every server.
+    pub(crate) fn pending(&self) -> Option<Finding> {
         let is_pending = self.role == Role::Starting || self.obstacles.is_none();
-        is_pending.then(|| "[starting] the relay has not logged in to all its servers yet".to_owned())
+        is_pending.then(|| reason(codes::STARTING, "the relay has not logged in to all its servers yet"))
     }
 }

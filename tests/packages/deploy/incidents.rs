@@ -149,7 +149,7 @@ fn broker_down() {
 fn topic_missing_and_rows_deferred() {
     let stage = Stage::start(Installation::new("incident_deferred", shared_kafka()));
     stage.installation.rig.sql(FOR_MISSING_TOPIC);
-    stage.assert_alerts(&[&["WalpostDeadLetters", "WalpostFinding"]], "rows_deferred");
+    stage.assert_alerts(&[&["WalpostDeadLetters", "WalpostEventsLostOrStopped"]], "rows_deferred");
 }
 
 #[test]

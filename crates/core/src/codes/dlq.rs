@@ -10,7 +10,7 @@ section! {
      starts](dead-letters.md#when-dead-letters-block-a-start).";
 
     ROW_DEFERRED = "row_deferred": "The row waits in the DLQ, and is sent automatically once its route opens.";
-    ROWS_DEFERRED = "rows_deferred":
+    ROWS_DEFERRED = "rows_deferred" (Lasting):
         "Events are [deferred](dead-letters.md#closed-routes). Open their route, or deploy the file with their outbox.";
     DLQ_FLOOD_LIMIT = "dlq_flood_limit": "The DLQ has reached `dead_letter.flood_limit`. Replay or drop dead letters.",
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
@@ -23,41 +23,41 @@ section! {
         Advice::cause(Severity::Error, "The DLQ is full", "dead-letters-appear",
             "Replay or drop dead letters, or raise `dead_letter.flood_limit` or `dead_letter.parked_bytes` and \
              restart.");
-    DLQ_STORE_FAILED = "dlq_store_failed": "A DLQ operation failed; the relay retries.";
+    DLQ_STORE_FAILED = "dlq_store_failed" (Passing): "A DLQ operation failed; the relay retries.";
     DLQ_UNREACHABLE = "dlq_unreachable": "The DLQ table's database cannot be reached.";
     DLQ_QUERY_FAILED = "dlq_query_failed": "A query on the DLQ table failed.";
     DLQ_QUERY_TIMEOUT = "dlq_query_timeout": "A query on the DLQ table timed out. Check `pg_locks`.";
     DLQ_UNREADABLE = "dlq_unreadable": "The DLQ cannot be read.";
     DLQ_WRITE_FAILED = "dlq_write_failed": "A dead letter cannot be written to the DLQ topic.";
-    DLQ_CLEANUP_FAILED = "dlq_cleanup_failed": "Old dead letters could not be deleted.";
-    DLQ_WRITER_STALLED = "dlq_writer_stalled": "The DLQ has not answered for too long.",
+    DLQ_CLEANUP_FAILED = "dlq_cleanup_failed" (Lasting): "Old dead letters could not be deleted.";
+    DLQ_WRITER_STALLED = "dlq_writer_stalled" (Lasting): "The DLQ has not answered for too long.",
         Advice::reason(Severity::Error, "The DLQ store does not respond", "events-are-late",
             "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
-    DLQ_WRITER_EXITED = "dlq_writer_exited": "The DLQ writer exited; the relay reconnects.";
-    DLQ_REQUESTS_UNREADABLE = "dlq_requests_unreadable": "Replay and drop requests cannot be read.",
+    DLQ_WRITER_EXITED = "dlq_writer_exited" (Passing): "The DLQ writer exited; the relay reconnects.";
+    DLQ_REQUESTS_UNREADABLE = "dlq_requests_unreadable" (Lasting): "Replay and drop requests cannot be read.",
         Advice::reason(Severity::Error, "The DLQ store does not respond", "events-are-late",
             "End the session that locks `walpost.dead_letter`. If the DLQ is a topic, run `walpost check`.");
-    DLQ_TABLE_MISSING = "dlq_table_missing": "`walpost.dead_letter` does not exist. Run `walpost init`.";
-    DLQ_TABLE_DENIED = "dlq_table_denied": "The role lacks privileges on `walpost.dead_letter`. Grant them.";
-    DLQ_EXPOSED = "dlq_exposed":
-        "A role can read the dead letters of [another service](security.md#two-services-in-one-database). Run the printed \
-         SQL.";
-    DLQ_TOPIC_CHANGED = "dlq_topic_changed": "The DLQ topic changed unexpectedly, and is reread.";
+    DLQ_TABLE_MISSING = "dlq_table_missing" (Lasting): "`walpost.dead_letter` does not exist. Run `walpost init`.";
+    DLQ_TABLE_DENIED = "dlq_table_denied" (Lasting): "The role lacks privileges on `walpost.dead_letter`. Grant them.";
+    DLQ_EXPOSED = "dlq_exposed" (Lasting):
+        "A role can read the dead letters of [another service](security.md#two-services-in-one-database). Run the \
+         printed SQL.";
+    DLQ_TOPIC_CHANGED = "dlq_topic_changed" (Passing): "The DLQ topic changed unexpectedly, and is reread.";
     DLQ_NOT_SUPPORTED = "dlq_not_supported": "The sink cannot store dead letters. Change `dead_letter.store`.";
-    DEAD_LETTERS_OPEN = "dead_letters_open":
+    DEAD_LETTERS_OPEN = "dead_letters_open" (Passing):
         "`walpost wait` or `run --drain` has found open dead letters. Replay or drop them.";
-    STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters":
+    STOPPED_WITH_DEAD_LETTERS = "stopped_with_dead_letters" (Passing):
         "The relay has stopped with open dead letters. No other relay or connector publishes them.";
-    SEQUENCE_BEHIND = "sequence_behind":
+    SEQUENCE_BEHIND = "sequence_behind" (Lasting):
         "A sequence of walpost is behind its table. Run the `setval` statement of the message.";
     DLQ_ORPHANED_NAME = "dlq_orphaned_name": "Open dead letters belong to the relay's previous name.";
     DLQ_ORPHANED_STORE = "dlq_orphaned_store": "Open dead letters are in a store that is no longer configured.";
     DLQ_FORMAT_NEWER = "dlq_format_newer": "A newer walpost wrote the dead letter.";
-    DLQ_RECORD_SKIPPED = "dlq_record_skipped": "A corrupt record in the DLQ topic was skipped.";
+    DLQ_RECORD_SKIPPED = "dlq_record_skipped" (Lasting): "A corrupt record in the DLQ topic was skipped.";
     DLQ_LIST_INCOMPLETE = "dlq_list_incomplete": "An open Kafka transaction hides later dead letters. Try again later.";
     DLQ_KEY_DAMAGED = "dlq_key_damaged": "A dead letter's key is corrupt.";
     DLQ_ENTRY_DAMAGED = "dlq_entry_damaged": "A dead letter is corrupt. Correct or drop it.";
-    DLQ_ENTRY_UNREADABLE = "dlq_entry_unreadable": "A dead letter cannot be parsed.";
+    DLQ_ENTRY_UNREADABLE = "dlq_entry_unreadable" (Passing): "A dead letter cannot be parsed.";
     DLQ_ENTRY_TOO_LARGE = "dlq_entry_too_large":
         "The row is too large for the DLQ table. Raise Kafka's limits, or [skip the \
          transaction](repair.md#skip-or-recover-a-transaction).";
@@ -66,7 +66,7 @@ section! {
     DLQ_ENTRY_WITHOUT_RECORD = "dlq_entry_without_record": "The row never became a record, so it has no payload.";
     DLQ_ENTRY_IS_REFERENCE = "dlq_entry_is_reference": "The dead letter stores a reference. Add `--fetch`.";
     DLQ_ENTRY_UNSENDABLE = "dlq_entry_unsendable": "The dead letter cannot be turned into a record.";
-    DLQ_REPLAY_FAILED = "dlq_replay_failed": "A replayed dead letter failed again. Read its new reason.";
+    DLQ_REPLAY_FAILED = "dlq_replay_failed" (Passing): "A replayed dead letter failed again. Read its new reason.";
     DLQ_SOURCE_ROW_MISSING = "dlq_source_row_missing":
         "The referenced outbox row no longer exists. Insert it again, or drop the dead letter.";
     DLQ_SOURCE_ROW_CHANGED = "dlq_source_row_changed": "The referenced outbox row has changed. Add `--changed`.";
@@ -80,12 +80,13 @@ section! {
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
     DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
         "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
-    DLQ_ROUTING_CHANGED = "dlq_routing_changed":
-        "Parked rows were stored with other routing, so new rows may overtake them. Restore it, or replay or drop them.";
-    DLQ_TABLE_RENAMED = "dlq_table_renamed":
+    DLQ_ROUTING_CHANGED = "dlq_routing_changed" (Lasting):
+        "Parked rows were stored with other routing, so new rows may overtake them. Restore it, or replay or drop \
+         them.";
+    DLQ_TABLE_RENAMED = "dlq_table_renamed" (Lasting):
         "Open dead letters belong to a table name that no longer exists, so new rows may overtake them. Replay or \
          drop them.";
-    ERASED_EVENTS_SKIPPED = "erased_events_skipped":
+    ERASED_EVENTS_SKIPPED = "erased_events_skipped" (Passing):
         "A fill or backfill leaves out the events that `dlq erase` has removed.";
     DLQ_UNCHANGED = "dlq_unchanged": "The selected dead letters are already in the requested state.";
     DLQ_TIME_RANGE_EMPTY = "dlq_time_range_empty": "`--until` is not after `--since`.";

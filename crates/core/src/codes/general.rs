@@ -5,9 +5,9 @@ section! {
     "";
 
     USAGE = "usage": "The command's arguments are invalid. See `--help`.";
-    UNEXPECTED = "unexpected": "An internal error. Please report it.";
+    UNEXPECTED = "unexpected" (Passing): "An internal error. Please report it.";
     SERVER_UNREACHABLE = "server_unreachable": "A server did not answer. Try again.";
-    CHECK_FAILED = "check_failed": "A check could not query the database. Fix the cause and try again.";
+    CHECK_FAILED = "check_failed" (Lasting): "A check could not query the database. Fix the cause and try again.";
     OUTPUT_CLOSED = "output_closed": "The reader of standard output has exited. Restart both.";
     OUTPUT_FAILED = "output_failed":
         "Standard output or an output file cannot be written. Check space and permissions.";
@@ -31,22 +31,22 @@ section! {
     CONFIG_INVALID_VALUE = "config_invalid_value": "The value is not valid for this key.";
     CONFIG_OUT_OF_RANGE = "config_out_of_range": "The number is too small or too large.";
     CONFIG_DUPLICATE = "config_duplicate": "A key, table or publication is listed twice.";
-    CONFIG_CONFLICT = "config_conflict": "Two settings cannot be used together.";
+    CONFIG_CONFLICT = "config_conflict" (Lasting): "Two settings cannot be used together.";
     CONFIG_VARIABLE_UNSET = "config_variable_unset": "A referenced environment variable is not set.";
-    CONFIG_VARIABLE_EMPTY = "config_variable_empty":
+    CONFIG_VARIABLE_EMPTY = "config_variable_empty" (Lasting):
         "A variable that selects the database, the relay or a table is empty. Give it a value, or unset it.";
     CONFIG_REFERENCE_INVALID = "config_reference_invalid": "A `${…}` reference is malformed.";
     CONFIG_FILE_UNREADABLE = "config_file_unreadable": "A file that the configuration names cannot be read.";
     CONFIG_IMPORT_UNDECIDED = "config_import_undecided":
         "An imported or generated option is unresolved. Follow its `DECIDE` comment.";
     CONFIG_TOO_MANY_ERRORS = "config_too_many_errors": "Validation stopped after 100 errors.";
-    CONFIG_SECRET_EXPOSED = "config_secret_exposed":
+    CONFIG_SECRET_EXPOSED = "config_secret_exposed" (Lasting):
         "Other users can read a file that holds a password. Run `chmod 600`.";
-    CONFIG_CREDENTIAL_PADDED = "config_credential_padded":
+    CONFIG_CREDENTIAL_PADDED = "config_credential_padded" (Lasting):
         "A password or token has spaces or quotes around it. Remove them unless they are part of it.";
-    CONFIG_SCHEMA_ASSUMED = "config_schema_assumed": "A table name has no schema, so `public` is assumed.";
-    CONFIG_NO_EFFECT = "config_no_effect": "The key has no effect with these settings.";
-    CONFIG_WARNING = "config_warning": "A router, converter or Kafka option is probably a mistake.";
-    TIME_ZONE_UNKNOWN = "time_zone_unknown":
+    CONFIG_SCHEMA_ASSUMED = "config_schema_assumed" (Lasting): "A table name has no schema, so `public` is assumed.";
+    CONFIG_NO_EFFECT = "config_no_effect" (Lasting): "The key has no effect with these settings.";
+    CONFIG_WARNING = "config_warning" (Lasting): "A router, converter or Kafka option is probably a mistake.";
+    TIME_ZONE_UNKNOWN = "time_zone_unknown" (Lasting):
         "`outbox.time_zone` is not an IANA name, or the server does not know it. Use a name from `pg_timezone_names`.";
 }

@@ -22,7 +22,7 @@ section! {
         "`run --drain` has settled all events from before its start.";
     DELIVERY_RESUMED = "delivery_resumed": "Delivery is progressing again.";
     EVENT_PUBLISHED = "event_published": "The sink acknowledged an event. This is logged at the level `trace`.";
-    LOG_LEVEL_CHANGED = "log_level_changed": "SIGUSR1 has toggled debug logging.";
+    LOG_LEVEL_CHANGED = "log_level_changed" (Passing): "SIGUSR1 has toggled debug logging.";
     GUARD_CLEARED = "guard_cleared": "The backlog is below the guard's warning level again.";
     OTLP_STARTED = "otlp_started": "The relay exports spans.";
     OTLP_EXPORT_RESUMED = "otlp_export_resumed": "The OTLP receiver accepts spans again.";

@@ -15,26 +15,26 @@ section! {
     POSTGRES_TIMEOUT = "postgres_timeout": "PostgreSQL did not answer in time.";
     POSTGRES_TERMINATED = "postgres_terminated": "The server ended the session, or is starting or shutting down.";
     POSTGRES_REFUSED = "postgres_refused": "PostgreSQL returned another error; see its SQLSTATE.";
-    POSTGRES_SESSION_LOST = "postgres_session_lost": "The SQL session that watches the server has ended.";
+    POSTGRES_SESSION_LOST = "postgres_session_lost" (Passing): "The SQL session that watches the server has ended.";
     POSTGRES_STREAM_ENDED = "postgres_stream_ended": "The replication stream was closed.";
-    POSTGRES_SILENT = "postgres_silent": "The walsender has sent nothing for too long.",
+    POSTGRES_SILENT = "postgres_silent" (Lasting): "The walsender has sent nothing for too long.",
         Advice::reason(Severity::Error, "PostgreSQL does not respond", "the-relay-keeps-reconnecting",
             "Look for a hung server or a stalled network. The relay reconnects by itself.");
     POSTGRES_PROTOCOL_ERROR = "postgres_protocol_error":
         "walpost cannot parse a message from PostgreSQL. Report it if it recurs.";
     POSTGRES_UNEXPECTED_VALUE = "postgres_unexpected_value":
         "The catalog holds a value that walpost does not know. Please report it.";
-    CONFIRMATION_UNSENT = "confirmation_unsent":
+    CONFIRMATION_UNSENT = "confirmation_unsent" (Passing):
         "The last confirmed position may not have reached the server. No action is needed.";
-    UNKNOWN_MESSAGE_SKIPPED = "unknown_message_skipped": "An unknown pgoutput message was skipped.";
+    UNKNOWN_MESSAGE_SKIPPED = "unknown_message_skipped" (Passing): "An unknown pgoutput message was skipped.";
     WALSENDER_BUSY = "walsender_busy": "The walsender is silent because it is decoding. Wait.";
-    WAL_NOT_SENT = "wal_not_sent":
+    WAL_NOT_SENT = "wal_not_sent" (Lasting):
         "The server has newer WAL but does not send it. Look for a large transaction or a lagging standby.",
         Advice::reason(Severity::Error, "PostgreSQL is not sending WAL", "events-are-late",
             "Wait if PostgreSQL is decoding a large transaction. If a standby in `synchronized_standby_slots` lags, \
              restore it or remove it from that setting.");
     WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous standby. Connect one.";
-    WAITING_FOR_LOCK = "waiting_for_lock": "A statement waits for another session's lock. End that session.";
+    WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.";
 }
 
 section! {
@@ -49,81 +49,85 @@ section! {
     POSTGRES_CHANNEL_BINDING = "postgres_channel_binding":
         "`channel_binding=require` is set, but the login cannot use it.";
     POSTGRES_TLS_FAILED = "postgres_tls_failed": "The TLS handshake or its configuration failed.";
-    LOGIN_FAILED = "login_failed": "PostgreSQL rejected the login. After a successful start, the relay retries.",
+    LOGIN_FAILED = "login_failed" (Passing):
+        "PostgreSQL rejected the login. After a successful start, the relay retries.",
         Advice::cause(Severity::Error, "The PostgreSQL login fails", "the-relay-keeps-reconnecting",
             "Correct the password file, the role or `pg_hba.conf`.");
     PASSWORD_COMMAND_FAILED = "password_command_failed":
         "`source.password_command` did not print a password. Run it by hand.";
-    PASSWORD_RELOAD_FAILED = "password_reload_failed":
+    PASSWORD_RELOAD_FAILED = "password_reload_failed" (Lasting):
         "The password file cannot be reread; the previous password is used.";
-    SOURCE_ADDRESS_CHANGED = "source_address_changed":
+    SOURCE_ADDRESS_CHANGED = "source_address_changed" (Lasting):
         "The file behind `source.url` now names another server or database. Restart the relay to use it.";
-    PASSFILE_IGNORED = "passfile_ignored": "The libpq password file is ignored.";
-    LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored": "A libpq environment variable is ignored.";
-    LIBRARY_ENGINE_WEAKER = "library_engine_weaker":
+    PASSFILE_IGNORED = "passfile_ignored" (Lasting): "The libpq password file is ignored.";
+    LIBPQ_VARIABLE_IGNORED = "libpq_variable_ignored" (Lasting): "A libpq environment variable is ignored.";
+    LIBRARY_ENGINE_WEAKER = "library_engine_weaker" (Lasting):
         "`source.engine = \"library\"` does not apply a security setting. Use `\"native\"`.";
-    STREAMING_SUSPENDED = "streaming_suspended":
+    STREAMING_SUSPENDED = "streaming_suspended" (Lasting):
         "The relay reads a [large transaction](scaling.md#large-transactions) with protocol 1. Nothing is lost.";
     STREAMING_RESUMED = "streaming_resumed": "That transaction has passed, and the relay uses protocol 2 again.";
-    LIBRARY_ENGINE_WITHOUT_TLS = "library_engine_without_tls":
+    LIBRARY_ENGINE_WITHOUT_TLS = "library_engine_without_tls" (Lasting):
         "This build lacks the feature `library-tls`, so the relay uses the native engine for a TLS connection.";
-    TLS_FALLBACK = "tls_fallback": "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";
-    TLS_UNVERIFIED = "tls_unverified": "The server's certificate is not verified. Use `verify-full`.";
-    TLS_PARTIAL_CHAIN = "tls_partial_chain": "A trusted certificate is not a root CA.";
-    TLS_BUNDLED_ROOTS = "tls_bundled_roots":
+    TLS_FALLBACK = "tls_fallback" (Lasting):
+        "The connection fell back to plain text under `sslmode=prefer`. Use `verify-full`.";
+    TLS_UNVERIFIED = "tls_unverified" (Lasting): "The server's certificate is not verified. Use `verify-full`.";
+    TLS_PARTIAL_CHAIN = "tls_partial_chain" (Lasting): "A trusted certificate is not a root CA.";
+    TLS_BUNDLED_ROOTS = "tls_bundled_roots" (Lasting):
         "No root certificate was found, so Mozilla's list is trusted. Set `source.sslrootcert`.";
-    TLS_CRL_IGNORED = "tls_crl_ignored": "The revocation list cannot be used.";
+    TLS_CRL_IGNORED = "tls_crl_ignored" (Lasting): "The revocation list cannot be used.";
     TLS_CERTIFICATE_UNREADABLE = "tls_certificate_unreadable": "A file holds no readable certificate.";
     TLS_KEY_UNREADABLE = "tls_key_unreadable": "A file holds no readable key. An encrypted key needs `sslpassword`.";
     TLS_KEY_MISMATCH = "tls_key_mismatch": "The client key does not match the client certificate.";
-    TLS_KEY_PERMISSIONS = "tls_key_permissions": "Other users can read the client key. Run `chmod 600`.";
+    TLS_KEY_PERMISSIONS = "tls_key_permissions" (Lasting): "Other users can read the client key. Run `chmod 600`.";
 }
 
 section! {
     SERVER_SETTINGS_AND_PRIVILEGES_SECTION: "Server settings and privileges",
     "Run `walpost check`, and apply the setting or grant that it suggests. See [deploy.md](deploy.md).";
 
-    POSTGRES_TOO_OLD = "postgres_too_old": "The server is older than PostgreSQL 14.";
-    SERVER_IS_STANDBY = "server_is_standby": "The server is a standby. Connect to the primary.";
-    POOLER_DETECTED = "pooler_detected":
+    POSTGRES_TOO_OLD = "postgres_too_old" (Lasting): "The server is older than PostgreSQL 14.";
+    SERVER_IS_STANDBY = "server_is_standby" (Lasting): "The server is a standby. Connect to the primary.";
+    POOLER_DETECTED = "pooler_detected" (Lasting):
         "`source.url` points at a connection pooler. Connect directly, or use poll mode.";
-    WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical":
+    WAL_LEVEL_NOT_LOGICAL = "wal_level_not_logical" (Lasting):
         "`wal_level` is not `logical`. Set it and restart PostgreSQL, or use poll mode.";
-    WAL_RETENTION_UNLIMITED = "wal_retention_unlimited":
+    WAL_RETENTION_UNLIMITED = "wal_retention_unlimited" (Lasting):
         "`max_slot_wal_keep_size` is unlimited, so an outage can fill the disk. `walpost check` warns; `walpost run` \
          logs it at INFO.";
     WAL_SENDER_TIMEOUT_OFF = "wal_sender_timeout_off":
         "`wal_sender_timeout` is 0. No action is needed, because walpost sets its own.";
-    WALSENDERS_DISABLED = "walsenders_disabled": "`max_wal_senders` is 0.";
-    WALSENDERS_EXHAUSTED = "walsenders_exhausted": "All walsenders are in use. Raise `max_wal_senders`.";
-    SLOTS_EXHAUSTED = "slots_exhausted":
+    WALSENDERS_DISABLED = "walsenders_disabled" (Lasting): "`max_wal_senders` is 0.";
+    WALSENDERS_EXHAUSTED = "walsenders_exhausted" (Lasting): "All walsenders are in use. Raise `max_wal_senders`.";
+    SLOTS_EXHAUSTED = "slots_exhausted" (Lasting):
         "All replication slots are in use. Drop one, or raise `max_replication_slots`.";
-    FSYNC_OFF = "fsync_off": "`fsync` is off, so a crash can lose commits.";
-    SYNCHRONOUS_COMMIT_OFF = "synchronous_commit_off": "`synchronous_commit` is off, so a crash can lose commits.";
-    SYNCHRONOUS_STANDBY_MATCH = "synchronous_standby_match":
+    FSYNC_OFF = "fsync_off" (Lasting): "`fsync` is off, so a crash can lose commits.";
+    SYNCHRONOUS_COMMIT_OFF = "synchronous_commit_off" (Lasting):
+        "`synchronous_commit` is off, so a crash can lose commits.";
+    SYNCHRONOUS_STANDBY_MATCH = "synchronous_standby_match" (Lasting):
         "`synchronous_standby_names` matches the relay. Name your standbys.";
-    SYNCHRONOUS_STANDBY = "synchronous_standby":
+    SYNCHRONOUS_STANDBY = "synchronous_standby" (Passing):
         "The relay paused because it was chosen as a synchronous standby. Name your standbys.";
-    ENCODING_SQL_ASCII = "encoding_sql_ascii":
+    ENCODING_SQL_ASCII = "encoding_sql_ascii" (Lasting):
         "The database does not validate text, and invalid UTF-8 stops the stream.";
     ENCODING_CONVERTED = "encoding_converted": "Text is converted to UTF-8, and unconvertible bytes stop the stream.";
-    ROLE_LACKS_REPLICATION = "role_lacks_replication": "The role lacks the `REPLICATION` attribute.";
-    FUNCTION_DENIED = "function_denied":
+    ROLE_LACKS_REPLICATION = "role_lacks_replication" (Lasting): "The role lacks the `REPLICATION` attribute.";
+    FUNCTION_DENIED = "function_denied" (Lasting):
         "The role cannot call a system function that walpost uses. Run the printed `GRANT`.";
     ROLE_LACKS_CREATE = "role_lacks_create": "The role lacks `CREATE` on the database.";
     ROLE_NOT_TABLE_OWNER = "role_not_table_owner": "The role does not own a table that it must publish.";
-    REPLICATION_REFUSED = "replication_refused": "The server refused a replication connection.";
-    PATRONI_MAY_DROP_SLOT = "patroni_may_drop_slot":
+    REPLICATION_REFUSED = "replication_refused" (Lasting): "The server refused a replication connection.";
+    PATRONI_MAY_DROP_SLOT = "patroni_may_drop_slot" (Lasting):
         "Patroni drops unknown slots. List the slot under `ignore_slots` or `slots`.";
-    FAILOVER_SLOTS_UNSUPPORTED = "failover_slots_unsupported":
+    FAILOVER_SLOTS_UNSUPPORTED = "failover_slots_unsupported" (Lasting):
         "Failover slots need PostgreSQL 17. Unset `source.failover`.";
-    STANDBYS_NOT_SYNCHRONIZED = "standbys_not_synchronized":
+    STANDBYS_NOT_SYNCHRONIZED = "standbys_not_synchronized" (Lasting):
         "`synchronized_standby_slots` is empty, so a failover can lose published rows.";
-    STANDBY_LAGGING = "standby_lagging": "A standby in `synchronized_standby_slots` lags. Restore or remove it.",
+    STANDBY_LAGGING = "standby_lagging" (Lasting):
+        "A standby in `synchronized_standby_slots` lags. Restore or remove it.",
         Advice::cause(Severity::Error, "A standby lags", "delivery-is-held",
             "Restore the standby, or remove it from `synchronized_standby_slots`.");
     GRANT_NEEDS_OWNER = "grant_needs_owner": "Only the owner of a table, a schema or the database can grant privileges on it.";
-    FOREIGN_CODE = "foreign_code":
+    FOREIGN_CODE = "foreign_code" (Lasting):
         "Another role's [trigger or rule](security.md#who-owns-what) would run as an administrator. Use another role.";
     OWNER_LACKS_ACCESS = "owner_lacks_access": "The application's owner cannot dump the new tables. Run the printed SQL.";
     ROLE_MISSING = "role_missing": "The role named by `--grant-to` does not exist. Create it.";

@@ -11,14 +11,14 @@ section! {
     ROW_UNPUBLISHABLE = "row_unpublishable":
         "A row cannot be published, and the relay is set to stop. Fix the cause, or [skip the \
          transaction](repair.md#skip-or-recover-a-transaction).";
-    ROW_DEAD_LETTERED = "row_dead_lettered": "A row was moved to the DLQ.";
+    ROW_DEAD_LETTERED = "row_dead_lettered" (Passing): "A row was moved to the DLQ.";
     ROW_WIDTH_MISMATCH = "row_width_mismatch": "A row's width differs from its table's.";
     ROW_FILTERED = "row_filtered": "A filter now excludes a dead letter's row. Drop it, or change the filter.";
-    FILTER_VALUE_SIMILAR = "filter_value_similar":
+    FILTER_VALUE_SIMILAR = "filter_value_similar" (Lasting):
         "Rows have a value that differs from one in a filter only in case or padding. List that spelling too.";
-    ROWS_UNCLAIMED = "rows_unclaimed":
+    ROWS_UNCLAIMED = "rows_unclaimed" (Lasting):
         "Several relays have include lists, and rows have a value that is in none. Add it to one.";
-    SCHEDULE_IGNORED = "schedule_ignored":
+    SCHEDULE_IGNORED = "schedule_ignored" (Lasting):
         "A row has a `not_before` in the future, but WAL mode publishes it at once. Use poll mode.";
     OUTBOX_ROWS_DELETED = "outbox_rows_deleted":
         "Rows are deleted from the outbox. The stream has them, but a fill would not.";
@@ -28,7 +28,7 @@ section! {
     VALUE_MISSING = "value_missing": "A column's value did not arrive as text.";
     VALUE_UNREADABLE = "value_unreadable": "A column's value cannot be parsed or represented.";
     VALUE_UNCONVERTIBLE = "value_unconvertible": "The converter cannot write a column's value.";
-    VALUE_LOST = "value_lost":
+    VALUE_LOST = "value_lost" (Lasting):
         "The record was published with a null, default or altered value, because Debezium's format cannot represent \
          the original. Choose another mode under `[outbox.connect]`.";
     RECORD_TOO_LARGE = "record_too_large":
@@ -50,7 +50,7 @@ section! {
     JSON_FIELD_MISSING = "json_field_missing": "The JSON field for the payload or the ID has no value.";
     HEADERS_INVALID = "headers_invalid": "The value of `headers_column` is not a JSON object, or has too many members.";
     MESSAGE_INVALID = "message_invalid": "A logical message is not a JSON object, or lacks a required member.";
-    MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional":
+    MESSAGE_NOT_TRANSACTIONAL = "message_not_transactional" (Lasting):
         "A logical message was skipped. Pass `true` as the first argument of `pg_logical_emit_message`.";
 }
 
@@ -66,7 +66,7 @@ section! {
          directory.";
     CONTRACT_UNREADABLE = "contract_unreadable":
         "The contract directory cannot be read, exceeds a limit, or has a link that leaves it.";
-    CONTRACT_UNUSED = "contract_unused": "A file has no version in its name, and no schema refers to it.";
+    CONTRACT_UNUSED = "contract_unused" (Lasting): "A file has no version in its name, and no schema refers to it.";
     CONTRACT_REMOVED = "contract_removed": "A released schema was deleted.";
     CONTRACT_FIELD_REMOVED = "contract_field_removed": "A new schema lacks a field of the old one.";
     CONTRACT_FIELD_RETYPED = "contract_field_retyped": "A field has another type in the new schema.";
@@ -77,30 +77,31 @@ section! {
     PAYLOAD_TOO_LARGE = "payload_too_large":
         "Such a payload exceeds [a limit](contracts.md#limits) on its size or nesting.";
     REDACTION_FAILED = "redaction_failed": "The payload has another shape than a rule's path expects.";
-    REDACTION_STOPPED = "redaction_stopped":
+    REDACTION_STOPPED = "redaction_stopped" (Lasting):
         "A rule no longer matches a type of event. If the value was renamed, it goes out in plain text: add a rule.";
-    REDACTION_INCOMPLETE = "redaction_incomplete":
+    REDACTION_INCOMPLETE = "redaction_incomplete" (Lasting):
         "The rules do not apply to an envelope column, or to a table that has its own `[[outbox]]`.";
     KEY_FILE_INVALID = "key_file_invalid":
         "A key file does not hold 32 bytes as base64 or hex, or its name is not a valid key ID.";
     EVENT_ATTRIBUTE_MISSING = "event_attribute_missing":
         "The event has no ID or type, which a CloudEvent or the subject's name needs.";
-    REGISTRY_UNAVAILABLE = "registry_unavailable":
+    REGISTRY_UNAVAILABLE = "registry_unavailable" (Lasting):
         "The schema registry is unreachable or rejected a request. Events without a cached schema are held.",
         Advice::cause(Severity::Error, "The schema registry is unavailable", "delivery-is-held",
             "Check the registry, and the URL and credentials under `[outbox.registry]`. The relay then resumes by \
              itself.");
-    SCHEMA_NOT_REGISTERED = "schema_not_registered":
+    SCHEMA_NOT_REGISTERED = "schema_not_registered" (Lasting):
         "The registry does not have the subject or the pinned version. Register it.",
         Advice::cause(Severity::Error, "A subject has no usable schema", "delivery-is-held",
             "Register a schema for the subject. The relay then resumes by itself.");
-    SCHEMA_UNUSABLE = "schema_unusable": "walpost cannot compile or apply the registered schema. Register another.",
+    SCHEMA_UNUSABLE = "schema_unusable" (Lasting):
+        "walpost cannot compile or apply the registered schema. Register another.",
         Advice::cause(Severity::Error, "A subject has no usable schema", "delivery-is-held",
             "Register a schema for the subject. The relay then resumes by itself.");
     SCHEMA_MISMATCH = "schema_mismatch": "The payload does not fit the registered schema.";
     SCHEMA_AMBIGUOUS = "schema_ambiguous":
         "The event could be one of several records or messages. Name it exactly, by its type or `record_name`.";
-    SCHEMA_RECORD_GUESSED = "schema_record_guessed":
+    SCHEMA_RECORD_GUESSED = "schema_record_guessed" (Lasting):
         "The event names no record or message of its schema, so the relay chose one. Check it, and set `record_name`.";
     SCHEMA_LOADED = "schema_loaded":
         "The relay has loaded a subject's schema for the first time, in a new version, or after a failure.";

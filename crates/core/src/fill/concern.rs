@@ -3,6 +3,7 @@
 use super::TableFacts;
 use crate::codes::{self, Code};
 use crate::diagnostic::Diagnostic;
+use crate::diagnostic::hint::Hint;
 use crate::util::counted::counted;
 
 const NAME_A_COLUMN: &str = "name the column that holds the insert time with outbox.time_column or --by COLUMN";
@@ -99,7 +100,11 @@ impl Concern {
         match *self {
             Self::NoCheckpointStore => Diagnostic::new(codes::CHECKPOINT_STORE_IS_SLOT, "cannot fill the gap")
                 .cause("checkpoint.store = \"slot\" cannot distinguish an interrupted fill from a completed one")
-                .hint("set checkpoint.store to postgres or file, then run walpost repair --fill with --since TIME"),
+                .hint(
+                    Hint::new("set checkpoint.store to postgres or file, then run ")
+                        .walpost("repair --fill")
+                        .text(" with --since TIME"),
+                ),
             Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED)
                 .cause(format!("track_commit_timestamp is off, and {name} has no timestamp with the expected name")),
             Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN)

@@ -4,6 +4,8 @@ use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
+pub use super::topic::uses_schema;
+
 pub use super::filter::Filter;
 pub use super::json_field::{JsonField, Source};
 use crate::record::Header;

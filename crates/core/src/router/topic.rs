@@ -13,7 +13,8 @@ use crate::util::topic_name;
 const SCHEMA: &str = "${schema}";
 
 /// Returns whether the topic depends on the table's schema. A regex group of the same name takes precedence.
-pub(super) fn uses_schema(options: &Options) -> bool {
+#[must_use]
+pub fn uses_schema(options: &Options) -> bool {
     options.route_topic_replacement.contains(SCHEMA) && !options.route_topic_regex.contains("(?<schema>")
 }
 
@@ -91,7 +92,7 @@ impl Routes {
         let only = match fixed.as_deref().map(|topic| (topic, topic_name::broken_rule(topic))) {
             Some((topic, None)) => Some(Arc::from(topic)),
             Some((topic, Some(rule))) => {
-                let reason = format!("every row would go to the invalid topic \"{topic}\": {rule}");
+                let reason = format!("every row route to the invalid topic \"{topic}\": {rule}");
                 return Err(OptionError::new("route.topic.replacement", reason));
             }
             None => None,

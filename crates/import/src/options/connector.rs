@@ -108,8 +108,8 @@ pub(super) const SLOT: Group = Group {
         "heartbeat.topics.prefix", "__debezium-heartbeat", "0.9" .. "", Needless:
             "walpost publishes no heartbeat records.";
         "heartbeat.action.query", "", "1.1" .. "", Better:
-            "the slot advances while the outbox is idle, without any writes. You can drop the heartbeat table once \
-             nothing else uses it.";
+            "the slot advances while the outbox is idle, without any writes. A table that exists only for this query \
+             is no longer needed. If the query writes to an outbox, keep that table.";
         "topic.heartbeat.prefix", "__debezium-heartbeat", "2.0" .. "", Needless:
             "walpost publishes no heartbeat records.";
         "topic.heartbeat.name", "", "3.6" .. "", Needless: "walpost publishes no heartbeat records.";

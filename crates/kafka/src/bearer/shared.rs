@@ -3,9 +3,15 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tracing::{debug, warn};
+use tracing::debug;
+
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 
 use super::{Token, TokenError, TokenReceiver};
+
+/// The subject of a finding about the token.
+const SUBJECT: &str = "sink.kafka";
 
 /// If a token cannot be renewed, the clients learn of it this long before the token expires. They then report that
 /// cause before the brokers start to reject the token.
@@ -62,6 +68,7 @@ impl State {
         match fetched {
             Ok(token) => {
                 debug!(seconds = token.remaining().as_secs(), "got a Kafka token");
+                lasting::clear(codes::KAFKA_TOKEN_RENEWAL_FAILED, SUBJECT);
                 self.token = Some(token);
                 self.error = None;
             }
@@ -69,11 +76,9 @@ impl State {
                 // Without a valid token, the clients report the error.
                 if let Some(token) = self.valid_token().filter(|_| self.error.is_none()) {
                     let seconds = token.remaining().as_secs();
-                    warn!(
-                        code = "kafka_token_renewal_failed",
-                        "cannot renew the Kafka token, which expires in {seconds} s: {}",
-                        error.message()
-                    );
+                    let message = format!("cannot renew the Kafka token, which expires in {seconds} s");
+                    let finding = Finding::warning(codes::KAFKA_TOKEN_RENEWAL_FAILED, SUBJECT, message, "");
+                    raise!(finding.because(error.message()), Lifetime::For(token.remaining()));
                 }
                 self.error = Some(error);
             }

@@ -2,8 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, codes};
 
 use rdkafka::producer::Producer as _;
 
@@ -23,11 +22,10 @@ pub(super) fn finding(client: &Client) -> Option<Finding> {
     let deadline = Instant::now() + LIMIT;
     while !client.context().has_producer_id() && Instant::now() < deadline {
         if let Some((_, reason)) = client.client().fatal_error() {
-            let message =
-                format!("{} the cluster refuses idempotent writes: {reason}", codes::KAFKA_IDEMPOTENCE_REFUSED);
+            let message = format!("the cluster refuses idempotent writes: {reason}");
             let remedy = "grant the principal Write on a topic or IdempotentWrite on the cluster, which on Amazon MSK \
                           is kafka-cluster:WriteDataIdempotently";
-            return Some(Finding::error("brokers", message, remedy));
+            return Some(Finding::error(codes::KAFKA_IDEMPOTENCE_REFUSED, "brokers", message, remedy));
         }
         std::thread::sleep(INTERVAL);
     }

@@ -33,7 +33,7 @@ impl TopicLookup {
             let client = client.get_or_init(|| Client::new(settings, Context::new(settings)).ok()).as_ref()?;
             let finding = check_topic(client, settings, &topic, Instant::now() + TIMEOUT).err()?;
             let refusals = [codes::TOPIC_MISSING, codes::TOPIC_NOT_AUTHORIZED];
-            refusals.iter().any(|code| code.is_code_of(&finding.sentence)).then(|| finding.without_severity())
+            refusals.contains(&finding.code).then(|| finding.to_string())
         };
         tokio::task::spawn_blocking(look_up).await.ok().flatten()
     }

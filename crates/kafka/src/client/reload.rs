@@ -9,10 +9,15 @@ use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
 use tokio::time::{Instant, sleep_until};
-use tracing::warn;
+
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 
 use crate::client::{Client, creation_error_message};
 use crate::settings::Settings;
+
+/// The subject of a finding about the files.
+const SUBJECT: &str = "sink.kafka";
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -86,17 +91,18 @@ impl Reload {
         let unusable = self.unusable.clone();
         tokio::task::spawn_blocking(move || {
             let versions = FileVersions::read(&settings);
-            if versions == loaded || unusable.as_ref() == Some(&versions) {
+            if versions == loaded {
+                return lasting::clear(codes::KAFKA_TLS_FILES_UNUSABLE, SUBJECT);
+            }
+            if unusable.as_ref() == Some(&versions) {
                 return;
             }
             let outcome = Client::new(&settings, context).map_or_else(
                 |error| {
-                    warn!(
-                        code = "kafka_tls_files_unusable",
-                        "cannot load the changed Kafka TLS or password files: {}; the previous ones stay in use until \
-                         the files are corrected",
-                        creation_error_message(&error)
-                    );
+                    let message = "cannot load the changed TLS or password files, so the previous ones stay in use";
+                    let finding =
+                        Finding::warning(codes::KAFKA_TLS_FILES_UNUSABLE, SUBJECT, message, "correct the files");
+                    raise!(finding.cause(creation_error_message(&error)), Lifetime::UntilCleared);
                     Outcome::Unusable(versions)
                 },
                 Outcome::Created,

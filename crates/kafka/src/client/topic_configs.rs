@@ -30,3 +30,17 @@ pub(crate) async fn describe(settings: &Settings, topics: &[String], timeout: Du
 pub(crate) fn value_of(config: &ConfigResource, name: &str) -> Option<String> {
     config.get(name).and_then(|entry| entry.value.clone())
 }
+
+/// Returns the command that changes a setting of a topic.
+pub(crate) fn alter_command(settings: &Settings, topic: &str, change: &str) -> String {
+    format!(
+        "kafka-configs.sh --bootstrap-server {} --alter --entity-type topics --entity-name {topic} --add-config \
+         {change}",
+        settings.servers_argument()
+    )
+}
+
+/// Returns the subject of a finding about a topic.
+pub(crate) fn subject_of(topic: &str) -> String {
+    format!("topic \"{topic}\"")
+}

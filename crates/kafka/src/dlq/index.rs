@@ -25,6 +25,8 @@ pub(super) use entry::{Details, DocumentInfo, Entry};
 use tracing::warn;
 use walpost_core::dlq::admin::{CauseKind, State, Unreadable};
 use walpost_core::dlq::{Conclusion, DeadLetterId, Inventory, Parked, ParkingKey, Request, TableNames};
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Place;
 use walpost_core::time::Timestamp;
 
@@ -216,7 +218,10 @@ impl Index {
     }
 
     fn report_damaged(&mut self, offset: i64, reason: &str) {
-        warn!(code = "dlq_record_skipped", offset, reason, "skipped a damaged record in the DLQ topic");
+        let message = "skipped a damaged record in the DLQ topic";
+        let hint = Hint::new("to see the damaged records, run: ").walpost("dlq list");
+        let finding = Finding::warning(codes::DLQ_RECORD_SKIPPED, "dead_letter.topic", message, hint);
+        raise!(finding.cause(reason), Lifetime::HOUR, offset);
         if self.damaged.len() < MAX_DAMAGE_WARNINGS {
             self.damaged.push(format!("[dlq_record_skipped] skipped the damaged record at offset {offset}: {reason}"));
         }

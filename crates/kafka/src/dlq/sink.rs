@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::internal::hint::command;
 use walpost_core::record::Record;
 
 use super::index::PriorState;
@@ -35,7 +36,7 @@ fn transaction_failure(Failure { class, reason }: Failure, topic: &str) -> Failu
     match class {
         Class::Row | Class::Route => Failure::new(
             Class::Sink,
-            format!("{reason}; retrying the whole transaction. To check topic \"{topic}\", run: walpost check"),
+            format!("{reason}; retrying the whole transaction. To check topic \"{topic}\", run: {}", command("check")),
         ),
         Class::Sink | Class::Withdrawn | Class::Configuration => Failure::new(class, reason),
     }
@@ -119,7 +120,8 @@ impl TransactionalDlq {
             Class::Withdrawn,
             format!(
                 "[dlq_write_failed] cannot write a dead letter to topic \"{topic}\" because its transaction failed: \
-                 {why}; retrying the whole transaction. To check the topics, run: walpost check"
+                 {why}; retrying the whole transaction. To check the topics, run: {}",
+                command("check")
             ),
         )
     }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::hint::command;
 use walpost_core::port::{Delivery, Refusal, Sink as _, Ticket};
 use walpost_core::record::Record;
 
@@ -135,9 +136,10 @@ impl Drop for DlqWriter {
 /// Classifies a failed DLQ write. No row caused it, so dead-lettering cannot help.
 pub(crate) fn write_failure(failure: Failure, topic: &str) -> Failure {
     match failure.class {
-        Class::Row | Class::Route => {
-            Failure::new(Class::Configuration, format!("{failure}; to check topic \"{topic}\", run: walpost check"))
-        }
+        Class::Row | Class::Route => Failure::new(
+            Class::Configuration,
+            format!("{failure}; to check topic \"{topic}\", run: {}", command("check")),
+        ),
         Class::Sink | Class::Withdrawn | Class::Configuration => failure,
     }
 }

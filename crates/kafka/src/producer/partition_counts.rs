@@ -11,7 +11,9 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
-use tracing::warn;
+
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 
 use super::topic_creation;
 use crate::client::Client;
@@ -189,17 +191,21 @@ impl PartitionCounts {
             && let Some(before) = self.last_seen.counts().insert(topic.name.to_string(), partitions)
             && before != partitions
         {
-            warn!(
-                code = "topic_partitions_changed",
-                topic = %topic.name,
-                before,
-                partitions,
-                "the topic's partition count has changed, so keys now map to different partitions; a consumer that \
-                 has not caught up can read a key's new events before its old ones"
-            );
+            let finding = partitions_changed(&topic.name, before, partitions);
+            raise!(finding, Lifetime::HOUR, topic = %topic.name, before, partitions);
         }
         (index, count)
     }
+}
+
+/// Returns the warning about a topic whose number of partitions has changed.
+fn partitions_changed(topic: &str, before: usize, now: usize) -> Finding {
+    let message = format!(
+        "the topic had {before} partitions and now has {now}, so a consumer that has not caught up can read a key's \
+         new events before its old ones"
+    );
+    let hint = "let the consumers read the older events first";
+    Finding::warning(codes::TOPIC_PARTITIONS_CHANGED, format!("topic \"{topic}\""), message, hint)
 }
 
 /// Looks up one topic after another, until the receiver is dropped.

@@ -13,10 +13,12 @@ use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
-use tracing::warn;
+
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, Hint, codes};
 
 use crate::client::inbox::Slot;
-use crate::client::topic_configs::{self, value_of};
+use crate::client::topic_configs::{self, alter_command, subject_of, value_of};
 use crate::settings::Settings;
 
 /// A record is fresh up to this age.
@@ -187,31 +189,29 @@ impl Checker {
 
     fn warn(&self, topic: &str, age: Duration, expiry: Expiry) {
         let age_ms = age.as_millis();
-        let servers = self.settings.servers_argument();
-        let remedy = format!(
-            "raise retention.ms, or make the topic use the broker's clock: kafka-configs.sh --bootstrap-server \
-             {servers} --alter --entity-type topics --entity-name {topic} --add-config \
-             message.timestamp.type=LogAppendTime. Records that Kafka has already deleted must be published again"
-        );
-        if let Expiry::After(retention) = expiry {
-            warn!(
-                code = "records_expiring",
-                topic,
-                age_ms,
+        let subject = subject_of(topic);
+        let remedy = Hint::new("raise retention.ms, or make the topic use the broker's clock: ")
+            .shell(alter_command(&self.settings, topic, "message.timestamp.type=LogAppendTime"))
+            .text(". Records that Kafka has already deleted must be published again");
+        let finding = if let Expiry::After(retention) = expiry {
+            let message = format!(
                 "the topic has retention.ms = {}, and received records whose timestamps are {age_ms} ms old, so Kafka \
-                 may delete them before consumers read them; {remedy}",
+                 may delete them before consumers read them",
                 retention.as_millis()
             );
+            Finding::warning(codes::RECORDS_EXPIRING, subject, message, remedy)
         } else {
-            warn!(
-                code = "topic_retention_unknown",
-                topic,
-                age_ms,
+            let message = format!(
                 "the topic received records whose timestamps are {age_ms} ms old, and walpost cannot read its \
-                 retention.ms; grant DescribeConfigs on the topic. If retention.ms is shorter, Kafka may delete the \
-                 records before consumers read them, so {remedy}"
+                 retention.ms"
             );
-        }
+            let hint = Hint::new(
+                "grant DescribeConfigs on the topic. If retention.ms is shorter, Kafka may delete the records before \
+                 consumers read them, so ",
+            );
+            Finding::warning(codes::TOPIC_RETENTION_UNKNOWN, subject, message, hint.append(remedy))
+        };
+        raise!(finding, Lifetime::HOUR, topic, age_ms);
     }
 }
 

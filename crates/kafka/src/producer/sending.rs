@@ -12,8 +12,9 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
-use tracing::warn;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_core::port::{Refusal, Ticket};
 use walpost_core::record::Record;
 
@@ -24,6 +25,7 @@ use super::{Producer, Reported};
 use crate::client::classify::{self, Undelivered};
 use crate::client::inbox::{DeliveryError, Report, Slot, Tag};
 use crate::client::message::Message;
+use crate::client::topic_configs::subject_of;
 
 /// How long a flush lasts if records stay unacknowledged. It has to outlast the wakeup of the client's threads and, in
 /// a transaction, the registration of new partitions. A record that misses it waits for the client's `linger.ms`.
@@ -106,7 +108,7 @@ impl Producer {
         let now = Instant::now();
         self.apply_counts();
         self.batcher.tick(now);
-        self.log_stall(now);
+        self.report_stall(now);
         self.watch_oldest_batch(now);
         self.flush.take_if(|flush| flush.is_finished());
         while !self.client.context().is_shut()
@@ -223,19 +225,30 @@ impl Producer {
         Ok(())
     }
 
-    fn log_stall(&mut self, now: Instant) {
-        let Some((topic, partition, sent_at)) = self.batcher.stalled() else { return };
-        if now >= sent_at + STALL_LOG_DELAY && self.stall_logged_at.is_none_or(|at| now >= at + STALL_LOG_INTERVAL) {
-            self.stall_logged_at = Some(now);
-            warn!(
-                code = "partition_stalled",
-                topic = self.counts.name(topic),
-                partition,
-                "a partition has not acknowledged its records for {} s, although others have; check its leader and \
-                 in-sync replicas",
-                (now - sent_at).as_secs()
-            );
+    fn report_stall(&mut self, now: Instant) {
+        let Some((topic, partition, sent_at)) = self.batcher.stalled() else {
+            if let Some(subject) = self.stalled_topic.take() {
+                lasting::clear(codes::PARTITION_STALLED, &subject);
+            }
+            return;
+        };
+        let age = now.saturating_duration_since(sent_at);
+        if age < STALL_LOG_DELAY || self.stall_logged_at.is_some_and(|at| now < at + STALL_LOG_INTERVAL) {
+            return;
         }
+        self.stall_logged_at = Some(now);
+        let topic = self.counts.name(topic);
+        let subject = subject_of(topic);
+        // A leader election can stall a partition for some seconds.
+        let severity = if age < STALL_LOG_INTERVAL { Severity::Warning } else { Severity::Error };
+        let message = format!(
+            "partition {partition} has not acknowledged its records for {} s, although others have",
+            age.as_secs()
+        );
+        let hint = "check its leader and in-sync replicas";
+        let finding = Finding::new(severity, codes::PARTITION_STALLED, &subject, message, hint);
+        raise!(finding, Lifetime::UNLESS_RENEWED, topic, partition);
+        self.stalled_topic = Some(subject);
     }
 
     fn apply_counts(&mut self) {

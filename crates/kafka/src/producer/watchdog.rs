@@ -11,9 +11,14 @@ use rdkafka::producer::{Producer as _, PurgeConfig};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
+use walpost_core::internal::Finding;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 
 use super::Producer;
 use crate::client::Client;
+use crate::client::release;
+use crate::client::topic_configs::{self, value_of};
+use crate::settings::Settings;
 
 /// The age at which a batch is watched.
 const WATCH_AFTER: Duration = Duration::from_secs(5);
@@ -28,6 +33,22 @@ const CHECKS: u32 = 4;
 pub(super) struct Watchdog {
     batch: (usize, i32, Instant),
     _task: JoinSet<()>,
+}
+
+/// The numbers of a partition's replicas.
+#[derive(Debug, Clone, Copy)]
+struct Replicas {
+    assigned: usize,
+    in_sync: usize,
+}
+
+/// Why a partition whose leader answers takes no records.
+enum Diagnosis {
+    TooFewReplicas(Finding),
+    /// Fewer replicas are in sync than the topic requires, which the brokers can still fix.
+    ReplicasLag,
+    /// The text says what is known.
+    ClientMayBeStuck(&'static str),
 }
 
 impl Producer {
@@ -45,27 +66,28 @@ impl Producer {
         self.watchdog.take_if(|watchdog| watchdog.batch != batch);
         if self.watch_at().is_some_and(|at| now >= at) {
             let mut task = JoinSet::new();
-            task.spawn(watch(self.client.clone(), self.counts.shared_name(topic), partition));
+            task.spawn(watch(self.client.clone(), self.settings.clone(), self.counts.shared_name(topic), partition));
             self.watchdog = Some(Watchdog { batch, _task: task });
         }
     }
 }
 
-async fn watch(client: Client, topic: Arc<str>, partition: i32) {
-    let mut passed = 0;
-    while passed < CHECKS {
-        sleep(INTERVAL).await;
-        let client = client.clone();
-        let topic = Arc::clone(&topic);
-        let check = spawn_blocking(move || is_healthy(&client, &topic, partition));
-        passed = if check.await.unwrap_or(false) { passed + 1 } else { 0 };
-    }
-    warn!(
-        code = "kafka_client_stuck",
-        %topic,
-        partition,
-        "records do not reach a healthy partition, as happens after a topic is recreated; replacing the Kafka client"
-    );
+async fn watch(client: Client, settings: Settings, topic: Arc<str>, partition: i32) {
+    let mut is_reported = false;
+    let suspicion = loop {
+        let replicas = await_answers(&client, &topic, partition).await;
+        match diagnose(&settings, &topic, replicas).await {
+            Diagnosis::ClientMayBeStuck(suspicion) => break suspicion,
+            Diagnosis::ReplicasLag => {}
+            Diagnosis::TooFewReplicas(finding) => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    log_finding!(&finding, %topic, partition);
+                }
+                lasting::show(finding, Lifetime::For(2 * CHECKS * INTERVAL));
+            }
+        }
+    };
+    warn!(code = "kafka_client_stuck", %topic, partition, "{suspicion}; replacing the Kafka client");
     // The withdrawn records make the caller reset the producer. A purge misses them while they are being retried.
     client.context().shut();
     loop {
@@ -75,13 +97,50 @@ async fn watch(client: Client, topic: Arc<str>, partition: i32) {
     }
 }
 
-/// A broker answers a connection's requests in order, so a leader that answers is not still working on the batch.
-fn is_healthy(client: &Client, topic: &str, partition: i32) -> bool {
-    let Ok(metadata) = client.client().fetch_metadata(Some(topic), INTERVAL) else { return false };
-    let Some(listed) = metadata.topics().first().filter(|topic| topic.error().is_none()) else { return false };
+/// Waits until the partition has passed `CHECKS` checks in a row.
+async fn await_answers(client: &Client, topic: &Arc<str>, partition: i32) -> Replicas {
+    let mut passed = 0;
+    loop {
+        sleep(INTERVAL).await;
+        let client = client.clone();
+        let topic = Arc::clone(topic);
+        let found = spawn_blocking(move || check(&client, &topic, partition)).await.unwrap_or_default();
+        passed = if found.is_some() { passed + 1 } else { 0 };
+        if let Some(replicas) = found.filter(|_| passed >= CHECKS) {
+            return replicas;
+        }
+    }
+}
+
+/// librdkafka retries `NOT_ENOUGH_REPLICAS` without a report, so only the topic's settings can show that cause.
+async fn diagnose(settings: &Settings, topic: &str, replicas: Replicas) -> Diagnosis {
+    let described = topic_configs::describe(settings, &[topic.to_owned()], INTERVAL).await.unwrap_or_default();
+    let setting = |name: &str| value_of(described.first()?, name);
+    if let Some(finding) = release::too_few_replicas(settings, topic, replicas.assigned, &setting) {
+        if finding.is_error() {
+            return Diagnosis::TooFewReplicas(finding);
+        }
+        return Diagnosis::ClientMayBeStuck(
+            "records do not reach a partition that has fewer replicas than min.insync.replicas, or whose topic was \
+             recreated",
+        );
+    }
+    if replicas.assigned > 0 && release::min_in_sync(&setting) > Some(replicas.in_sync) {
+        return Diagnosis::ReplicasLag;
+    }
+    Diagnosis::ClientMayBeStuck("records do not reach a healthy partition, as happens after a topic is recreated")
+}
+
+/// Returns the partition's replicas, if most are in sync and its leader answers. A broker answers a connection's
+/// requests in order, so such a leader is not still working on the batch.
+fn check(client: &Client, topic: &str, partition: i32) -> Option<Replicas> {
+    let metadata = client.client().fetch_metadata(Some(topic), INTERVAL).ok()?;
+    let listed = metadata.topics().first().filter(|topic| topic.error().is_none())?;
     // A recreated topic may have fewer partitions.
-    let Some(found) = listed.partitions().iter().find(|found| found.id() == partition) else { return true };
-    found.leader() >= 0
-        && 2 * found.isr().len() > found.replicas().len()
-        && client.raw().ping(found.leader(), topic, INTERVAL)
+    let Some(found) = listed.partitions().iter().find(|found| found.id() == partition) else {
+        return Some(Replicas { assigned: 0, in_sync: 0 });
+    };
+    let replicas = Replicas { assigned: found.replicas().len(), in_sync: found.isr().len() };
+    let has_majority = 2 * replicas.in_sync > replicas.assigned;
+    (found.leader() >= 0 && has_majority && client.raw().ping(found.leader(), topic, INTERVAL)).then_some(replicas)
 }

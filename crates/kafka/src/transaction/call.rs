@@ -8,6 +8,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::hint::command;
 
 use crate::client::{Client, classify};
 use crate::internal_topic;
@@ -218,7 +219,7 @@ pub(super) fn fenced(id: &str, timeout: Duration) -> Failure {
 /// restart. Otherwise the failure is a configuration error.
 pub(super) fn checkpoint_failure(Failure { class, reason }: Failure, topic: &str, was_allowed: bool) -> Failure {
     let reason = format!("[checkpoint_write_failed] cannot write the checkpoint: {reason}");
-    let check = format!("check topic \"{topic}\", run: walpost check");
+    let check = format!("check topic \"{topic}\", run: {}", command("check"));
     match class {
         Class::Row | Class::Route if was_allowed => {
             Failure::new(Class::Sink, format!("{reason}; retrying the whole transaction. To {check}"))
@@ -234,8 +235,9 @@ pub(super) fn withdrawn_checkpoint(servers: &str, topic: &str, why: &str) -> Fai
         Class::Withdrawn,
         format!(
             "[checkpoint_write_failed] cannot write the checkpoint to topic \"{topic}\" because its transaction \
-             failed: {why}; retrying the whole transaction. Check the topics with walpost check, and if this one \
-             lacks an ACL, run: {}",
+             failed: {why}; retrying the whole transaction. Check the topics with {}, and if this one lacks an ACL, \
+             run: {}",
+            command("check"),
             internal_topic::grant_command(servers, topic)
         ),
     )

@@ -88,50 +88,7 @@ pub async fn look(session: &Session, slot: &SlotName) -> Result<Failover, Error>
 /// Returns the problems with the failover configuration. `is_enabled` is the value of `source.failover`.
 #[must_use]
 pub fn findings(found: &Failover, is_enabled: bool) -> Vec<Finding> {
-    let Failover { version, is_carried, standbys, waits_for } = found;
-    let mut findings = Vec::new();
-    if !is_enabled {
-        if *version >= FIRST_VERSION && *standbys > 0 && *is_carried == Some(false) {
-            let message = "[slot_not_on_standbys] the server has standbys, but the slot is not a failover slot, so \
-                           it will be missing after a failover";
-            let remedy =
-                "set source.failover = true and run: walpost init; otherwise, after a failover run: walpost repair";
-            findings.push(Finding::note("source.failover", message, remedy));
-        }
-        return findings;
-    }
-    if *version < FIRST_VERSION {
-        return vec![Finding::error("source.failover", unsupported_message(*version), UNSUPPORTED_HINT)];
-    }
-    if *is_carried == Some(false) {
-        let message = "[slot_failover_off] the slot is not a failover slot";
-        findings.push(Finding::error(
-            "source.failover",
-            message,
-            "stop the relay and run: walpost init, which turns it into one",
-        ));
-    }
-    if *standbys > 0 && waits_for.trim().is_empty() {
-        let message = "[standbys_not_synchronized] logical replication does not wait for the standbys, so a \
-                       failover can lose rows that were already published and reuse their LSNs for other rows";
-        let remedy = "run: ALTER SYSTEM SET synchronized_standby_slots = 'SLOT_NAMES' with the physical slots of \
-                      the standbys that can be promoted, then SELECT pg_reload_conf()";
-        findings.push(Finding::warning("synchronized_standby_slots", message, remedy));
-    }
-    findings
-}
-
-/// The hint for a server that does not support failover slots.
-pub(crate) const UNSUPPORTED_HINT: &str =
-    "set source.failover = false; after a failover run: walpost repair, which fills the gap from the outbox tables";
-
-/// Returns the error message for a server that does not support failover slots.
-pub(crate) fn unsupported_message(version: i32) -> String {
-    let (major, minor) = (version / 10_000, version % 10_000);
-    format!(
-        "[failover_slots_unsupported] failover slots need PostgreSQL 17 or later, but the server is PostgreSQL \
-         {major}.{minor}"
-    )
+    walpost_core::internal::released(super::checks::failover(found, is_enabled))
 }
 
 /// Returns the replication command that turns a slot into a failover slot.

@@ -2,8 +2,7 @@
 //!
 //! The server checks the privilege for each function that a statement names, even in a branch that it does not take.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
@@ -61,8 +60,8 @@ pub async fn denied_functions(
         false => (Severity::Warning, "some commands and background tasks fail"),
     };
     let signatures = signatures.join(", ");
-    let message = format!("{} the role cannot call {signatures}, so {effect}", codes::FUNCTION_DENIED);
-    let remedy =
-        format!("as a superuser, run: GRANT EXECUTE ON FUNCTION {signatures} TO {}", field::<&str>(first, "role")?);
-    Ok(Some(Finding::new(severity, "source.url", message, remedy)))
+    let message = format!("the role cannot call {signatures}, so {effect}");
+    let remedy = Hint::new("as a superuser, run: ")
+        .sql(format!("GRANT EXECUTE ON FUNCTION {signatures} TO {}", field::<&str>(first, "role")?));
+    Ok(Some(Finding::new(severity, codes::FUNCTION_DENIED, "source.url", message, remedy)))
 }

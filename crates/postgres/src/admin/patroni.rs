@@ -25,16 +25,7 @@ pub async fn is_present(session: &Session) -> Result<bool, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn finding(session: &Session, slot: &SlotName) -> Result<Option<Finding>, Error> {
-    let message = format!(
-        "[patroni_may_drop_slot] Patroni manages this server and drops the slot \"{slot}\" while it is inactive, \
-         for example during a restart, unless its configuration lists the slot under ignore_slots or slots (walpost \
-         cannot read that configuration)"
-    );
-    let remedy = format!(
-        "if patronictl show-config does not list the slot, run patronictl edit-config and add: \
-         ignore_slots: [{{name: {slot}, type: logical}}]"
-    );
-    Ok(is_present(session).await?.then(|| Finding::warning("source.slot", message, remedy)))
+    Ok(is_present(session).await?.then(|| super::checks::patroni(slot).into()))
 }
 
 // A pgoutput slot cannot be read without a publication, so no other consumer can be using it.

@@ -3,365 +3,107 @@
 //! These checks do no I/O: [`findings`] uses only what [`crate::admin::inspect`] has read. `walpost_core::wal::startup`
 //! decides separately whether the slot and the checkpoint allow a start.
 
-mod bypass;
-mod coverage;
-mod row_movement;
-mod tables;
-
-pub use bypass::{Bypass, bypasses};
-pub use coverage::{Change, Coverage};
-pub use tables::{filters, heirs, unreferable};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Hint, codes, released};
 use walpost_core::table::TableName;
-use walpost_core::util::nearest::nearest;
 
-use crate::admin::inspect::{Inspection, OutboxSubject, OwnTable, Publication, PublishedTable, Role, Server, Subject};
-use crate::admin::publication_sql;
-use crate::client::identifier::{quote_identifier, quote_table};
+use super::checks;
+pub use super::checks::{Change, Coverage};
+use super::inspect::{InsertPath, InspectedTable, Inspection, Publication, Role, Subject};
 
 /// Returns all findings for an inspection, the most severe first.
 #[must_use]
 pub fn findings(inspection: &Inspection, subject: &Subject) -> Vec<Finding> {
-    let mut found = Vec::new();
-    server(&inspection.server, &mut found);
-    capacity(inspection, &mut found);
-    role(inspection, &mut found);
-    checkpoint_table(inspection, subject, &mut found);
-    dead_letter_table(inspection, subject, &mut found);
-    publications(inspection, subject, &mut found);
-    tables::tables(inspection, subject.with_references, &mut found);
-    found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-    found
+    released(checks::findings(inspection, subject))
 }
 
-fn server(server: &Server, found: &mut Vec<Finding>) {
-    if server.version < 140_000 {
-        let version = format!("[postgres_too_old] the server is PostgreSQL {}", format_version(server.version));
-        found.push(Finding::error("server version", version, "upgrade to PostgreSQL 14 or later"));
-    }
-    if server.in_recovery {
-        let message = "[server_is_standby] the server is a standby (pg_is_in_recovery() is true)";
-        found.push(Finding::error("source.url", message, "connect to the primary"));
-    }
-    found.extend(no_logical_wal(server));
-    if !server.is_direct {
-        let message = "[pooler_detected] the connection goes through a pooler, which drops startup options or \
-                        switches server processes";
-        found.push(Finding::error("source.url", message, "connect directly to PostgreSQL's own port"));
-    }
-    found.extend(encoding(&server.encoding));
-    if server.max_slot_wal_keep_mb < 0 {
-        let message =
-            "[wal_retention_unlimited] WAL retention is unlimited, so the disk fills up if walpost stays down";
-        let remedy = "a slot that exceeds a limit is lost, so choose a size that covers your longest outage, and run: \
-                      ALTER SYSTEM SET max_slot_wal_keep_size = '20GB', then separately run: SELECT pg_reload_conf()";
-        found.push(Finding::warning("max_slot_wal_keep_size", message, remedy));
-    }
-    if !server.fsync {
-        let message = "[fsync_off] fsync is off, so an operating system crash can lose committed rows";
-        let remedy = "run: ALTER SYSTEM SET fsync = on, then separately run: SELECT pg_reload_conf()";
-        found.push(Finding::warning("fsync", message, remedy));
-    }
-    if server.synchronous_commit == "off" {
-        let message = "[synchronous_commit_off] synchronous_commit is off by default, so a crash can lose the \
-                        latest commits before they are published";
-        found.push(Finding::note(
-            "synchronous_commit",
-            message,
-            "set it to on for transactions that write to the outbox",
-        ));
-    }
-    found.extend(crate::admin::synchronous::wildcard_finding(&server.synchronous_standbys));
-    if server.wal_sender_timeout_ms == 0 {
-        let message = "[wal_sender_timeout_off] wal_sender_timeout is 0, so walpost sets a timeout for its own session";
-        found.push(Finding::note("wal_sender_timeout", message, ""));
-    }
-}
-
-/// Reports a database encoding that may not convert to UTF8, which the stream always uses. The server sends nothing
-/// after a row that it cannot convert.
+/// Reports a database encoding whose text may not convert to UTF-8.
 #[must_use]
 pub fn encoding(name: &str) -> Option<Finding> {
-    const SUBJECT: &str = "server_encoding";
-    match name {
-        // Every LATIN1 byte has a UTF8 equivalent.
-        "UTF8" | "LATIN1" => None,
-        "SQL_ASCII" => Some(Finding::warning(
-            SUBJECT,
-            "[encoding_sql_ascii] the database encoding is SQL_ASCII, which accepts any bytes as text, and a row \
-             that is not valid UTF-8 stops the stream permanently",
-            "make sure that all applications write UTF-8 to the outboxes, or move to a UTF8 database",
-        )),
-        name => Some(Finding::note(
-            SUBJECT,
-            format!(
-                "[encoding_converted] the database encoding is {name}, so text is converted to UTF8, and a row \
-                 with bytes that have no UTF8 equivalent stops the stream permanently"
-            ),
-            "",
-        )),
-    }
+    checks::encoding(name).map(Into::into)
 }
 
-/// Reports a `wal_level` that does not allow logical decoding.
-pub(crate) fn no_logical_wal(server: &Server) -> Option<Finding> {
-    let message =
-        format!("[wal_level_not_logical] wal_level is {}, which does not allow logical decoding", server.wal_level);
-    let remedy = "run: ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL, or use poll mode, which needs \
-                  neither: walpost config new --poll --url URL";
-    (server.wal_level != "logical").then(|| Finding::error("wal_level", message, remedy))
-}
-
-/// Reports a server that allows no replication connection.
-pub(crate) fn no_walsenders(server: &Server) -> Option<Finding> {
-    let message = "[walsenders_disabled] max_wal_senders is 0, so the server accepts no replication connections";
-    let remedy = "run: ALTER SYSTEM SET max_wal_senders = 10, and restart PostgreSQL";
-    (server.max_senders == 0).then(|| Finding::error("max_wal_senders", message, remedy))
-}
-
-fn capacity(inspection: &Inspection, found: &mut Vec<Finding>) {
-    let server = &inspection.server;
-    if let Some((message, remedy)) = server.no_room_for_a_slot().filter(|_| inspection.slot.is_none()) {
-        found.push(Finding::error("max_replication_slots", message, remedy));
-    }
-    // If the relay is streaming, one of the walsenders is its own.
-    let is_streaming = inspection.slot.as_ref().is_some_and(|slot| slot.active_pid.is_some());
-    if let Some(finding) = no_walsenders(server) {
-        found.push(finding);
-    } else if !is_streaming && server.senders >= server.max_senders {
-        let message = format!("[walsenders_exhausted] all {} walsenders are in use", server.max_senders);
-        found.push(Finding::error("max_wal_senders", message, "raise max_wal_senders and restart PostgreSQL"));
-    }
-}
-
-/// Reports a role that lacks the replication privilege.
+/// Reports a role that cannot replicate.
 #[must_use]
 pub fn no_replication(role: &Role) -> Option<Finding> {
-    let remedy = || {
-        format!(
-            "run: ALTER ROLE {} REPLICATION, or grant the provider's replication role on a managed service",
-            quote_identifier(&role.name)
-        )
-    };
-    let message = || format!("[role_lacks_replication] the role \"{}\" lacks the REPLICATION attribute", role.name);
-    (!role.may_replicate).then(|| Finding::error("source.url", message(), remedy()))
+    checks::no_replication(role).map(Into::into)
 }
 
-fn role(inspection: &Inspection, found: &mut Vec<Finding>) {
-    if let Some(finding) = no_replication(&inspection.role) {
-        found.push(finding);
-    } else if let Some(error) = &inspection.replication_refused {
-        let remedy = error.remedy().unwrap_or(
-            "connect directly to PostgreSQL, and check that the server and the network allow a second connection",
-        );
-        found.push(Finding::error(
-            "source.url",
-            format!("[replication_refused] cannot open a replication connection: {error}"),
-            remedy,
-        ));
-    }
-}
-
-/// Checks the privileges on the checkpoint table. The startup comparison reports a missing table.
-fn checkpoint_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
-    let Some(table) = inspection.checkpoint_table.as_ref().filter(|_| subject.with_checkpoint_table) else { return };
-    found.extend(denied(codes::CHECKPOINT_TABLE_DENIED, "walpost.checkpoint", table, &inspection.role));
-}
-
-fn dead_letter_table(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
-    const NAME: &str = "walpost.dead_letter";
-    if !subject.with_dead_letter_table {
-        return;
-    }
-    let Some(table) = &inspection.dead_letter_table else {
-        let message = "[dlq_table_missing] the table does not exist, so rows cannot be dead-lettered";
-        let remedy = "run: walpost init; to stop at a bad row instead, set on_bad_row = \"stop\" under [dead_letter]";
-        found.push(Finding::error(NAME, message, remedy));
-        return;
-    };
-    found.extend(denied(codes::DLQ_TABLE_DENIED, NAME, table, &inspection.role));
-}
-
-/// Reports one of walpost's own tables that the role cannot use.
-fn denied(code: Code, name: &str, table: &OwnTable, role: &Role) -> Option<Finding> {
-    if table.is_reachable && table.is_writable {
-        return None;
-    }
-    let message = format!("{code} the role \"{}\" cannot read and write the table", role.name);
-    let role = quote_identifier(&role.name);
-    let remedy = format!(
-        "as the owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO {role}"
-    );
-    Some(Finding::error(name, message, remedy))
-}
-
-/// Reports an outbox whose rows the stream would silently skip. The relay must then refuse to start, or its position
-/// would advance past those rows.
-///
-/// If a publication is missing, PostgreSQL 18 only logs a warning and sends nothing. Earlier versions end the stream at
-/// the first row. `missing` lists the outboxes whose tables do not exist.
+/// Reports the first outbox whose rows a relay that has run before would skip.
 #[must_use]
 pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
-    let (table, remedy) = match first_unpublished(publications, subject)? {
-        Absent::Publication(name) => return Some(no_publication(name, &[], Some(subject))),
-        Absent::Outbox(table) if missing.contains(table) => {
-            let remedy = "recreate the table (if it was renamed, rename it back or correct outbox.table), then \
-                          run: walpost init, which publishes it";
-            (table, remedy.to_owned())
-        }
-        Absent::Outbox(table) => (table, publish_hint(table, publications)),
-    };
-    let message = match missing.contains(table) {
-        true => "[outbox_table_missing] the table no longer exists, so its rows would be skipped",
-        false => {
-            "[outbox_not_published] no publication in source.publication publishes inserts under this table's \
-             name, so its rows would be skipped"
-        }
-    };
-    let fill = "to publish the rows committed in the meantime, run: walpost repair --fill --since TIME";
-    Some(Finding::error(format!("outbox {table}"), message, format!("{remedy}; {fill}")))
+    checks::gap(publications, missing, subject).map(Into::into)
 }
 
-/// Like [`gap`], for a relay that has no slot and no checkpoint yet. No rows have been skipped, so no repair is needed.
+/// Like [`gap`], for a relay that has not run yet.
 #[must_use]
 pub fn unprepared(publications: &[Publication], missing: &[TableName], subject: &Subject) -> Option<Finding> {
-    let absent = first_unpublished(publications, subject)?;
-    if let Some(table) = missing.first() {
-        let remedy = "correct outbox.table, or create the reference table with: walpost init --with-outbox";
-        return Some(Finding::error(
-            format!("outbox {table}"),
-            "[outbox_table_missing] the table does not exist",
-            remedy,
-        ));
-    }
-    Some(match absent {
-        Absent::Publication(name) => no_publication(name, &[], None),
-        Absent::Outbox(table) => {
-            let message = "[outbox_not_published] no publication in source.publication publishes inserts under \
-                            this table's name";
-            Finding::error(format!("outbox {table}"), message, publish_hint(table, publications))
-        }
-    })
+    checks::unprepared(publications, missing, subject).map(Into::into)
 }
 
-/// A publication that does not exist, or an outbox that no publication covers.
-enum Absent<'a> {
-    Publication(&'a str),
-    Outbox(&'a TableName),
-}
-
-fn first_unpublished<'a>(publications: &[Publication], subject: &'a Subject) -> Option<Absent<'a>> {
-    let missing = subject.publications.iter().find(|name| !publications.iter().any(|found| found.name == **name));
-    if let Some(name) = missing {
-        return Some(Absent::Publication(name));
-    }
-    let is_published = |outbox: &&OutboxSubject| {
-        let carries = |published: &PublishedTable| published.name == outbox.table;
-        publications.iter().any(|publication| publication.inserts && publication.tables.iter().any(carries))
-    };
-    subject.outboxes.iter().find(|outbox| !is_published(outbox)).map(|outbox| Absent::Outbox(&outbox.table))
-}
-
-/// Returns the hint for an outbox that none of these publications covers.
-fn publish_hint(outbox: &TableName, publications: &[Publication]) -> String {
-    if let Some(publication) = publications.iter().find(|publication| !publication.inserts && publication.has(outbox)) {
-        return format!("run: {}", publication.publish_inserts_sql());
-    }
-    match publications.iter().find(|publication| !publication.via_root && publication.members.contains(outbox)) {
-        Some(by_leaf) => format!("run: {}", by_leaf.publish_via_root_sql()),
-        None => "run: walpost init, which adds it; for a partitioned table, configure the root table and set \
-                 publish_via_partition_root = true"
-            .to_owned(),
-    }
-}
-
-/// Reports a missing publication. `known` lists the existing publications, and `read_by` is set if the slot exists.
-fn no_publication(name: &str, known: &[String], read_by: Option<&Subject>) -> Finding {
-    let message = format!("[publication_missing] the publication \"{name}\" does not exist");
-    let tables = |subject: &'_ Subject| subject.outboxes.iter().map(|outbox| outbox.table.clone()).collect::<Vec<_>>();
-    let remedy =
-        read_by.map_or("run: walpost init".to_owned(), |subject| publication_sql::dropped_hint(name, &tables(subject)));
-    let remedy = meant_or(name, known, "source.publication", &remedy);
-    Finding::error("source.publication", message, remedy)
-}
-
-/// Returns the hint for a name that does not exist: `remedy`, preceded by a suggestion if a similar name is known.
+/// Returns `remedy`, preceded by a suggestion if one of the `known` names is similar to `name`.
 #[must_use]
 pub fn meant_or(name: &str, known: &[String], key: &str, remedy: &str) -> String {
-    match nearest(name, known.iter().map(String::as_str)) {
-        Some(meant) => format!("if you meant \"{meant}\", correct {key}; otherwise {remedy}"),
-        None => remedy.to_owned(),
-    }
+    checks::meant_or(name, known, key, Hint::new(remedy)).to_string()
 }
 
-fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
-    for name in &subject.publications {
-        match inspection.publications.iter().find(|publication| publication.name == *name) {
-            Some(publication) => self::publication(publication, subject, found),
-            None => {
-                let slot_database = inspection.slot.as_ref().and_then(|slot| slot.database.as_ref());
-                let read_by = (slot_database == Some(&inspection.server.database)).then_some(subject);
-                found.push(no_publication(name, &inspection.publication_names, read_by));
-            }
-        }
-    }
+/// Warns about the tables that inherit from an outbox, and are not outboxes themselves.
+#[must_use]
+pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
+    released(checks::heirs(tables))
 }
 
-fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<Finding>) {
-    let subject = format!("publication \"{}\"", publication.name);
-    let name = quote_identifier(&publication.name);
-    if publication.all_tables {
-        let tables: Vec<_> = configured.outboxes.iter().map(|outbox| &outbox.table).collect();
-        let remedy = format!(
-            "if no other subscriber and no table_pattern needs it, recreate it in one transaction: {}",
-            publication_sql::recreate(&publication.name, &tables)
-        );
-        found.push(Finding::warning(&subject, publication_sql::ALL_TABLES_COST, remedy));
-    }
-    // The members of such a publication are those of its EXCEPT clause.
-    if publication.all_tables && !publication.members.is_empty() {
-        let message = format!(
-            "{} the publication has an EXCEPT clause. If an outbox is in it even briefly, its rows are skipped without \
-             a trace, and a prune removes them",
-            codes::PUBLICATION_HAS_EXCEPTIONS
-        );
-        let remedy =
-            format!("give walpost a publication without exceptions, or run: ALTER PUBLICATION {name} SET ALL TABLES");
-        found.push(Finding::warning(&subject, message, remedy));
-    }
-    if !publication.inserts {
-        let remedy = format!("run: {}", publication.publish_inserts_sql());
-        found.push(Finding::error(
-            &subject,
-            "[publication_without_inserts] the publication does not publish inserts, so walpost would receive no rows",
-            remedy,
-        ));
-    }
-    let extra: Vec<&str> =
-        [(publication.updates, "update"), (publication.deletes, "delete"), (publication.truncates, "truncate")]
-            .into_iter()
-            .filter_map(|(is_published, name)| is_published.then_some(name))
-            .collect();
-    if publication.inserts && !extra.is_empty() {
-        let message = format!(
-            "[publication_extra_operations] the publication also publishes {}, which adds server load although \
-             walpost uses only inserts",
-            extra.join(", ")
-        );
-        let remedy = format!("if no other subscriber uses it, run: ALTER PUBLICATION {name} SET (publish = 'insert')");
-        found.push(Finding::warning(&subject, message, remedy));
-    }
+/// Reports an outbox whose rows a dead letter cannot reference.
+#[must_use]
+pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> Option<Finding> {
+    checks::unreferable(inspected, publications).map(Into::into)
 }
 
-/// Formats a `server_version_num`, for example 150018 as `15.18`.
-fn format_version(version: i32) -> String {
-    if version >= 100_000 {
-        format!("{}.{}", version / 10_000, version % 10_000)
-    } else {
-        format!("{}.{}.{}", version / 10_000, version / 100 % 100, version % 100)
-    }
+/// Returns a note for each row filter on an outbox.
+#[must_use]
+pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<Finding> {
+    released(checks::filters(publications, subject))
 }
 
-#[cfg(test)]
-mod tests;
+/// Returns every way in which the rows of the outboxes can miss the stream.
+#[must_use]
+pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypass> {
+    let findings = checks::bypasses(paths, publications).into_iter();
+    findings.map(|finding| Bypass { code: finding.code.name(), finding: finding.into() }).collect()
+}
+
+/// One way in which rows of an outbox can miss the stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bypass {
+    /// A stable name for the kind of bypass, for the log.
+    pub code: &'static str,
+    /// The description and the remedy.
+    pub finding: Finding,
+}
+
+impl Bypass {
+    /// Whether this bypass prevents the relay from running.
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.finding.severity == Severity::Error
+    }
+
+    /// Whether [`findings`] reports the same problem.
+    #[must_use]
+    pub fn is_among_findings(&self) -> bool {
+        let shared = [
+            codes::OUTBOX_NOT_A_TABLE,
+            codes::OUTBOX_UNLOGGED,
+            codes::OUTBOX_PUBLISHED_AS_ANCESTOR,
+            codes::OUTBOX_INHERITANCE_CHILD,
+        ];
+        shared.iter().any(|code| code.name() == self.code)
+    }
+
+    /// Whether [`heirs`] reports the same problem.
+    #[must_use]
+    pub fn is_inheritance(&self) -> bool {
+        self.code == codes::OUTBOX_INHERITANCE_CHILD.name()
+    }
+}

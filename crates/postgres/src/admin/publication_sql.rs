@@ -1,5 +1,6 @@
 //! Builds the publication statements that `init` runs and that preflight findings suggest.
 
+use walpost_core::internal::Hint;
 use walpost_core::table::TableName;
 
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
@@ -54,13 +55,13 @@ pub(crate) fn recreate(name: &str, tables: &[&TableName]) -> String {
 ///
 /// A slot decodes WAL with the catalog as it was at the time, so the slot must be recreated too. Rows that were
 /// committed in the meantime must be read from the tables.
-pub(crate) fn dropped_hint(name: &str, tables: &[TableName]) -> String {
-    format!(
-        "recreate the publication ({}); the slot cannot be read past the drop, so then run: walpost repair --fill \
-         --since TIME, with a TIME before the drop; to accept the gap instead, run: walpost repair --recreate \
-         --accept-gap",
-        create(name, &tables.iter().collect::<Vec<_>>())
-    )
+pub(crate) fn dropped_hint(name: &str, tables: &[TableName]) -> Hint {
+    Hint::new("recreate the publication (")
+        .sql(create(name, &tables.iter().collect::<Vec<_>>()))
+        .text("); the slot cannot be read past the drop, so then run: ")
+        .walpost("repair --fill --since TIME")
+        .text(", with a TIME before the drop; to accept the gap instead, run: ")
+        .walpost("repair --recreate --accept-gap")
 }
 
 /// Returns the quoted table names, separated by commas.
@@ -69,5 +70,5 @@ pub(crate) fn table_list(tables: &[&TableName]) -> String {
 }
 
 /// The warning about a publication FOR ALL TABLES.
-pub(crate) const ALL_TABLES_COST: &str = "[publication_all_tables] the publication is FOR ALL TABLES, so the server \
-     decodes and sends the changes of every table, which costs CPU time and bandwidth";
+pub(crate) const ALL_TABLES_COST: &str = "the publication is FOR ALL TABLES, so the server decodes and sends the \
+                                          changes of every table, which costs CPU time and bandwidth";

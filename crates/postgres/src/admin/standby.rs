@@ -69,13 +69,34 @@ pub async fn read(session: &Session, slot: &SlotName) -> Result<Server, Error> {
     })
 }
 
-/// Returns the slots in `synchronized_standby_slots` that do not exist. A failover slot's stream waits for them.
+/// An entry of `synchronized_standby_slots` that no standby uses.
+#[derive(Debug)]
+pub struct AbsentStandby {
+    /// The name of its physical slot.
+    pub slot: String,
+    /// Whether that slot exists.
+    pub has_slot: bool,
+}
+
+/// Returns the entries whose slot does not exist, or has been inactive for this long. A failover slot's stream waits
+/// for them.
 ///
 /// # Errors
 /// The session has ended.
-pub async fn missing_standby_slots(session: &Session) -> Result<Vec<String>, Error> {
-    let query = "SELECT named[1]
-                 FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') AS named
-                 WHERE named[1] NOT IN (SELECT slot_name FROM pg_replication_slots)";
-    session.query_values(query, &[]).await
+pub async fn absent_standbys(
+    session: &Session,
+    inactive_for: std::time::Duration,
+) -> Result<Vec<AbsentStandby>, Error> {
+    // The column inactive_since is new in PostgreSQL 17, and NULL for a slot that was never used.
+    const QUERY: &str = "
+SELECT named[1] AS slot, s.slot_name IS NOT NULL AS has_slot
+FROM regexp_matches(lower(current_setting('synchronized_standby_slots', true)), '[a-z0-9_]+', 'g') AS named
+LEFT JOIN pg_replication_slots s ON s.slot_name = named[1]
+WHERE s.active IS NOT TRUE
+    AND coalesce((to_jsonb(s) ->> 'inactive_since')::timestamptz < now() - make_interval(secs => $1), true)";
+    let mut absent = Vec::new();
+    for row in session.query(QUERY, &[&inactive_for.as_secs_f64()]).await? {
+        absent.push(AbsentStandby { slot: field(&row, "slot")?, has_slot: field(&row, "has_slot")? });
+    }
+    Ok(absent)
 }

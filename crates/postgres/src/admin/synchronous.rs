@@ -13,7 +13,8 @@ mod names;
 use std::fmt;
 
 use names::StandbyNames;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::diagnostics::finding as released;
+use walpost_core::internal::{Finding, codes};
 
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
@@ -169,7 +170,11 @@ pub(crate) fn wildcard_finding(setting: &str) -> Option<Finding> {
 ///
 /// # Errors
 /// The session has ended.
-pub async fn name_finding(session: &Session) -> Result<Option<Finding>, Error> {
+pub async fn name_finding(session: &Session) -> Result<Option<released::Finding>, Error> {
+    Ok(listed_name(session).await?.map(Into::into))
+}
+
+pub(crate) async fn listed_name(session: &Session) -> Result<Option<Finding>, Error> {
     let (setting, name) = setting_and_name(session).await?;
     let remedy = "remove the name from synchronous_standby_names, or set another application_name in source.url";
     Ok(StandbyNames::parse(&setting).lists(&name).then(|| finding(&format!("{name:?}"), remedy)))
@@ -177,11 +182,10 @@ pub async fn name_finding(session: &Session) -> Result<Option<Finding>, Error> {
 
 fn finding(entry: &str, remedy: &str) -> Finding {
     let message = format!(
-        "[synchronous_standby_match] the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous \
-         standby (walpost then stops streaming, but until it has disconnected, commits wait for it and can return \
-         without reaching a real standby)"
+        "the entry {entry} matches walpost, so PostgreSQL can use it as a synchronous standby (walpost then stops \
+         streaming, but until it has disconnected, commits wait for it and can return without reaching a real standby)"
     );
-    Finding::warning("synchronous_standby_names", message, remedy)
+    Finding::warning(codes::SYNCHRONOUS_STANDBY_MATCH, "synchronous_standby_names", message, remedy)
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! Suggests the changes that make a large outbox as cheap as a new reference table.
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;
@@ -39,24 +38,19 @@ pub async fn table_costs(session: &Session, table: &TableName, time: Option<&str
         let column = quote_identifier(name);
         let is_indexed: bool = field(&row, "is_indexed")?;
         if is_indexed && field(&row, "is_random")? {
-            let message = format!(
-                "{} the default of {column} is random, so inserts write whole index pages to the WAL",
-                codes::OUTBOX_ID_RANDOM
-            );
-            let remedy = format!(
-                "as the owner, run: BEGIN; SET LOCAL lock_timeout = '1s'; \
-                 ALTER TABLE {quoted} ALTER {column} SET DEFAULT {TIME_ORDERED_UUID}; COMMIT;"
-            );
-            notes.push(Finding::note(&subject, message, remedy));
+            let message = format!("the default of {column} is random, so inserts write whole index pages to the WAL");
+            let remedy = Hint::new("as the owner, run: ").sql(format!(
+                "BEGIN; SET LOCAL lock_timeout = '1s'; ALTER TABLE {quoted} ALTER {column} SET DEFAULT \
+                 {TIME_ORDERED_UUID}; COMMIT;"
+            ));
+            notes.push(Finding::note(codes::OUTBOX_ID_RANDOM, &subject, message, remedy));
         }
         // A partitioned table is pruned by its partitions, and cannot build an index without blocking its writers.
         if !is_indexed && time == Some(name) && !field::<bool>(&row, "is_partitioned")? {
-            let message = format!(
-                "{} {column} has no index, so each prune and replay reads the whole table",
-                codes::OUTBOX_TIME_UNINDEXED
-            );
-            let remedy = format!("as the owner, run: CREATE INDEX CONCURRENTLY ON {quoted} ({column});");
-            notes.push(Finding::note(&subject, message, remedy));
+            let message = format!("{column} has no index, so each prune and replay reads the whole table");
+            let remedy =
+                Hint::new("as the owner, run: ").sql(format!("CREATE INDEX CONCURRENTLY ON {quoted} ({column});"));
+            notes.push(Finding::note(codes::OUTBOX_TIME_UNINDEXED, &subject, message, remedy));
         }
     }
     Ok(notes)

@@ -17,12 +17,11 @@ pub(crate) mod unreachable;
 mod url;
 pub(crate) mod url_reload;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use password::{Passwords, Reload};
@@ -31,8 +30,8 @@ use tls_options::TlsOptions;
 
 /// Pins the settings that affect the text form of row values and DEFAULT expressions, so that database and role
 /// defaults cannot change it.
-pub(crate) const TEXT_FORMS: &str = "-c DateStyle=ISO -c IntervalStyle=postgres -c bytea_output=hex -c extra_float_digits=1 \
-                                     -c lc_monetary=C -c TimeZone=UTC";
+pub(crate) const TEXT_FORMS: &str = "-c DateStyle=ISO -c IntervalStyle=postgres -c bytea_output=hex -c \
+                                     extra_float_digits=1 -c lc_monetary=C -c TimeZone=UTC";
 
 /// Where a server listens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -353,14 +352,6 @@ impl ConnectionSettings {
     #[must_use]
     pub fn keepalive(&self) -> &Keepalive {
         &self.keepalive
-    }
-}
-
-/// Logs each distinct warning once per process, because the relay reconnects often and the cause stays the same.
-pub(crate) fn warn_once(code: &'static str, message: &str) {
-    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
-        tracing::warn!(code, "{message}");
     }
 }
 

@@ -10,6 +10,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use class::Class;
+pub(crate) use class::needs_operator;
 
 /// The operation during which an error occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

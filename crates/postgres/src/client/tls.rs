@@ -19,10 +19,13 @@ use openssl::x509::X509VerifyResult;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_openssl::SslStream;
 
+use walpost_core::internal::codes;
+
 use crate::client::connection::tls_options::{Files, Roots};
-use crate::client::connection::{ConnectionSettings, TlsMode, warn_once};
+use crate::client::connection::{ConnectionSettings, TlsMode};
 use crate::client::error::libraries::openssl_reasons;
 use crate::client::error::{Error, Phase};
+use crate::client::warnings;
 
 /// Without a buffer, OpenSSL makes two system calls for each record.
 const READ_BUFFER_BYTES: usize = 32 << 10;
@@ -90,11 +93,11 @@ fn check_peer(ssl: &SslRef, host: &str, files: &Files) -> Result<(), Error> {
             "cannot verify the certificate of {host} with {path}: {result}; continuing because sslmode does not \
              require verification; set sslmode to verify-full to refuse such a server"
         );
-        warn_once("tls_unverified", &message);
+        warnings::weak_setting(codes::TLS_UNVERIFIED, &message);
     } else if anchor.is_some_and(|anchor| anchor.issuer_name().to_der().ok() != anchor.subject_name().to_der().ok()) {
         let message =
             format!("trusting a certificate in {path} that is not a root CA, which psql refuses; add the root");
-        warn_once("tls_partial_chain", &message);
+        warnings::weak_setting(codes::TLS_PARTIAL_CHAIN, &message);
     }
     Ok(())
 }

@@ -16,6 +16,8 @@ use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::FOLLOWS;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
 use walpost_core::internal::deferral::{Deferral, Probes};
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::DeadLetters;
 use walpost_core::table::TableName;
 
@@ -32,6 +34,9 @@ use crate::client::sql::Session;
 
 /// The statement timeout. It is generous, because an entry is as large as its row.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The subject of the findings about the table.
+const TABLE: &str = "walpost.dead_letter";
 
 /// How long to wait for standbys before reporting that they lag.
 const STANDBY_LIMIT: Duration = Duration::from_secs(5);
@@ -61,6 +66,7 @@ pub struct DlqTable {
     written_lsn: Option<PgLsn>,
     charset: Option<Charset>,
     purged: Option<Instant>,
+    has_purge_failed: bool,
     /// The `marked_at` of each entry that [`DeadLetters::marked`] has returned and that is not concluded yet.
     mark_times: BTreeMap<DeadLetterId, Option<ServerTime>>,
     table_names: TableNames,
@@ -89,6 +95,7 @@ impl DlqTable {
             written_lsn: None,
             charset: None,
             purged: None,
+            has_purge_failed: false,
             mark_times: BTreeMap::new(),
             table_names: TableNames::new(),
             deferral: Deferral::default(),
@@ -191,15 +198,21 @@ impl DlqTable {
         self.purged = Some(Instant::now());
         let relay = self.relay.clone();
         let seconds = self.keep_ended.as_secs_f64();
-        match self.execute(&[(PURGE, vec![&relay, &seconds, &PURGE_BATCH])]).await {
-            Ok(rows) if i64::try_from(rows.len()).is_ok_and(|count| count >= PURGE_BATCH) => self.purged = None,
-            Ok(_) => {}
+        let purged = self.execute(&[(PURGE, vec![&relay, &seconds, &PURGE_BATCH])]).await;
+        let has_failed_before = std::mem::replace(&mut self.has_purge_failed, purged.is_err());
+        match purged {
+            Ok(rows) => {
+                lasting::clear(codes::DLQ_CLEANUP_FAILED, TABLE);
+                if i64::try_from(rows.len()).is_ok_and(|count| count >= PURGE_BATCH) {
+                    self.purged = None;
+                }
+            }
+            // A single lock timeout is normal.
+            Err(error) if !has_failed_before => tracing::debug!(reason = chain(&error), "cannot purge the DLQ"),
             Err(error) => {
-                tracing::warn!(
-                    code = "dlq_cleanup_failed",
-                    reason = chain(&error),
-                    "cannot delete expired dead letters"
-                );
+                let hint = "the relay retries each minute; check the role's DELETE privilege, and pg_locks";
+                let finding = Finding::warning(codes::DLQ_CLEANUP_FAILED, TABLE, "cannot delete expired entries", hint);
+                raise!(finding.cause(chain(&error)), Lifetime::UNLESS_RENEWED);
             }
         }
     }
@@ -266,11 +279,9 @@ impl DeadLetters for DlqTable {
             }
         }
         if is_sequence_behind {
-            tracing::error!(
-                code = "sequence_behind",
-                "new dead letters got lower IDs than earlier ones, so a replay may reorder a key. As the owner, run: \
-                 walpost init"
-            );
+            let message = "new dead letters got lower IDs than earlier ones, so a replay may reorder a key";
+            let hint = Hint::new("as the owner, run: ").walpost("init");
+            raise!(Finding::error(codes::SEQUENCE_BEHIND, TABLE, message, hint), Lifetime::HOUR);
         }
         if self.is_for_standbys {
             self.wait_for_standbys(!new.is_empty()).await?;

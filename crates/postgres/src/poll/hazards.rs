@@ -1,7 +1,7 @@
 //! Finds the ways in which a polled table can lose or delay events without any error.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
 use super::PolledTable;
@@ -22,16 +22,22 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
 
     if first_text(session, "SELECT 1 WHERE pg_is_in_recovery()").await?.is_some() {
         findings.push(Finding::error(
+            codes::SERVER_IS_STANDBY,
             "source.url",
-            "[server_is_standby] the server is a standby",
+            "the server is a standby",
             "connect to the primary",
         ));
     }
 
     let unlogged = format!("SELECT oid::regclass FROM pg_class WHERE oid IN ({tables}) AND relpersistence = 'u'");
     if let Some(name) = first_text(session, &unlogged).await? {
-        let message = format!("[poll_table_unlogged] {name} is unlogged, so a crash or failover loses its unsent rows");
-        findings.push(Finding::warning(&subject, message, format!("run: ALTER TABLE {name} SET LOGGED")));
+        let message = format!("{name} is unlogged, so a crash or failover loses its unsent rows");
+        findings.push(Finding::warning(
+            codes::POLL_TABLE_UNLOGGED,
+            &subject,
+            message,
+            Hint::new("run: ").sql(format!("ALTER TABLE {name} SET LOGGED")),
+        ));
     }
 
     let cascade = format!(
@@ -40,47 +46,73 @@ pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Findi
     );
     if let Some(key) = first_text(session, &cascade).await? {
         let message = format!(
-            "[poll_rows_cascade] the foreign key {key} has ON DELETE CASCADE, so deleting a row there deletes events \
-             that are not published yet"
+            "the foreign key {key} has ON DELETE CASCADE, so deleting a row there deletes events that are not \
+             published yet"
         );
-        findings.push(Finding::warning(&subject, message, "drop the foreign key, or make it ON DELETE SET NULL"));
+        findings.push(Finding::warning(
+            codes::POLL_ROWS_CASCADE,
+            &subject,
+            message,
+            "drop the foreign key, or make it ON DELETE SET NULL",
+        ));
     }
 
     if table.options.settings.is_ordered && !table.outbox.router.extensions().is_keyless {
         findings.extend(super::id_order::finding(session, table).await?);
     }
 
+    findings.extend(operating_hazards(session, table, &subject).await?);
+    Ok(findings)
+}
+
+/// Returns what slows the reads, or makes rows miss their time or their relay.
+async fn operating_hazards(session: &Session, table: &PolledTable, subject: &str) -> Result<Vec<Finding>, Error> {
+    let mut findings = Vec::new();
     if !uses_indexes(session, table).await? {
-        let message = "[poll_index_unused] the indexes were built for other settings, so each read scans the table";
-        let remedy = "stop all instances, drop the indexes whose names contain _walpost_, and run: walpost init";
-        findings.push(Finding::warning(&subject, message, remedy));
+        let message = "the indexes were built for other settings, so each read scans the table";
+        let remedy =
+            Hint::new("stop all instances, drop the indexes whose names contain _walpost_, and run: ").walpost("init");
+        findings.push(Finding::warning(codes::POLL_INDEX_UNUSED, subject, message, remedy));
     }
 
     if let Some(holder) = super::old_snapshot::old_snapshot(session, table).await? {
-        let message =
-            format!("[poll_old_snapshot] {holder} holds an old snapshot, which makes each read of the outbox slower");
-        findings.push(Finding::warning(&subject, message, "let it finish, or end it if events are late"));
+        let message = format!("{holder} holds an old snapshot, which makes each read of the outbox slower");
+        findings.push(Finding::warning(
+            codes::POLL_OLD_SNAPSHOT,
+            subject,
+            message,
+            "let it finish, or end it if events are late",
+        ));
     }
 
     for former in abandoned_tables(session, table).await? {
         let message = format!(
-            "[poll_rows_left_behind] {former} has the outbox's indexes and unsent rows, but no relay has polled it; it \
-             may be a renamed outbox or a detached partition"
+            "{former} has the outbox's indexes and unsent rows, but no relay has polled it; it may be a renamed outbox \
+             or a detached partition"
         );
-        findings.push(Finding::warning(&subject, message, "move its unsent rows to the outbox, or run a relay for it"));
+        findings.push(Finding::warning(
+            codes::POLL_ROWS_LEFT_BEHIND,
+            subject,
+            message,
+            "move its unsent rows to the outbox, or run a relay for it",
+        ));
     }
 
     if has_undated_schedule(session, table).await? {
-        let message = "[poll_due_time_unused] rows are scheduled more than a day ahead, but the retention of Kafka and \
-                       of walpost may count from their insert, and delete them as soon as they are sent";
-        findings.push(Finding::warning(&subject, message, "set poll.due_column = \"due_at\", and run: walpost init"));
+        let message = "rows are scheduled more than a day ahead, but the retention of Kafka and of walpost may count \
+                       from their insert, and delete them as soon as they are sent";
+        findings.push(Finding::warning(
+            codes::POLL_DUE_TIME_UNUSED,
+            subject,
+            message,
+            Hint::new("set poll.due_column = \"due_at\", and run: ").walpost("init"),
+        ));
     }
 
     if let Some(zone) = outdated_enqueue_zone(session, table).await? {
         let function = enqueue_name(&table.outbox);
-        let message =
-            format!("[enqueue_time_zone] walpost.{function} does not write not_before in the time zone {zone}");
-        findings.push(Finding::warning(&subject, message, "run: walpost init --with-enqueue"));
+        let message = format!("walpost.{function} does not write not_before in the time zone {zone}");
+        findings.push(Finding::warning(codes::ENQUEUE_TIME_ZONE, subject, message, Hint::run("init --with-enqueue")));
     }
     Ok(findings)
 }

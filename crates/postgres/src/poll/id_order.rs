@@ -1,6 +1,6 @@
 //! Finds the reasons why a table's IDs may not grow in the order of its inserts, which poll mode relies on.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of, with_partitions};
@@ -11,13 +11,13 @@ use crate::client::sql::{Session, TextRow, field};
 /// Returns a warning about the first such reason. The setup reports a sequence that caches its values.
 pub(super) async fn finding(session: &Session, table: &PolledTable) -> Result<Option<Finding>, Error> {
     let Some((problem, remedy)) = problem(session, table).await? else { return Ok(None) };
-    let message = format!("[poll_id_order] {problem}, so a key's events may be published out of order");
-    Ok(Some(Finding::warning(format!("outbox {}", table.outbox.table), message, remedy)))
+    let message = format!("{problem}, so a key's events may be published out of order");
+    Ok(Some(Finding::warning(codes::POLL_ID_ORDER, format!("outbox {}", table.outbox.table), message, remedy)))
 }
 
-async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(String, String)>, Error> {
+async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(String, Hint)>, Error> {
     let name = &table.options.columns.id;
-    let new_column = || "name a new column as the id under [poll.columns], and run: walpost init".to_owned();
+    let new_column = || Hint::new("name a new column as the id under [poll.columns], and run: ").walpost("init");
     let query = format!(
         "WITH id AS (SELECT attrelid, attnum FROM pg_attribute WHERE attrelid IN ({tables}) AND attname::text = {column}),
          used AS (
@@ -45,7 +45,7 @@ async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(Strin
     };
     let sequence: String = field(row, "name")?;
     let increment: i64 = field(row, "increment")?;
-    let alter = |change: &str| format!("run: ALTER SEQUENCE {sequence} {change}");
+    let alter = |change: &str| Hint::new("run: ").sql(format!("ALTER SEQUENCE {sequence} {change}"));
     if increment != 1 {
         // Hibernate and EF Core take a block of IDs with each value of such a sequence.
         let problem =
@@ -63,7 +63,7 @@ async fn problem(session: &Session, table: &PolledTable) -> Result<Option<(Strin
     {
         let problem = format!("the table has IDs that the sequence {sequence} has not reached");
         let remedy = alter(&format!("RESTART {}", row.number::<i64>(0)?.saturating_add(1)));
-        return Ok(Some((problem, format!("let the sequence fill the column, and {remedy}"))));
+        return Ok(Some((problem, Hint::new("let the sequence fill the column, and ").append(remedy))));
     }
     Ok(None)
 }

@@ -1,8 +1,7 @@
 //! Reads the evidence that unsent rows were removed: the records of the reference table's triggers, or the statistics.
 
 use serde::{Deserialize, Serialize};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of};
@@ -98,13 +97,11 @@ pub async fn recorded_removals(session: &Session, table: &PolledTable) -> Result
              SELECT id FROM walpost.history WHERE (operation, subject, note) = ('remove', {subject}, '--accept-loss'))"
     );
     let Some(rows): Option<i64> = session.query_value(&query, &[]).await? else { return Ok(None) };
-    let message = format!(
-        "{} a DELETE or TRUNCATE removed rows that were not marked as sent ({rows}), so their events may be lost",
-        codes::POLL_ROWS_DELETED
-    );
-    let remedy = format!(
-        "find the client with `walpost history`, and let it delete only sent rows. Then accept the loss with: \
-         UPDATE walpost.history SET finished_at = now() WHERE {is_open}"
-    );
-    Ok(Some(Finding::error(format!("outbox {name}"), message, remedy)))
+    let message =
+        format!("a DELETE or TRUNCATE removed rows that were not marked as sent ({rows}), so their events may be lost");
+    let remedy = Hint::new("find the client with `")
+        .walpost("history")
+        .text("`, and let it delete only sent rows. Then accept the loss with: ")
+        .sql(format!("UPDATE walpost.history SET finished_at = now() WHERE {is_open}"));
+    Ok(Some(Finding::error(codes::POLL_ROWS_DELETED, format!("outbox {name}"), message, remedy)))
 }

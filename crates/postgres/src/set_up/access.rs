@@ -5,8 +5,7 @@ pub(crate) mod foreign_code;
 use std::fmt;
 
 use tokio_postgres::Row;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
 use super::facts::owners::name_arrays;
@@ -129,15 +128,14 @@ pub async fn exposed_dead_letters(session: &Session, outboxes: &[TableName]) -> 
         let reader: &str = field(&row, "reader")?;
         let outbox: &str = field(&row, "outbox")?;
         let message = format!(
-            "{} the role {reader} cannot read the outbox {outbox}, but can read its dead letters and deferred events",
-            codes::DLQ_EXPOSED
+            "the role {reader} cannot read the outbox {outbox}, but can read its dead letters and deferred events"
         );
-        findings.push(Finding::warning("walpost.dead_letter", message, remedy(&row)?));
+        findings.push(Finding::warning(codes::DLQ_EXPOSED, "walpost.dead_letter", message, remedy(&row)?));
     }
     Ok(findings)
 }
 
-fn remedy(row: &Row) -> Result<String, Error> {
+fn remedy(row: &Row) -> Result<Hint, Error> {
     let grantee: &str = field(row, "grantee")?;
     if field(row, "owns_table")? {
         // The owner of any of these objects could read the dead letters through code that the relay runs.
@@ -147,7 +145,7 @@ fn remedy(row: &Row) -> Result<String, Error> {
             // The owner of a schema can replace any table in it.
             sql += &format!("; ALTER SCHEMA walpost OWNER TO CURRENT_USER; GRANT USAGE ON SCHEMA walpost TO {grantee}");
         }
-        return Ok(format!("as an administrator, run: {sql}"));
+        return Ok(Hint::new("as an administrator, run: ").sql(sql));
     }
     let mut sql = format!("REVOKE ALL ON walpost.dead_letter FROM {grantee}");
     let dependents: Vec<&str> = field(row, "dependents")?;
@@ -155,5 +153,5 @@ fn remedy(row: &Row) -> Result<String, Error> {
         // The relays that this role has admitted must keep their privileges.
         sql = format!("GRANT {READ_AND_WRITE} ON walpost.dead_letter TO {}; {sql} CASCADE", dependents.join(", "));
     }
-    Ok(format!("as the role {}, run: {sql}", field::<&str>(row, "grantor")?))
+    Ok(Hint::new(format!("as the role {}, run: ", field::<&str>(row, "grantor")?)).sql(sql))
 }

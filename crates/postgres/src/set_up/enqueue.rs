@@ -4,7 +4,7 @@ mod insert;
 pub(crate) mod installed;
 pub(crate) mod stale;
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_core::router::outbox::Outbox;
 
 use self::insert::Insert;

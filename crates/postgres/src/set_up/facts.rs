@@ -7,7 +7,7 @@ pub(super) mod schema;
 use std::collections::BTreeMap;
 
 use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;

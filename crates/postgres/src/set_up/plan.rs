@@ -11,7 +11,8 @@ mod slot;
 #[cfg(test)]
 mod tests;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::Code;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::table::TableName;
 
 use self::ownership::Ownership;
@@ -139,8 +140,8 @@ impl<'a> Planner<'a> {
 
     fn wrong_server(&self) -> Option<Finding> {
         if self.wanted.is_polling() && self.facts.version < FIRST_VERSION {
-            let message = "[postgres_too_old] walpost needs PostgreSQL 14 or later";
-            return Some(Finding::error("source.url", message, "upgrade the server"));
+            let message = "walpost needs PostgreSQL 14 or later";
+            return Some(Finding::error(codes::POSTGRES_TOO_OLD, "source.url", message, "upgrade the server"));
         }
         self.slot_of_other_database(self.wanted.wal()?)
     }
@@ -153,8 +154,8 @@ impl<'a> Planner<'a> {
         self.plan.findings.push(finding);
     }
 
-    fn refuse(&mut self, table: &TableName, message: &str, remedy: &str) {
-        self.report(Finding::error(subject_of(table), message, remedy));
+    fn refuse(&mut self, code: Code, table: &TableName, message: &str, remedy: impl Into<Hint>) {
+        self.report(Finding::error(code, subject_of(table), message, remedy));
     }
 }
 

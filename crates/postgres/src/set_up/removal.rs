@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, codes};
 
 use super::script::comment;
 use super::{Action, Step};
@@ -197,8 +196,13 @@ impl Uninstallation {
     }
 
     fn keep(&mut self, subject: &str, cause: &str) {
-        let message = format!("{} the SQL keeps it, because {cause}", codes::REMOVE_KEEPS_OBJECT);
-        self.kept.push(Finding::note(subject, message, "once that is gone, run this command again for the rest"));
+        let message = format!("the SQL keeps it, because {cause}");
+        self.kept.push(Finding::note(
+            codes::REMOVE_KEEPS_OBJECT,
+            subject,
+            message,
+            "once that is gone, run this command again for the rest",
+        ));
     }
 
     /// Returns the steps as a script. One transaction drops the objects. Dropping a trigger or an index locks its

@@ -1,11 +1,11 @@
 //! Checks, before `init` changes anything, that a relay could run on the result.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::description::{ColumnDescription, Description};
 
 use super::Facts;
 use crate::admin::inspect::{InspectedTable, Publication, Subject, Table, TableColumn};
-use crate::admin::{inspect, preflight};
+use crate::admin::{checks, inspect};
 use crate::client::error::Error;
 use crate::client::sql::Session;
 
@@ -17,15 +17,15 @@ use crate::client::sql::Session;
 pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
     let (server, _) = inspect::read_server(session).await?;
     let mut findings: Vec<Finding> =
-        preflight::no_logical_wal(&server).into_iter().chain(preflight::no_walsenders(&server)).collect();
+        checks::no_logical_wal(&server).into_iter().chain(checks::no_walsenders(&server)).collect();
     let paths = inspect::insert_paths(session, &subject.outboxes).await?;
-    let bypasses = preflight::bypasses(&paths, &facts.publications).into_iter();
-    findings.extend(bypasses.filter(|bypass| !bypass.is_inheritance()).map(|bypass| bypass.finding));
-    findings.extend(preflight::filters(&facts.publications, subject));
+    let bypasses = checks::bypasses(&paths, &facts.publications).into_iter();
+    findings.extend(bypasses.filter(|bypass| bypass.code != codes::OUTBOX_INHERITANCE_CHILD));
+    findings.extend(checks::filters(&facts.publications, subject));
     for table in &facts.outboxes {
         findings.extend(published_by_partition(table, subject, &facts.publications));
         if subject.with_references {
-            findings.extend(preflight::unreferable(table, &facts.publications));
+            findings.extend(checks::unreferable(table, &facts.publications));
         }
     }
     Ok(findings)
@@ -43,13 +43,13 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
     let publication = publications.iter().find(|publication| publication.has(name)).or_else(first)?;
     (!publication.via_root).then(|| {
         Finding::error(
+            codes::PUBLICATION_BY_PARTITION,
             format!("outbox {name}"),
             format!(
-                "[publication_by_partition] the table is partitioned, and the publication \"{}\" publishes rows \
-                 under the names of the partitions",
+                "the table is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
                 publication.name
             ),
-            format!("run: {}", publication.publish_via_root_sql()),
+            Hint::new("run: ").sql(publication.publish_via_root_sql()),
         )
     })
 }

@@ -31,7 +31,7 @@ pub fn dry_run(plan: &Plan) -> String {
         script += &of_difference(message, sql.as_deref());
     }
     for finding in &plan.findings {
-        script += &comment(&format!("note: {}", finding.without_severity()));
+        script += &comment(&format!("note: {finding}"));
     }
     script
 }

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use tokio_postgres::Row;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use crate::client::error::Error;
@@ -83,14 +82,12 @@ pub async fn two_phase_finding(session: &Session, slot: &SlotName) -> Result<Opt
     const TWO_PHASE: &str = "
         SELECT FROM pg_replication_slots s
         WHERE slot_name = $1 AND (to_jsonb(s) ->> 'two_phase')::bool AND current_setting('max_prepared_transactions') <> '0'";
-    let message = format!(
-        "{} the slot \"{slot}\" has two-phase decoding, so the relay cannot get past a prepared transaction",
-        codes::SLOT_TWO_PHASE
-    );
-    let remedy = "stop the relay and replace the slot, with a TIME before its oldest unpublished event: walpost repair \
-                  --fill --since TIME";
+    let message =
+        format!("the slot \"{slot}\" has two-phase decoding, so the relay cannot get past a prepared transaction");
+    let remedy = Hint::new("stop the relay and replace the slot, with a TIME before its oldest unpublished event: ")
+        .walpost("repair --fill --since TIME");
     let is_two_phase = !session.query(TWO_PHASE, &[&slot.as_str()]).await?.is_empty();
-    Ok(is_two_phase.then(|| Finding::error("source.slot", message, remedy)))
+    Ok(is_two_phase.then(|| Finding::error(codes::SLOT_TWO_PHASE, "source.slot", message, remedy)))
 }
 
 #[cfg(test)]

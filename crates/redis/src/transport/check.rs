@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, codes};
 use walpost_sink::{ErrorKind, SHORT_RETENTION_SECONDS, SendError, blocked, closed_route, unsafe_setting, untested};
 
 use super::Streams;
@@ -31,7 +30,7 @@ pub(super) async fn findings(streams: &Streams, topics: &[String]) -> Result<Vec
         match check_key(streams, &name, &subject).await {
             Ok(finding) => findings.extend(finding),
             Err(SendError { kind: ErrorKind::RouteClosed, message }) => {
-                findings.push(closed_route(&subject, &message.what, &message.hint.unwrap_or_default()));
+                findings.push(closed_route(&subject, &message.what, message.hint));
             }
             Err(error) => findings.push(unchecked(&subject, error)?),
         }
@@ -105,7 +104,7 @@ fn check_info(link: &Link, subject: &str, info: &str) -> Vec<Finding> {
     let replicas = field("connected_slaves").parse().unwrap_or(0).max(listed);
     if link.is_primary && options.replicas < replicas {
         let warning = "a failover to its replica can lose acknowledged events, even a planned one";
-        findings.push(unsafe_setting(subject, warning, &format!("set sink.redis.replicas to {replicas}")));
+        findings.push(unsafe_setting(subject, warning, format!("set sink.redis.replicas to {replicas}")));
     }
     findings
 }
@@ -115,8 +114,8 @@ async fn check_fsync(link: &Link, subject: &str) -> Option<Finding> {
     match link.setting("appendfsync").await.filter(|_| link.options.needs_fsync)?.as_str() {
         "no" => Some(blocked(subject, "it never syncs its file", remedy)),
         "everysec" => {
-            let note = format!("{} each batch of events waits up to a second for fsync", codes::DESTINATION_SLOW);
-            Some(Finding::note(subject, note, remedy))
+            let note = "each batch of events waits up to a second for fsync";
+            Some(Finding::note(codes::DESTINATION_SLOW, subject, note, remedy))
         }
         _ => None,
     }

@@ -41,7 +41,19 @@ pub(super) fn lacks_code(line: &str) -> bool {
 
 /// Puts each message back on one line with its cause and hint.
 fn rejoined(text: &str) -> String {
-    text.replace("\ncause: ", ": ").replace("\nhint: ", "; ")
+    let mut rejoined = String::with_capacity(text.len());
+    for line in text.split_inclusive('\n') {
+        let continuations = [("cause: ", ": "), ("hint: ", "; "), ("effect: ", "; ")];
+        let continued =
+            continuations.iter().find_map(|(label, separator)| Some((line.strip_prefix(label)?, separator)));
+        match continued {
+            Some((rest, separator)) if rejoined.pop().is_some() => {
+                rejoined += &format!("{separator}{}", rest.trim_start());
+            }
+            _ => rejoined += line,
+        }
+    }
+    rejoined
 }
 
 fn code_in(part: &str) -> Option<&str> {

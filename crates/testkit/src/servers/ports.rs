@@ -21,7 +21,7 @@ const HIGHEST_BY_DEFAULT: u16 = 32_767;
 static ALLOCATED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
 
 /// Returns a port that was free a moment ago and that this process has not allocated before.
-pub(crate) fn free() -> Result<u16> {
+pub fn free() -> Result<u16> {
     let mut allocated = ALLOCATED.lock().unwrap_or_else(PoisonError::into_inner);
     let highest = highest();
     let span = u32::from(highest - LOWEST) + 1;

@@ -68,6 +68,17 @@ impl<'a> Outbox<'a> {
         self.mapping.order_by.as_deref().or(self.facts.serial.as_deref()).or(integer_key).or(self.time_column())
     }
 
+    /// Names the columns that seem to delay or cancel a row. Poll mode asks about them with the existing rows.
+    pub(super) fn ignored_meaning(&self, request: &Request<'_>) -> Option<String> {
+        let mut columns = self.unused_columns(request);
+        columns.retain(|column| guess::may_delay_or_cancel(column));
+        let message = format!(
+            "WAL mode publishes each row at its commit, even if {} would delay or cancel it",
+            listed(columns.clone())
+        );
+        (!request.is_polling && !columns.is_empty()).then_some(message)
+    }
+
     /// Returns the columns that the file makes walpost neither read nor write.
     pub(super) fn unused_columns(&self, request: &Request<'_>) -> Vec<&str> {
         let mut used: Vec<&str> = self.mapping.columns().chain(self.time_column()).collect();
@@ -146,8 +157,8 @@ pub(super) fn sink(draft: &mut Draft, sink: &NewSink, is_new_outbox: bool) {
         }
         NewSink::Stdout if is_new_outbox => draft.key("type", "stdout"),
         NewSink::Stdout => {
-            let text = "the stdout sink consumes the events. They count as published, and a later sink does not get them. \
-                        To watch events without consuming them, run `walpost tail`.";
+            let text = "the stdout sink consumes the events. They count as published, and a later sink does not get \
+                        them. To watch events without consuming them, run `walpost tail`.";
             draft.decide("sink", text);
             draft.key("type", "stdout");
         }
@@ -209,6 +220,9 @@ fn outbox_keys(draft: &mut Draft, outbox: &Outbox<'_>, request: &Request<'_>) {
     let unused = outbox.unused_columns(request);
     if !unused.is_empty() {
         draft.check(&format!("walpost does not use these columns: {}.", listed(unused)));
+    }
+    if let Some(warning) = outbox.ignored_meaning(request) {
+        draft.check(&format!("{warning}."));
     }
     for (subject, text) in &remarks.decisions {
         draft.decide(subject, text);

@@ -42,7 +42,7 @@ const PAYLOADS: &[&str] = &[
     "event",
 ];
 const TOPICS: &[&str] =
-    &["topic", "topicname", "kafkatopic", "destinationtopic", "destination", "queuename", "channel"];
+    &["topic", "topicname", "kafkatopic", "destinationtopic", "destination", "queuename", "channel", "routingkey"];
 const ROUTES: &[&str] = &["aggregatetype", "aggregatename", "aggregate", "entitytype"];
 const TYPES: &[&str] = &["eventtype", "type", "eventname", "messagetype", "recordtype", "payloadtype"];
 const HEADERS: &[&str] = &["headers", "messageheaders", "eventheaders", "kafkaheaders", "headersjson", "metadata"];
@@ -50,6 +50,39 @@ const TRACES: &[&str] = &["tracingspancontext", "tracecontext", "traceparent"];
 
 pub(super) fn is_payload_name(column: &str) -> bool {
     PAYLOADS.contains(&normalized(column).as_str())
+}
+
+/// Returns whether a column's name suggests that a row may be meant for later, or not to be sent at all.
+pub(super) fn may_delay_or_cancel(column: &str) -> bool {
+    const PARTS: &[&str] = &[
+        "schedule",
+        "notbefore",
+        "delay",
+        "defer",
+        "cancel",
+        "expir",
+        "ttl",
+        "validuntil",
+        "visible",
+        "available",
+        "dueat",
+        "duedate",
+        "deliverat",
+        "deliverafter",
+        "sendat",
+        "sendafter",
+        "publishat",
+        "publishafter",
+        "processafter",
+        "runat",
+        "skip",
+        "draft",
+        "hold",
+        "disabled",
+        "deleted",
+    ];
+    let name = normalized(column);
+    PARTS.iter().any(|part| name.contains(part))
 }
 
 pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
@@ -72,6 +105,11 @@ pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
         remarks.checks.push(check.to_owned());
     }
     let topic = facts.find(TOPICS, |column| is_name(column) && !facts.is_integer(column));
+    if let Some(column) = topic.filter(|column| normalized(column) == "routingkey") {
+        remarks.checks.push(format!(
+            "\"{column}\" selects the topic. If it names what must stay in order, make it the key_column."
+        ));
+    }
     mapping.route = topic.or(facts.find(ROUTES, is_name)).map(str::to_owned);
     mapping.topic = match (topic, &mapping.route) {
         (Some(_), _) => "{route}".to_owned(),

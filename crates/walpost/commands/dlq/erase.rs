@@ -131,8 +131,8 @@ async fn record(settings: &Settings, admin: &mut AnyDlqAdmin, entries: &[Listed]
     }
     if !RelayTable::Erased.is_usable(&sql).await? {
         let message = format!(
-            "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the events \
-             could be published later; {}",
+            "[support_table_missing] nothing was erased: the role cannot write walpost.erased, without which the \
+             events could be published later; {}",
             crate::operations::support::remedy(&sql).await?
         );
         return Err(CommandError::with_message(Exit::SourceRefused, message).into());
@@ -176,8 +176,9 @@ async fn reject_unknown_keys(admin: &AnyDlqAdmin, options: &Erase) -> Result<(),
     admin.visit(&unlisted, |entry| tables.extend(entry.key.is_none().then_some(entry.outbox))).await?;
     let Some(table) = tables.first() else { return Ok(()) };
     let message = format!(
-        "[dlq_erase_incomplete] deferred rows of {table} may have this key: the active instance cannot read their keys, \
-         because its file lacks the table; find them by their event IDs, and drop them with: walpost dlq drop --id"
+        "[dlq_erase_incomplete] deferred rows of {table} may have this key: the active instance cannot read their \
+         keys, because its file lacks the table; find them by their event IDs, and drop them with: {}",
+        command("dlq drop --id")
     );
     Err(CommandError::with_message(Exit::CheckpointRefused, printable(&message)))
 }

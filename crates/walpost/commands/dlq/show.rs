@@ -2,6 +2,7 @@
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::Listed;
+use walpost_core::internal::{Hint, TYPE_HEADER};
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
 
@@ -38,7 +39,7 @@ fn metadata_lines(listed: &Listed) -> Vec<String> {
         format!("dlq entry:  {}", listed.id),
         format!("state:      {}", listed.state),
         match &listed.reason {
-            Some(reason) => format!("cause:      {}: {}", listed.cause, printable(reason)),
+            Some(reason) => format!("cause:      {}: {}", listed.cause, printable(&Hint::parse(reason).to_string())),
             None => format!("cause:      {}: {}", listed.cause, super::table::default_reason(&listed.cause)),
         },
         format!(
@@ -81,7 +82,8 @@ fn record_lines(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
         format!("  key:        {}", value(record.key.as_deref())),
         format!("  timestamp:  {} ms since 1970 (UTC)", record.timestamp_ms),
     ];
-    for header in &record.headers {
+    // The relay added that header for itself, and it is never sent.
+    for header in record.headers.iter().filter(|header| *header.name != *TYPE_HEADER) {
         lines.push(format!("  header:     {} = {}", printable(&header.name), value(header.value.as_deref())));
     }
     match record.value.as_deref() {

@@ -2,9 +2,9 @@
 
 mod steps;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::codes::POLL_SETTINGS_DIFFER;
 use walpost_core::internal::codes::POLL_STATUS_UNLISTED;
+use walpost_core::internal::{Finding, Severity};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::setup::{Caller, script};
 
@@ -31,7 +31,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     if is_dry_run {
         say!("{}", script::dry_run(&plan).trim_end());
         for finding in &plan.missing_privileges {
-            say!("{}", script::comment(&format!("warning: {}", finding.without_severity())).trim_end());
+            say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
         }
         say!("-- dry run: nothing was changed");
         return Ok(());
@@ -62,13 +62,12 @@ async fn report_remaining(polled: Polled<'_>, sql: &sql::Session, planned: Vec<F
     remaining.extend(changes.map(|finding| Finding { severity: Severity::Warning, ..finding }));
     remaining.extend(planned.into_iter().filter(|finding| finding.severity == Severity::Note));
     // The statuses that stop a setup were refused before it, and instances with other settings stop only a start.
-    let is_harmless =
-        |message: &str| POLL_STATUS_UNLISTED.is_code_of(message) || POLL_SETTINGS_DIFFER.is_code_of(message);
-    for finding in remaining.iter_mut().filter(|finding| is_harmless(&finding.sentence)) {
+    let harmless = [POLL_STATUS_UNLISTED, POLL_SETTINGS_DIFFER];
+    for finding in remaining.iter_mut().filter(|finding| harmless.contains(&finding.code)) {
         finding.severity = Severity::Warning;
     }
     for finding in remaining.iter().filter(|finding| finding.severity != Severity::Error) {
-        report!("note: {}", finding.without_severity());
+        crate::output::report_finding("note", finding);
     }
     Ok(refuse_errors(&remaining)?)
 }

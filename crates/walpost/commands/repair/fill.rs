@@ -3,6 +3,7 @@
 use super::{Outcome, options, show};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{Diagnosis, Fill, dead_letters, impossible};
 use crate::operations::history::Audit;
@@ -67,7 +68,8 @@ fn summary(relay: &str, filled: &Filled) -> String {
     let until = last.map(|time| format!(", latest row time {}", time.to_rfc3339())).unwrap_or_default();
     format!(
         "{} published{bad}{dead_letters}{until}; the checkpoint of relay {relay:?} is now at the slot's position, \
-         {position}; to resume streaming, run: walpost run",
-        counted(published, "row")
+         {position}; to resume streaming, run: {}",
+        counted(published, "row"),
+        command("run")
     )
 }

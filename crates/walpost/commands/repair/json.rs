@@ -1,7 +1,7 @@
 //! The output of `walpost repair --json`. The field names are a stable interface, and times are RFC 3339, in UTC.
 
 use serde::Serialize;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_postgres::admin::repair::Tally;
 
 use super::Diagnosis;
@@ -22,7 +22,7 @@ pub(super) fn print(
         exit: state.exit_code(),
         sentence: state.message(),
         remedy: state.remedy(),
-        publication: problem.map(Finding::without_severity),
+        publication: problem.map(Finding::to_string),
         slot: slot.as_ref().map(|slot| Slot {
             name: &slot.name,
             confirmed: slot.confirmed.map(|position| position.to_string()),

@@ -5,6 +5,7 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
 
 use super::{Diagnosis, Fill};
+use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 
 /// A recovery option, evaluated against the current state.
@@ -29,7 +30,7 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
     let init = fresh.then(|| EvaluatedOption {
         name: "init",
         loses_rows: false,
-        command: "walpost init".to_owned(),
+        command: command("init"),
         outcome: Ok("starts at the current WAL position; does not publish rows that are already in the outbox tables"
             .to_owned()),
     });
@@ -44,7 +45,7 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
             .as_ref()
             .and_then(|slot| slot.confirmed)
             .is_none_or(|confirmed| adoption_loss(Some(&diagnosis.state), confirmed).is_some()),
-        command: "walpost repair --adopt-slot --yes".to_owned(),
+        command: command("repair --adopt-slot --yes"),
         outcome: unless_blocked(adopting(diagnosis)),
     };
     let filling = EvaluatedOption {
@@ -56,7 +57,7 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
     let recreate = EvaluatedOption {
         name: "recreate",
         loses_rows: true,
-        command: "walpost repair --recreate --accept-gap --yes".to_owned(),
+        command: command("repair --recreate --accept-gap --yes"),
         outcome: unless_blocked(Ok(recreating(diagnosis, analysis))),
     };
     init.into_iter().chain([adopt, filling, recreate]).collect()
@@ -146,25 +147,25 @@ fn start_time(analysis: &GapAnalysis) -> String {
 }
 
 fn filling_command(analysis: &GapAnalysis, fill: &Fill) -> String {
-    let mut command = "walpost repair --fill".to_owned();
+    let mut arguments = "repair --fill".to_owned();
     if analysis.since.is_none() {
-        command.push_str(" --since TIME");
+        arguments.push_str(" --since TIME");
     } else if let Some(since) = fill.since {
-        command.push_str(&format!(" --since {}", since.to_rfc3339()));
+        arguments.push_str(&format!(" --since {}", since.to_rfc3339()));
     }
     if fill.margin != Fill::default().margin {
-        command.push_str(&format!(" --margin {}s", fill.margin.as_millis().div_ceil(1000)));
+        arguments.push_str(&format!(" --margin {}s", fill.margin.as_millis().div_ceil(1000)));
     }
     if let Some(by) = &fill.by {
         let is_plain = by.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
         let word = if is_plain { by.clone() } else { format!("'{}'", by.replace('\'', r"'\''")) };
-        command.push_str(&format!(" --by {word}"));
+        arguments.push_str(&format!(" --by {word}"));
     }
     if fill.rows_are_kept {
-        command.push_str(" --rows-are-kept");
+        arguments.push_str(" --rows-are-kept");
     }
     if fill.skips_bad {
-        command.push_str(" --skip-bad");
+        arguments.push_str(" --skip-bad");
     }
-    command
+    command(&arguments)
 }

@@ -8,6 +8,7 @@ use super::{Diagnosis, Fill, Outcome, options};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
@@ -20,12 +21,12 @@ pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<
     let outcome = options::adopting(diagnosis).map_err(|reasons| impossible(&reasons))?;
     report!("adopting the slot {outcome}");
     if !is_agreed {
-        report!("dry run, nothing was changed; to apply, run: walpost repair --adopt-slot --yes");
+        report!("dry run, nothing was changed; to apply, run: {}", command("repair --adopt-slot --yes"));
         return Ok(Exit::Success);
     }
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     adopt_slot(&diagnosis.sql, &diagnosis.configured, &diagnosis.server, slot, audit).await?;
-    report!("to resume streaming, run: walpost run");
+    report!("to resume streaming, run: {}", command("run"));
     Ok(Exit::Success)
 }
 
@@ -58,7 +59,8 @@ pub(crate) async fn adopt_slot(
         let since = stored.as_ref().and_then(|stored| stored.commit_time);
         let since = since.map_or("TIME".to_owned(), |time| time.before(Fill::default().margin).to_rfc3339());
         complain!(
-            "warning: [adoption_skips_events] this {loss}. To send those rows, run: walpost repair --fill --since {since}"
+            "warning: [adoption_skips_events] this {loss}. To send those rows, run: {}",
+            command(&format!("repair --fill --since {since}"))
         );
     }
     for finding in reused_ids::after_lost_commits(sql, settings, server, stored.as_ref()).await? {
@@ -83,7 +85,7 @@ pub(super) async fn recreate(
         complain!("warning: {warning}");
     }
     if !is_agreed {
-        report!("dry run, nothing was changed; to apply, run: walpost repair --recreate --accept-gap --yes");
+        report!("dry run, nothing was changed; to apply, run: {}", command("repair --recreate --accept-gap --yes"));
         return Ok(Exit::Success);
     }
     diagnosis.begin_repair(settings, true).await?;
@@ -106,6 +108,6 @@ pub(super) async fn recreate(
         );
     }
     entry.finish(0).await;
-    report!("to resume streaming, run: walpost run");
+    report!("to resume streaming, run: {}", command("run"));
     Ok(Exit::Success)
 }

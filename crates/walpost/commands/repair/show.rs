@@ -26,7 +26,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
     } else {
         print_state(settings, diagnosis);
         if let Some(problem) = &problem {
-            report!("problem:    {}", problem.without_severity());
+            crate::output::report_problem(&crate::output::Problem::aligned(12, "problem", problem.clone()));
         }
         print_gap(diagnosis, &analysis);
         print_options(&options);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use indicatif::ProgressBar;
 use walpost_core::internal::rows::{Reason, State};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::record::Record;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
@@ -204,7 +204,7 @@ impl Tally {
         if oldest < known_since {
             let what = format!("dead letters that were dropped before {} may be sent", known_since.to_rfc3339());
             let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, what).cause("nothing has a record of them");
-            output::warning(&warning.hint("to see whether there were any, run: walpost history"));
+            output::warning(&warning.hint(Hint::new("to see whether there were any, run: ").walpost("history")));
         }
     }
 

@@ -67,11 +67,11 @@ pub(super) async fn outboxes(
         evidence = Evidence::Progress(Some(await_confirmed(sql, settings).await?));
         orphaned_dlq::ensure_none(sql, settings).await?;
         for finding in changes::findings(sql, settings).await? {
-            complain!("warning: {}", finding.without_severity());
+            complain!("warning: {}", finding.to_string());
         }
     }
     for finding in local_time::of_outboxes(sql, settings).await? {
-        complain!("warning: {}", finding.without_severity());
+        complain!("warning: {}", finding.to_string());
     }
     require_setup(sql, settings).await?;
     let mut states = States::new(sql, settings, evidence).await?;

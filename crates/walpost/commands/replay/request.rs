@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
@@ -163,7 +163,7 @@ impl Progress {
                 .hint("pass the same keys again, because they are never stored"),
             None => failure
                 .cause(format!("the relay {:?} has no unfinished replay that began with that ID", settings.name()))
-                .hint(format!("to list the replays, run: {}", command("history"))),
+                .hint(Hint::new("to list the replays, run: ").walpost("history")),
         };
         Err(CommandError::because(Exit::Usage, failure).into())
     }

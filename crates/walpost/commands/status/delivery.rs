@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_postgres::admin::repair::lock_holder;
 
 use super::Source;
+use super::problems::Problems;
 use crate::checks::Context;
 use crate::checks::dlq::DlqStatus;
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::hint::command;
 use crate::operations::delivery::{Look, Unsettled, Watch, no_relay};
 
 /// Delivery is stalled if the oldest unsettled event is older than `MAX_AGE`, and nothing advances within `WATCH_TIME`.
-const MAX_AGE: Duration = Duration::from_secs(30);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(30);
 const WATCH_TIME: Duration = Duration::from_secs(5);
 
 /// The field names and the states are a stable interface.
@@ -26,7 +26,7 @@ pub(super) struct Delivery {
     pub(super) reason: String,
     /// The finding, unless another check has reported the cause.
     #[serde(skip)]
-    pub(super) problem: Option<String>,
+    pub(super) problem: Option<Finding>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -49,7 +49,6 @@ impl Delivery {
 pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Option<Delivery> {
     let settings = &context.configured;
     let mut reason = no_relay(settings).to_owned();
-    let run = command("run");
     let problem = match source {
         Source::Slot(position, _) if position.usage.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none()) => {
             let can_start = position.start.as_ref().is_none_or(|state| state.start().is_some());
@@ -61,23 +60,24 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
             {
                 reason = format!("{reason}, and {oldest}");
             }
-            can_start.then(|| format!("[slot_inactive] no relay is reading the slot {}; run: {run}", settings.slot()))
+            let message = format!("no relay is reading the slot {}", settings.slot());
+            can_start.then(|| Finding::error(codes::SLOT_INACTIVE, "", message, Hint::run("run")))
         }
-        Source::Table(summary) if summary.instances.is_empty() => Some(format!(
-            "[poll_no_instance] no relay is polling {}, or none can reach its sink; check the relay's log, or run: {run}",
-            settings.outbox_names()
-        )),
+        Source::Table(summary) if summary.instances.is_empty() => {
+            let message = format!("no relay is polling {}, or none can reach its sink", settings.outbox_names());
+            let hint = Hint::new("check the relay's log, or run: ").walpost("run");
+            Some(Finding::error(codes::POLL_NO_INSTANCE, "", message, hint))
+        }
         _ => return None,
     };
     Some(Delivery { problem, ..Delivery::new(State::Stopped, reason) })
 }
 
 /// Returns the state of a slot or a table that a relay reads. The checks have already watched a polled table.
-pub(super) async fn judge(settings: &Settings, source: Source<'_>, findings: &[String]) -> Delivery {
-    let is_stall =
-        |finding: &String| codes::POLL_ROWS_STUCK.is_code_of(finding) || codes::POLL_ROWS_RETRYING.is_code_of(finding);
+pub(super) async fn judge(settings: &Settings, source: Source<'_>, problems: &Problems) -> Delivery {
+    let is_stalled = problems.has_error(codes::POLL_ROWS_STUCK) || problems.has_error(codes::POLL_ROWS_RETRYING);
     match source {
-        Source::Table(_) if findings.iter().any(is_stall) => Delivery::new(State::Stalled, "some rows are not moving"),
+        Source::Table(_) if is_stalled => Delivery::new(State::Stalled, "some rows are not moving"),
         Source::Table(summary) if summary.pending > 0 => Delivery::new(State::Flowing, "the pending rows are moving"),
         Source::Table(_) => Delivery::new(State::Idle, "no event is waiting"),
         Source::Slot(position, dlq) => {
@@ -125,7 +125,7 @@ fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
             format!("{oldest}, in a large transaction whose progress this relay does not record"),
         ),
         Unsettled::Event { .. } => {
-            let problem = format!("{} {still}; read the relay's log", codes::DELIVERY_STALLED);
+            let problem = Finding::error(codes::DELIVERY_STALLED, "", still, "read the relay's log");
             Delivery { problem: Some(problem), ..Delivery::new(State::Stalled, oldest.to_string()) }
         }
         _ => Delivery::new(State::Unknown, still),

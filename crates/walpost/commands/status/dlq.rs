@@ -5,25 +5,38 @@ use walpost_postgres::dlq::admin::Summary;
 
 use crate::checks::dlq::DlqStatus;
 use crate::commands::dlq::age;
+use crate::output::counted;
 
-pub(super) fn text(status: &DlqStatus) -> String {
+/// `deferred` is the number of open rows that leave the DLQ without an operator.
+pub(super) fn text(status: &DlqStatus, deferred: u64) -> String {
     match status {
         DlqStatus::NoTable => "[dlq_table_missing] the table walpost.dead_letter does not exist".to_owned(),
         DlqStatus::Open(Summary { letters: 0, .. }) => "none".to_owned(),
-        DlqStatus::Open(summary) => counts(summary),
+        DlqStatus::Open(summary) => counts(summary, deferred),
         DlqStatus::Unreadable(_) => "unknown".to_owned(),
     }
 }
 
-fn counts(summary: &Summary) -> String {
-    let Summary { letters: open, roots: failed, keys, parked_bytes, marked, oldest } = *summary;
-    let parked = open.saturating_sub(failed);
-    let size = HumanBytes(u64::try_from(parked_bytes).unwrap_or_default());
-    let oldest = age(oldest.unwrap_or_default());
-    format!(
-        "{open} open ({failed} failed, {parked} parked or deferred using {size}), keys blocked: {keys}, marked for replay or drop: {marked}, oldest \
-         {oldest}"
-    )
+fn counts(summary: &Summary, deferred: u64) -> String {
+    let open = summary.letters.unsigned_abs();
+    if deferred >= open {
+        return format!("{open} deferred");
+    }
+    let failed = summary.roots.unsigned_abs();
+    let kinds = [(failed, "failed"), (open.saturating_sub(failed + deferred), "parked"), (deferred, "deferred")];
+    let kinds = kinds.iter().filter(|(count, _)| *count > 0).map(|(count, kind)| format!("{count} {kind}"));
+    let mut parts = vec![format!("{open} open ({})", Vec::from_iter(kinds).join(", "))];
+    if summary.parked_bytes > 0 {
+        parts.push(format!("{} waiting", HumanBytes(summary.parked_bytes.unsigned_abs())));
+    }
+    if summary.keys > 0 {
+        parts.push(format!("{} blocked", counted(summary.keys.unsigned_abs(), "key")));
+    }
+    if summary.marked > 0 {
+        parts.push(format!("{} marked for replay or drop", summary.marked));
+    }
+    parts.push(format!("oldest {}", age(summary.oldest.unwrap_or_default())));
+    parts.join(", ")
 }
 
 #[cfg(test)]
@@ -46,7 +59,8 @@ mod tests {
 
     #[test]
     fn formats_the_summary_as_text_and_json() {
-        let line = "5 open (2 failed, 3 parked or deferred using 1.50 KiB), keys blocked: 2, marked for replay or drop: 3, oldest 2h";
+        let line = "5 open (2 failed, 2 parked, 1 deferred), 1.50 KiB waiting, 2 keys blocked, 3 marked for replay or \
+                    drop, oldest 2h";
         let object = json!({
             "exists": true, "letters": 5, "roots": 2, "keys": 2, "parked_bytes": 1536, "marked": 3,
             "oldest_seconds": 7300
@@ -61,8 +75,9 @@ mod tests {
             (DlqStatus::Unreadable("no".to_owned()), "unknown", Value::Null),
         ] {
             let serialized = serde_json::to_value(DeadLetters::new(&status)).unwrap();
-            assert_eq!((super::text(&status).as_str(), serialized), (text, json));
+            assert_eq!((super::text(&status, 1).as_str(), serialized), (text, json));
         }
-        assert_eq!(text(&DlqStatus::Open(Summary::default())), "none");
+        assert_eq!(text(&DlqStatus::Open(Summary::default()), 0), "none");
+        assert_eq!(text(&DlqStatus::Open(Summary { roots: 0, ..SUMMARY }), 5), "5 deferred");
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
+use walpost_core::internal::Severity;
 use walpost_core::position;
 use walpost_postgres::admin::usage::Usage;
 
@@ -26,11 +27,11 @@ struct Report<'a> {
     /// Whether `findings` is empty.
     healthy: bool,
     /// One message per problem.
-    findings: &'a [String],
+    findings: Vec<String>,
     /// Settings that are harmless if they are intentional.
-    notes: Vec<&'a String>,
+    notes: Vec<String>,
     /// Problems that leave the relay healthy.
-    warnings: &'a [String],
+    warnings: Vec<String>,
     /// What the database shows about delivery. Null if the relay responded, or the database cannot be queried.
     delivery: Option<&'a Delivery>,
     /// The body of the relay's `/readyz` response. Null if this relay did not respond.
@@ -75,13 +76,17 @@ impl<'a> Report<'a> {
             None => Mode::Wal(Box::default()),
         };
         // In poll mode, the released format has the warnings among the notes.
-        let noted_warnings = status.warnings.iter().filter(|_| settings.is_polling());
+        let warnings = status.problems.messages(Severity::Warning);
+        let mut notes = status.problems.messages(Severity::Note);
+        if settings.is_polling() {
+            notes.extend(warnings.clone());
+        }
         Self {
             relay: settings.name(),
-            healthy: status.findings.is_empty(),
-            findings: &status.findings,
-            notes: status.notes.iter().chain(noted_warnings).collect(),
-            warnings: &status.warnings,
+            healthy: status.problems.is_healthy(),
+            findings: status.problems.messages(Severity::Error),
+            notes,
+            warnings,
             delivery: status.delivery.as_ref(),
             endpoint: match &status.relay {
                 Readiness::Responded { response, .. } => Some(response),

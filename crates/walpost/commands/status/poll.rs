@@ -38,9 +38,13 @@ impl<'a> Table<'a> {
 pub(super) fn print(settings: &Settings, summary: &Summary) {
     let Summary { pending, scheduled, retrying, parked, dead, oldest_ready, instances, .. } = summary;
     let oldest = oldest_ready.map(|oldest| format!(" (the oldest for {})", age(oldest))).unwrap_or_default();
-    report!(
-        "rows:       {pending} pending{oldest}, {scheduled} scheduled, {retrying} retrying, {dead} dead, {parked} parked"
-    );
+    let mut counts = vec![format!("{pending} pending{oldest}")];
+    for (count, state) in [(scheduled, "scheduled"), (retrying, "retrying"), (dead, "dead"), (parked, "parked")] {
+        if *count > 0 {
+            counts.push(format!("{count} {state}"));
+        }
+    }
+    report!("rows:       {}", counts.join(", "));
     for (name, leases) in instances {
         let is_ordered = settings.poll().settings.is_ordered;
         let share = if is_ordered { format!(", holds {leases} of 16 buckets") } else { String::new() };

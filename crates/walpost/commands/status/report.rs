@@ -1,6 +1,7 @@
 //! Prints the status report as text.
 
 use indicatif::HumanBytes;
+use walpost_core::internal::Severity;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -15,57 +16,67 @@ use crate::commands::counted;
 use crate::commands::dlq::printable;
 use crate::config::Settings;
 use crate::hint::command;
+use crate::output;
 use crate::telemetry::server::wall_clock;
+
+/// The column in which the values start.
+const COLUMN: usize = 12;
+
+/// Only the relay knows of some problems, such as upkeep that fails.
+const UNKNOWN: &str = ", so the relay's own findings are unknown";
 
 pub(super) fn table(settings: &Settings, status: &Status<'_>) {
     report!("status:     {}", conclusion(status));
-    print_all("problem:", &status.findings);
-    if let Some(delivery) = &status.delivery {
+    print_all(status, Severity::Error, "problem");
+    let is_idle = status.delivery.as_ref().map_or(status.relay.is_idle(), |delivery| delivery.state == State::Idle);
+    if status.deferred > 0 && is_idle {
+        report!("delivery:   only the deferred events are waiting");
+    } else if let Some(delivery) = &status.delivery {
         report!("delivery:   {} ({})", format!("{:?}", delivery.state).to_lowercase(), printable(&delivery.reason));
     } else if let Some(backlog) = status.relay.backlog().filter(|_| !settings.is_polling()) {
         report!("delivery:   {backlog}");
     }
     match status.source {
-        Some(Source::Slot(_, dlq)) => report!("dlq:        {}", dlq::text(dlq)),
+        Some(Source::Slot(_, dlq)) => report!("dlq:        {}", dlq::text(dlq, status.deferred)),
         Some(Source::Table(summary)) => poll::print(settings, summary),
         None => {}
     }
-    print_all("warning:", &status.warnings);
-    print_all("note:", &status.notes);
+    print_all(status, Severity::Warning, "warning");
+    print_all(status, Severity::Note, "note");
     match settings.is_polling() {
         true => report!("relay:      {}, polling {}", settings.name(), printable(&settings.outbox_names())),
         false => report!("relay:      {}", settings.name()),
     }
-    report!("endpoint:   {}", endpoint(&status.relay));
+    report!("endpoint:   {}", endpoint(settings, &status.relay));
     if let Some(Source::Slot(position, _)) = status.source {
         print_slot(settings, position);
     }
 }
 
-fn print_all(label: &str, messages: &[String]) {
-    for message in messages {
-        report!("{label:<12}{}", printable(message));
-    }
+fn print_all(status: &Status<'_>, severity: Severity, label: &str) {
+    status.problems.laid_out(severity, COLUMN, label).iter().for_each(output::report_problem);
 }
 
 fn conclusion(status: &Status<'_>) -> String {
     let mut remarks = Vec::new();
-    if !status.warnings.is_empty() && status.findings.is_empty() {
-        remarks.push(format!("it has {}", counted(status.warnings.len() as u64, "warning")));
+    let warnings = status.problems.count(Severity::Warning);
+    if warnings > 0 && status.problems.is_healthy() {
+        remarks.push(format!("it has {}", counted(warnings as u64, "warning")));
     }
     let list = command("dlq list");
     match status.source {
-        Some(Source::Slot(_, dlq)) if dlq.open() == 1 => remarks.push(format!("1 dead letter is open; run: {list}")),
-        Some(Source::Slot(_, dlq)) if dlq.open() > 1 => {
-            remarks.push(format!("{} dead letters are open; run: {list}", dlq.open()));
-        }
-        Some(Source::Table(summary)) if summary.dead + summary.retrying > 0 => {
+        Some(Source::Slot(_, dlq)) => match dlq.open().unsigned_abs().saturating_sub(status.deferred) {
+            0 => {}
+            1 => remarks.push(format!("1 dead letter is open; run: {list}")),
+            open => remarks.push(format!("{open} dead letters are open; run: {list}")),
+        },
+        Some(Source::Table(summary)) if summary.dead > 0 => {
             remarks.push(format!("some rows have failed; run: {list}"));
         }
         _ => {}
     }
     let is_unknown = status.delivery.as_ref().is_some_and(|delivery| delivery.state == State::Unknown);
-    let (state, conjunction) = match status.findings.is_empty() {
+    let (state, conjunction) = match status.problems.is_healthy() {
         false => ("unhealthy", "and"),
         true if is_unknown => ("delivery: unknown", "and"),
         true if remarks.is_empty() => return "healthy, no problems found".to_owned(),
@@ -74,10 +85,10 @@ fn conclusion(status: &Status<'_>) -> String {
     if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join("; ")) }
 }
 
-fn endpoint(relay: &Readiness) -> String {
+fn endpoint(settings: &Settings, relay: &Readiness) -> String {
     match relay {
-        Readiness::NotQueried => "not queried, because http.listen is off or uses port 0".to_owned(),
-        Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason})"),
+        Readiness::NotQueried => format!("not queried, because http.listen is off or uses port 0{UNKNOWN}"),
+        Readiness::Unreachable { address, reason } => format!("cannot reach {address} ({reason}){UNKNOWN}"),
         Readiness::Unauthorized { address } => format!("{address} requires a different http.token"),
         Readiness::Unresponsive { address } => format!("{address} accepts connections but does not respond"),
         Readiness::Other { address } => {
@@ -86,7 +97,8 @@ fn endpoint(relay: &Readiness) -> String {
         Readiness::Responded { address, response, .. } => {
             let ready = if response["ready"] == true { "ready" } else { "not ready" };
             let state = response["state"].as_str().unwrap_or("unknown");
-            let lag = response["behind_seconds"].as_f64();
+            // In poll mode, the table shows the age of the pending rows exactly.
+            let lag = response["behind_seconds"].as_f64().filter(|_| !settings.is_polling());
             let lag = lag.map(|seconds| format!(", lag {seconds:.1} s")).unwrap_or_default();
             let breaker = response["circuit_breaker"].as_str().map(|state| state.replace('_', " "));
             let breaker = breaker.map(|state| format!(", circuit breaker {}", printable(&state))).unwrap_or_default();

@@ -65,7 +65,7 @@ async fn lines(settings: &Settings, address: SocketAddr) -> Result<Vec<String>, 
         Err(FetchError::Unresponsive) => return Ok(unavailable("the request timed out")),
     };
     if response.status == StatusCode::UNAUTHORIZED {
-        return Err(CommandError::with_message(Exit::Configuration, endpoint::token_rejected(address)));
+        return Err(CommandError::with_message(Exit::Configuration, endpoint::token_rejected(address).to_string()));
     }
     Ok(match serde_json::from_slice::<Report>(&response.body.unwrap_or_default()) {
         Ok(report) if report.details.as_ref().is_none_or(|details| details.relay == settings.name()) => {

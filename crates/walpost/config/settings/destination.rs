@@ -4,6 +4,8 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::util::options::OptionError;
 use walpost_sink::{Kind, Reload, ValueType, Values};
 
@@ -124,8 +126,16 @@ impl Destination {
             known = current;
             let rebuilt = settings.rebuild(values);
             match &rebuilt {
-                Ok(_) => tracing::info!(code = "destination_reloaded", "using the sink's changed files"),
-                Err(reason) => tracing::warn!(code = "destination_reload_failed", %reason, "keeping the old secrets"),
+                Ok(_) => {
+                    lasting::clear(codes::DESTINATION_RELOAD_FAILED, "sink");
+                    tracing::info!(code = "destination_reloaded", "using the sink's changed files");
+                }
+                Err(reason) => {
+                    let message = "keeping the old secrets";
+                    let finding =
+                        Finding::warning(codes::DESTINATION_RELOAD_FAILED, "sink", message, "correct the file");
+                    raise!(finding.cause(reason.to_string()), Lifetime::UntilCleared);
+                }
             }
             rebuilt.ok()
         })

@@ -1,8 +1,8 @@
 //! Finds the oldest unsettled event in the relay's slot.
 //!
 //! The slot's position alone does not show it, because an idle relay confirms WAL without events only every few minutes.
-//! A connected relay reports it. For a stopped, frozen or older relay, a temporary copy of the slot is decoded up to its
-//! first event, and again only after the relay has confirmed that event.
+//! A connected relay reports it. For a stopped, frozen or older relay, and for one that receives nothing, a temporary
+//! copy of the slot is decoded up to its first event, and again only after the relay has confirmed that event.
 
 use std::time::Duration;
 
@@ -35,6 +35,9 @@ use crate::operations::{backfill, observed, slot_copy, switch};
 const LARGE_BACKLOG_BYTES: u64 = 8 << 20;
 const STILL_TIME: Duration = Duration::from_millis(1500);
 
+/// A report without events that has stood still for this long is compared with a copy of the slot.
+const REPORT_STILL_TIME: Duration = Duration::from_secs(3);
+
 /// How long the server may decode. A search that fails is repeated after `RETRY_FACTOR` times its duration.
 const SEARCH_LIMIT: Duration = Duration::from_secs(5);
 const RETRY_FACTOR: u32 = 4;
@@ -50,6 +53,8 @@ pub(super) struct SlotWatch {
     flushed_by: Instant,
     /// The relay's report at the last look.
     report: Option<Report>,
+    /// When the position in that report last moved.
+    reported_at: Instant,
     /// The position before which all events are settled, and when it last moved.
     settled: Option<(Lsn, Instant)>,
     progress: Option<Progress>,
@@ -72,7 +77,15 @@ enum Search {
 impl SlotWatch {
     pub(super) async fn start(sql: &sql::Session) -> Result<Self, PostgresError> {
         let (end, flushed_by) = end_of_commits(sql).await?;
-        Ok(Self { end, flushed_by, report: None, settled: None, progress: None, search: None })
+        Ok(Self {
+            end,
+            flushed_by,
+            report: None,
+            reported_at: Instant::now(),
+            settled: None,
+            progress: None,
+            search: None,
+        })
     }
 
     pub(super) async fn look(
@@ -110,7 +123,12 @@ impl SlotWatch {
         let is_at_same_event = matches!(&self.search, Some(Search::Found { begin, .. }) if begin.final_lsn >= settled);
         let has_advanced =
             has_progressed || report.map_or(has_moved && !is_at_same_event, |report| self.shows_progress(report));
+        if self.report.map(|report| report.settled) != report.map(|report| report.settled) {
+            self.reported_at = Instant::now();
+        }
         self.report = report;
+        // A relay knows of no event while the server sends it nothing, as when it waits for a standby.
+        let is_reporting = report.is_some() && self.reported_at.elapsed() < REPORT_STILL_TIME;
         let settled = report.map_or(settled, |report| report.settled.max(settled));
         let is_early = usage.flushed < self.end
             || (self.is_large(settled) && moved_at.elapsed() < STILL_TIME && !is_at_same_event);
@@ -122,7 +140,7 @@ impl SlotWatch {
         } else if let Some(committed_at) = report.and_then(|report| report.oldest) {
             let age = repair::now(sql).await?.since(committed_at).unwrap_or_default();
             Some(Unsettled::Event { commit_lsn: settled, age, hides_progress: false })
-        } else if own.is_some() || report.is_some() || is_early {
+        } else if own.is_some() || is_reporting || is_early {
             Some(Unsettled::Unknown(format!("the relay has settled the events before {settled}, of {}", self.end)))
         } else {
             self.oldest(sql, settings, settled).await?

@@ -7,26 +7,26 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
 use walpost_core::internal::fill::{CommitTimes, Effect, Facts, Plan, Source, plan};
+use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair::TracksCommits;
-use walpost_postgres::admin::{inspect, preflight, repair};
+use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::dropped::Drops;
 use walpost_postgres::internal::erased::{self, ErasedIds};
-use walpost_postgres::internal::long_reads;
 use walpost_postgres::internal::reads::{GapScan, GapStart, GapTable};
+use walpost_postgres::internal::{long_reads, preflight};
 
 use super::facts::{self, OutboxAnalysis};
 use super::{Diagnosis, Fill, backfills, impossible, start, unfinished};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
+use crate::hint::command;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::{discarded, origin, tables};
 use crate::operations::{destination, reused_ids, schema_check, support};
@@ -39,8 +39,12 @@ const STATISTICS_WAIT: Duration = Duration::from_secs(2);
 const STATISTICS_STEP: Duration = Duration::from_millis(100);
 
 /// Why a fill cannot write its checkpoint.
-const NO_TABLE: &str = "[checkpoint_table_missing] the table walpost.checkpoint does not exist; run walpost init \
-                        first, then walpost repair --fill with --since TIME";
+fn no_table() -> String {
+    let hint = Hint::new("run ").walpost("init").text(" first, then ").walpost("repair --fill --since TIME");
+    Diagnostic::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist")
+        .hint(hint)
+        .to_string()
+}
 
 /// The result of analyzing the gap.
 #[derive(Debug, Default)]
@@ -149,11 +153,11 @@ impl GapAnalysis {
 
     /// Returns every reason why the gap cannot be filled.
     pub(crate) fn reasons(&self, fill: &Fill) -> Vec<String> {
-        const CONSENT: &str = "; to fill with the rows that remain, run: walpost repair --fill --rows-are-kept";
+        let consent = format!("; to fill with the rows that remain, run: {}", command("repair --fill --rows-are-kept"));
         let mut reasons = self.obstacles.clone();
         for (concern, diagnostic) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {
-                reasons.push(format!("{diagnostic}{}", if concern.needs_consent() { CONSENT } else { "" }));
+                reasons.push(format!("{diagnostic}{}", if concern.needs_consent() { &consent } else { "" }));
             }
         }
         reasons
@@ -208,7 +212,7 @@ impl GapAnalysis {
     ) -> Result<(), PostgresError> {
         let Diagnosis { sql, server, stored, .. } = diagnosis;
         if !diagnosis.can_store_checkpoint {
-            self.obstacles.push(NO_TABLE.to_owned());
+            self.obstacles.push(no_table());
         }
         match self.since {
             Some(since) => self.notes.extend(start::earlier_note(diagnosis, fill, since)),
@@ -220,7 +224,7 @@ impl GapAnalysis {
         errors.extend(support::hidden_erasures(sql).await?);
         self.refuse(&errors);
         let reused = reused_ids::after_lost_commits(sql, &diagnosis.configured, server, stored.as_ref()).await?;
-        self.reused_ids.extend(reused.iter().map(Finding::without_severity));
+        self.reused_ids.extend(reused.iter().map(Finding::to_string));
         Ok(())
     }
 
@@ -243,7 +247,7 @@ impl GapAnalysis {
         };
         let OutboxAnalysis { gap, shape, access_error, .. } = &mut analysis;
         self.refuse(access_error.as_slice());
-        self.refuse(&schema_check::of_outbox(outbox, shape, publications));
+        self.refuse(&schema_check::mismatches(outbox, shape, publications));
         if let Some(by) = by.filter(|_| gap.columns.time.is_none()) {
             self.is_partial = true;
             self.obstacles.push(format!(
@@ -277,7 +281,7 @@ impl GapAnalysis {
     }
 
     fn refuse(&mut self, errors: &[Finding]) {
-        self.obstacles.extend(errors.iter().map(Finding::without_severity));
+        self.obstacles.extend(errors.iter().map(Finding::to_string));
     }
 }
 
@@ -319,8 +323,13 @@ async fn missing_privileges(settings: &Settings, diagnosis: &Diagnosis) -> Resul
     if settings.checkpoint().store() == &Store::Postgres
         && inspect::may_write(&diagnosis.sql, "checkpoint").await? == Some(false)
     {
-        let message = format!("{} the role cannot write the table", codes::CHECKPOINT_TABLE_DENIED);
-        findings.push(Finding::error("walpost.checkpoint", message, support::remedy(&diagnosis.sql).await?));
+        let message = "the role cannot write the table";
+        findings.push(Finding::error(
+            codes::CHECKPOINT_TABLE_DENIED,
+            "walpost.checkpoint",
+            message,
+            support::remedy(&diagnosis.sql).await?,
+        ));
     }
     Ok(findings)
 }

@@ -22,7 +22,7 @@ pub(crate) async fn defer(
         let pending = match pending {
             Ok(pending) => pending,
             Err(finding) => {
-                analysis.obstacles.push(finding.without_severity());
+                analysis.obstacles.push(finding.to_string());
                 continue;
             }
         };

@@ -11,6 +11,7 @@ use crate::backends::dlq::drop_owner;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::rows::dead_letters::reason_of;
 
@@ -23,8 +24,9 @@ pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<String>, 
     let count = AnyDlqAdmin::open(settings).await?.count(&Filter { states, ..Filter::default() }).await?;
     Ok((count > 0).then(|| {
         format!(
-            "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped \
-             dead letters ({count}); to list them, run: walpost dlq list"
+            "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped dead letters \
+             ({count}); to list them, run: {}",
+            command("dlq list")
         )
     }))
 }
@@ -39,8 +41,10 @@ pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<Dead
     if let Some(entry) = admin.unreadable().first() {
         let message = format!(
             "[dlq_entry_unreadable] cannot read dead letter {}, so the fill cannot identify the row to skip: {}; to \
-             drop it, run: walpost dlq drop --id {} --yes",
-            entry.id, entry.reason, entry.id
+             drop it, run: {}",
+            entry.id,
+            entry.reason,
+            command(&format!("dlq drop --id {} --yes", entry.id))
         );
         return Err(CommandError::with_message(Exit::CheckpointRefused, message).into());
     }

@@ -1,9 +1,8 @@
 //! Reads the [facts](walpost_core::internal::fill) from which a fill is planned.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
 use walpost_core::internal::fill::{Choice, Facts, Source, TableFacts, TimeColumn};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;

@@ -1,5 +1,6 @@
 //! Finds the time at which a gap starts.
 
+use crate::hint::command;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
@@ -90,8 +91,9 @@ pub(super) fn earlier_note(diagnosis: &Diagnosis, fill: &Fill, since: Timestamp)
     Some(format!(
         "[fill_older_rows] the fill starts earlier than {}: the checkpoint shows that rows may be unpublished since {} \
          minus the margin, and recreating the slot discards the WAL that it retains; to use your time anyway, first \
-         run: walpost checkpoint forget",
+         run: {}",
         fill.since.filter(|requested| *requested != since)?.to_rfc3339(),
-        settled(diagnosis)?.to_rfc3339()
+        settled(diagnosis)?.to_rfc3339(),
+        command("checkpoint forget")
     ))
 }

@@ -3,8 +3,8 @@
 //! Before a fill creates its slot, it stores the checkpoint in its entry of `walpost.history`. A fill that finishes
 //! moves the checkpoint, and so does every other repair. An entry therefore counts only until the gap is closed.
 
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::recovery::{self, Evidence, Recovery};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -58,8 +58,8 @@ pub(crate) async fn missing_history(sql: &sql::Session) -> Result<Option<Finding
     if RelayTable::History.is_usable(sql).await? {
         return Ok(None);
     }
-    let message = "[support_table_missing] the automatic fill needs walpost.history, which is missing or not writable";
-    Ok(Some(Finding::error("source.on_slot_lost", message, support::remedy(sql).await?)))
+    let message = "the automatic fill needs walpost.history, which is missing or not writable";
+    Ok(Some(Finding::error(codes::SUPPORT_TABLE_MISSING, "source.on_slot_lost", message, support::remedy(sql).await?)))
 }
 
 /// Returns whether a fill is running or was interrupted. Its slot is then ahead of events that are not published.

@@ -60,7 +60,7 @@ pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Resul
     };
     if retention::is_in_a_publication(sql, table).await? {
         let cause = format!("a relay in WAL mode may need its rows, but the role cannot use {hidden} to find out");
-        return Err(unproven(table, &cause, &format!("grant it all privileges on {hidden}")));
+        return Err(unproven(table, &cause, format!("grant it all privileges on {hidden}")));
     }
     Ok(())
 }
@@ -68,7 +68,7 @@ pub(super) async fn in_poll_mode(sql: &sql::Session, table: &TableName) -> Resul
 async fn require_no_poller(sql: &sql::Session, table: &TableName) -> Result<(), SetupError> {
     const REMEDY: &str = "prune with that relay's configuration";
     if retention::has_live_pollers(sql, table).await? {
-        return Err(unproven(table, "a relay in poll mode also publishes the table", &format!("{REMEDY}, or stop it")));
+        return Err(unproven(table, "a relay in poll mode also publishes the table", format!("{REMEDY}, or stop it")));
     }
     let source = polled_source(table);
     if destination::load(sql, &source).await?.is_none() {

@@ -12,6 +12,7 @@ use walpost_sink::{ErrorKind, Reader, Removals, SendError, Stored};
 use crate::compare::{self, Fingerprint};
 use crate::config::settings::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::sink_check;
 
 /// The records that a reader may be ahead of the comparison.
@@ -54,8 +55,9 @@ impl Topics {
         }
         let message = format!(
             "[config_conflict] cannot reconcile: walpost cannot read events back from the {} sink; to send events \
-             again without comparing, use walpost replay",
-            settings.sink_type()
+             again without comparing, use {}",
+            settings.sink_type(),
+            command("replay")
         );
         Err(CommandError::with_message(Exit::Configuration, message))
     }

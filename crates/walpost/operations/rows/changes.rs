@@ -7,10 +7,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
 use walpost_core::internal::fill::Deleted;
 use walpost_core::internal::rows::Changed;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
@@ -124,14 +123,12 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         if repair::outbox(sql, name).await?.is_none_or(|table| table.changes.updates == 0) {
             continue;
         }
-        let message = format!(
-            "{} the table has a filter and updated rows. An update can make an excluded row pass the filter, so the rows \
-             from before the last update are not proven: a prune keeps them, and a replay skips them",
-            codes::FILTERED_TABLE_UPDATED
-        );
-        let remedy =
-            "insert a new row instead of updating one. To find unpublished rows, run: walpost reconcile --since 7d";
-        findings.push(Finding::warning(format!("outbox {name}"), message, remedy));
+        let message = "the table has a filter and updated rows. An update can make an excluded row pass the filter, so \
+                       the rows from before the last update are not proven: a prune keeps them, and a replay skips \
+                       them";
+        let remedy = Hint::new("insert a new row instead of updating one. To find unpublished rows, run: ")
+            .walpost("reconcile --since 7d");
+        findings.push(Finding::warning(codes::FILTERED_TABLE_UPDATED, format!("outbox {name}"), message, remedy));
     }
     Ok(findings)
 }

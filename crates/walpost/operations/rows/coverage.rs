@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -216,7 +218,7 @@ async fn update_ranges(
             deadline,
         };
         for gap in ranges.update(&subject, update).await? {
-            log_gap(&outbox.table, &gap);
+            report_gap(&outbox.table, &gap);
         }
         followed.push(subject);
     }
@@ -234,16 +236,14 @@ async fn update_ranges(
     Ok(())
 }
 
-fn log_gap(table: &TableName, gap: &Gap) {
-    tracing::warn!(
-        code = "rows_unproven",
-        %table,
-        partition = (gap.leaf != *table).then(|| gap.leaf.to_string()),
-        rows = gap.rows,
-        "some rows may have missed the stream, because the partition was attached or rewritten, the publication, the \
-         configuration or the sink changed, or the slot was repaired; pruning keeps them. With Kafka, NATS or Redis, \
-         find out with: walpost reconcile --since TIME"
-    );
+fn report_gap(table: &TableName, gap: &Gap) {
+    let message = "some rows may have missed the stream, because the partition was attached or rewritten, the \
+                   publication, the configuration or the sink changed, or the slot was repaired";
+    let hint =
+        Hint::new("pruning keeps them. With Kafka, NATS or Redis, find out with: ").walpost("reconcile --since TIME");
+    let finding = Finding::warning(codes::ROWS_UNPROVEN, format!("outbox {table}"), message, hint);
+    let partition = (gap.leaf != *table).then(|| gap.leaf.to_string());
+    raise!(finding, Lifetime::HOUR, %table, partition, rows = gap.rows);
 }
 
 /// Records that a backfill which started at this time has published all rows of an outbox.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, Listed, State};
 use walpost_core::internal::rows::Reason;
-use walpost_core::internal::{Diagnostic, codes, deferral};
+use walpost_core::internal::{Diagnostic, Hint, codes, deferral};
 use walpost_core::table::TableName;
 use walpost_postgres::internal::dropped::Recorded;
 
@@ -89,7 +89,7 @@ pub(crate) async fn open_whole(settings: &Settings) -> Result<Option<AnyDlqAdmin
     }
     let failure = Diagnostic::new(codes::DLQ_ENTRY_UNREADABLE, "cannot determine which rows are dead letters")
         .cause("part of the DLQ is unreadable")
-        .hint("for details, run: walpost dlq list");
+        .hint(Hint::new("for details, run: ").walpost("dlq list"));
     Err(CommandError::because(Exit::CheckpointRefused, failure))
 }
 

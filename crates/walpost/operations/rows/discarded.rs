@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use walpost_core::dlq::admin::{Filter, State};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
@@ -22,7 +23,6 @@ use crate::config::Settings;
 use crate::config::settings::DlqStoreKind;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
-use crate::telemetry::events;
 
 /// Returns the relay's records of drops in a table, if it has any.
 pub(crate) async fn drops(
@@ -102,7 +102,8 @@ pub(crate) async fn record_drops_in_table(sql: &sql::Session, settings: &Setting
     };
     if let Err(error) = record.await {
         let warning = Diagnostic::new(codes::REPLAY_DROPS_UNKNOWN, "cannot record the drops of an earlier release");
-        events::warning(&warning.cause(CommandError::from(error).to_string()).to_string());
+        let warning = warning.cause(CommandError::from(error).to_string());
+        raise!(Finding::of(Severity::Warning, "walpost.dropped", warning), Lifetime::HOUR);
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::router::Input;
 use walpost_core::wal::startup::ServerState;
@@ -156,12 +155,14 @@ pub(crate) async fn advance_sequences(sql: &sql::Session) -> Result<(), Postgres
 pub(crate) async fn sequence_findings(sql: &sql::Session) -> Result<Vec<Finding>, PostgresError> {
     let mut findings = Vec::new();
     for sequence in sequences::behind(sql).await?.iter().filter(|sequence| !sequence.may_advance) {
-        let message = format!(
-            "{} the sequence is behind its table, as after a move by logical replication, so new entries would sort \
-             before older ones",
-            codes::SEQUENCE_BEHIND
-        );
-        findings.push(Finding::error(&sequence.name, message, format!("as the owner, run: {}", sequence.statement)));
+        let message = "the sequence is behind its table, as after a move by logical replication, so new entries would \
+                       sort before older ones";
+        findings.push(Finding::error(
+            codes::SEQUENCE_BEHIND,
+            &sequence.name,
+            message,
+            Hint::new("as the owner, run: ").sql(&sequence.statement),
+        ));
     }
     Ok(findings)
 }

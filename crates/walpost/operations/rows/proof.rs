@@ -2,14 +2,13 @@
 //!
 //! [`walpost_postgres::retention`] describes the proof.
 
-use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
-use walpost_postgres::admin::preflight;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::retention::{Proof, Ranges, Subject};
 use walpost_postgres::retention::coverage::Period;
 
@@ -20,8 +19,9 @@ use crate::exit::{CommandError, Exit};
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
-pub(crate) const SET_UP: &str =
-    "run: walpost init --with-prune (add --grant-to ROLE for another role), and restart the relay";
+pub(crate) fn set_up_hint() -> Hint {
+    Hint::run("init --with-prune").text(" (add --grant-to ROLE for another role), and restart the relay")
+}
 
 /// The relay's periods, and the publications that they must match.
 pub(crate) struct Prover<'a> {
@@ -55,7 +55,7 @@ impl<'a> Prover<'a> {
     }
 }
 
-pub(crate) fn unproven(table: &TableName, cause: &str, remedy: &str) -> SetupError {
+pub(crate) fn unproven(table: &TableName, cause: &str, remedy: impl Into<Hint>) -> SetupError {
     let what = format!("cannot prove that the rows of {table} were published");
     CommandError::because(Exit::SourceRefused, Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(remedy))
         .into()
@@ -69,25 +69,26 @@ async fn followed(
     periods: &[Period],
     outbox: &Outbox,
 ) -> Result<Subject, SetupError> {
-    const START: &str = "start the relay with this configuration";
+    let start = Hint::new("start the relay with this configuration");
     let table = &outbox.table;
     let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
     let bypasses = preflight::bypasses(&paths, publications);
-    if let Some(bypass) = bypasses.iter().find(|bypass| bypass.finding.severity == Severity::Error) {
-        return Err(CommandError::refusal(&bypass.finding).into());
+    if let Some(bypass) = bypasses.iter().find(|bypass| bypass.is_error()) {
+        return Err(CommandError::refusal(bypass).into());
     }
     let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
-        None if !settings.checkpoint().is_beside_the_slot() => {
-            ("checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot", "choose another store")
-        }
-        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", SET_UP),
+        None if !settings.checkpoint().is_beside_the_slot() => (
+            "checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot",
+            Hint::new("choose another store"),
+        ),
+        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", set_up_hint()),
         Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
-            ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", START)
+            ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", start)
         }
-        Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", START),
+        Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", start),
         Some(period) => match coverage::subject(sql, settings, publications, outbox, period.clone()).await? {
             Some(subject) => return Ok(subject),
-            None => ("no publication has the table", "run: walpost check"),
+            None => ("no publication has the table", Hint::run("check")),
         },
     };
     Err(unproven(table, cause, remedy))

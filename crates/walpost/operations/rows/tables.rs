@@ -1,8 +1,8 @@
 //! Describes an outbox table for the code that reads its rows directly.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::{Finding, Hint};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::table::description::ColumnDescription;
@@ -102,7 +102,12 @@ impl Readable {
 
 /// Returns the error for an outbox whose table does not exist.
 pub(crate) fn missing(name: &TableName) -> Finding {
-    Finding::error(format!("outbox {name}"), "[outbox_table_missing] the table does not exist", "correct outbox.table")
+    Finding::error(
+        codes::OUTBOX_TABLE_MISSING,
+        format!("outbox {name}"),
+        "the table does not exist",
+        "correct outbox.table",
+    )
 }
 
 /// Returns an error unless the role can read every row. `hidden` is the code for row-level security.
@@ -119,15 +124,20 @@ pub(crate) async fn access_error(
     let subject = format!("outbox {name}");
     let role = quote_identifier(&inspect::role(sql).await?.name);
     if is_granted {
-        let message = format!("{hidden} row-level security may hide rows of the table from the role");
-        return Ok(Some(Finding::error(subject, message, format!("as a superuser, run: ALTER ROLE {role} BYPASSRLS"))));
+        let message = "row-level security may hide rows of the table from the role";
+        return Ok(Some(Finding::error(
+            hidden,
+            subject,
+            message,
+            Hint::new("as a superuser, run: ").sql(format!("ALTER ROLE {role} BYPASSRLS")),
+        )));
     }
-    let remedy = format!(
-        "as the owner, run: GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
+    let remedy = Hint::new("as the owner, run: ").sql(format!(
+        "GRANT USAGE ON SCHEMA {} TO {role}; GRANT SELECT ON {} TO {role}",
         quote_identifier(&name.schema),
         quote_table(name)
-    );
-    Ok(Some(Finding::error(subject, "[outbox_select_denied] the role cannot read the table", remedy)))
+    ));
+    Ok(Some(Finding::error(codes::OUTBOX_SELECT_DENIED, subject, "the role cannot read the table", remedy)))
 }
 
 /// Returns the column `by`, or the configured or usual column for the insert time.

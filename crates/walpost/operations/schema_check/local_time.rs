@@ -1,7 +1,7 @@
 //! Warns about `timestamp` columns that walpost reads as UTC, although they probably hold local time.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{self, InspectedTable, Table};
@@ -63,8 +63,8 @@ pub(crate) async fn of_table(
     }
     let Some(zone) = default_zone(settings.connection(), &outbox.table).await? else { return Ok(None) };
     let message = format!(
-        "[time_zone_unset] the database or a writing role has the time zone {zone}, but walpost reads {} as UTC, \
-         because the type has no zone",
+        "the database or a writing role has the time zone {zone}, but walpost reads {} as UTC, because the type has no \
+         zone",
         columns.join(" and ")
     );
     let remedy = match time_zone::find(&zone) {
@@ -72,7 +72,7 @@ pub(crate) async fn of_table(
         None => "set time_zone in [[outbox]] to that zone's IANA name".to_owned(),
     };
     let remedy = format!("{remedy}, or \"UTC\" if the application writes UTC there");
-    Ok(Some(Finding::warning(format!("outbox {}", outbox.table), message, remedy)))
+    Ok(Some(Finding::warning(codes::TIME_ZONE_UNSET, format!("outbox {}", outbox.table), message, remedy)))
 }
 
 /// Returns an error if the server's time zone database lacks the outbox's `time_zone`.
@@ -85,9 +85,9 @@ pub(crate) async fn unknown_zone(
     if knows_time_zone(sql, zone).await? {
         return Ok(None);
     }
-    let message = format!("[time_zone_unknown] the server does not know the time zone {zone}");
+    let message = format!("the server does not know the time zone {zone}");
     let remedy = "set time_zone to a name from pg_timezone_names";
-    Ok(Some(Finding::error(format!("outbox {}", outbox.table), message, remedy)))
+    Ok(Some(Finding::error(codes::TIME_ZONE_UNKNOWN, format!("outbox {}", outbox.table), message, remedy)))
 }
 
 /// Returns the time zone in which a table's writers start their sessions, unless it is UTC.

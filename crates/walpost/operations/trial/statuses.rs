@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use walpost_core::connect::postgres_text::oid;
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::Table;
@@ -22,8 +22,13 @@ const DEAD_IN_A_ROW: usize = 5;
 /// The number of rows to read at the start of the table. A running relay does that once a minute.
 const FIRST_ROWS: usize = 1000;
 
-const UNLISTED_REMEDY: &str = "if they must not be published, set poll.ignored_statuses; otherwise list the table's \
-                               values under [poll.statuses], and run: walpost init";
+fn unlisted_hint() -> Hint {
+    Hint::new(
+        "if they must not be published, set poll.ignored_statuses; otherwise list the table's values under \
+         [poll.statuses], and run: ",
+    )
+    .walpost("init")
+}
 
 /// Reports statuses that the relay ignores. It searches at most `pages` pages for older rows.
 pub(crate) async fn findings(
@@ -112,10 +117,15 @@ impl StatusSample {
     fn zero_times(&self) -> Option<Finding> {
         let column = self.options.sent_flag.as_ref().filter(|_| self.zero_times > 0)?;
         let message = format!(
-            "[poll_zero_time] the relay ignores {} of {}, because \"{column}\" holds a zero time instead of NULL",
+            "the relay ignores {} of {}, because \"{column}\" holds a zero time instead of NULL",
             self.zero_times, self.description
         );
-        Some(Finding::error(&self.subject, message, "make the application write NULL, and update those rows"))
+        Some(Finding::error(
+            codes::POLL_ZERO_TIME,
+            &self.subject,
+            message,
+            "make the application write NULL, and update those rows",
+        ))
     }
 
     /// Looks at the start of the table, where rows that are never published or pruned collect, and at the rest.
@@ -140,9 +150,9 @@ impl StatusSample {
             found.iter().map(|value| if self.is_padded { value.trim_end_matches(' ') } else { value }.to_owned()),
         );
         values.retain(|value| !self.is_listed(value) && !is_finished(value));
-        let message =
-            format!("[poll_status_unlisted] the relay ignores older rows, whose status is {}", shown_values(&values));
-        Ok((!values.is_empty()).then(|| Finding::error(&self.subject, message, UNLISTED_REMEDY)))
+        let message = format!("the relay ignores older rows, whose status is {}", shown_values(&values));
+        Ok((!values.is_empty())
+            .then(|| Finding::error(codes::POLL_STATUS_UNLISTED, &self.subject, message, unlisted_hint())))
     }
 
     /// Returns the status of each row for which the configuration does not list it.
@@ -168,12 +178,12 @@ impl StatusSample {
         let severity = if are_all_finished && !self.is_misconfigured() { Severity::Warning } else { Severity::Error };
         let names: BTreeSet<&str> = unlisted.iter().map(|value| value.unwrap_or_default()).collect();
         let message = format!(
-            "[poll_status_unlisted] the relay ignores {} of {}, whose status is {}",
+            "the relay ignores {} of {}, whose status is {}",
             unlisted.len(),
             self.description,
             shown_values(names)
         );
-        Some(Finding::new(severity, &self.subject, message, UNLISTED_REMEDY))
+        Some(Finding::new(severity, codes::POLL_STATUS_UNLISTED, &self.subject, message, unlisted_hint()))
     }
 
     /// Reports that several rows are dead, and that the table shows no published row after them.
@@ -186,11 +196,13 @@ impl StatusSample {
         if count < DEAD_IN_A_ROW && !are_all_dead {
             return None;
         }
-        let message = format!(
-            "[poll_newest_rows_dead] {count} of {} are dead, and the table has no sent row after them",
-            self.description
-        );
-        Some(Finding::error(&self.subject, message, "to see why, run: walpost dlq list"))
+        let message = format!("{count} of {} are dead, and the table has no sent row after them", self.description);
+        Some(Finding::error(
+            codes::POLL_NEWEST_ROWS_DEAD,
+            &self.subject,
+            message,
+            Hint::new("to see why, run: ").walpost("dlq list"),
+        ))
     }
 }
 

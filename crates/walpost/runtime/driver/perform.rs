@@ -6,6 +6,8 @@
 use std::sync::Arc;
 
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::port::{Refusal, Source, Ticket, TransactionalSink};
 use walpost_core::position::Progress;
 use walpost_core::protocol::frame::StatusUpdate;
@@ -45,7 +47,7 @@ impl<S: Source> Driver<'_, S> {
         {
             self.on_describe_failed(reason);
         }
-        self.session.take_renames().iter().for_each(log_rename);
+        self.session.take_renames().iter().for_each(report_rename);
     }
 
     /// Performs actions until none is left or a sink operation is due. Without a sink, nothing is published.
@@ -168,26 +170,33 @@ impl<S: Source> Driver<'_, S> {
     }
 }
 
-fn log_rename(rename: &Rename) {
-    match rename {
-        Rename::Unconfigured { before, now } => tracing::warn!(
-            code = "outbox_renamed",
-            table = %before,
-            "the outbox is now {now}, which is not configured; its rows are published under the old name, but only \
-             until the relay reconnects or the table is altered. To keep publishing them, configure the new name"
+fn report_rename(rename: &Rename) {
+    let (code, table, message, hint) = match rename {
+        Rename::Unconfigured { before, now } => (
+            codes::OUTBOX_RENAMED,
+            before,
+            format!(
+                "the outbox is now {now}, which is not configured; its rows are published under the old name, but only \
+                 until the relay reconnects or the table is altered"
+            ),
+            "to keep publishing them, configure the new name",
         ),
-        Rename::Untraceable { before } => tracing::warn!(
-            code = "skipped_table_renamed",
-            table = %before,
+        Rename::Untraceable { before } => (
+            codes::SKIPPED_TABLE_RENAMED,
+            before,
             "skipping rows of a table that is not an outbox, but that was dropped or whose schema was changed before \
-             the relay read them; PostgreSQL does not always report a schema's earlier names. If the schema had an \
-             outbox's name for a while, the rows from that time were not published, so insert them into an outbox again"
+             the relay read them; PostgreSQL does not always report a schema's earlier names"
+                .to_owned(),
+            "if the schema had an outbox's name for a while, the rows from that time were not published, so insert \
+             them into an outbox again",
         ),
-        Rename::Adopted { now } => tracing::warn!(
-            code = "rows_before_rename",
-            table = %now,
-            "a table has been renamed to an outbox's name, but the rows that the relay read before that were skipped; \
-             if they are events, insert them again"
+        Rename::Adopted { now } => (
+            codes::ROWS_BEFORE_RENAME,
+            now,
+            "a table has been renamed to an outbox's name, but the rows that the relay read before that were skipped"
+                .to_owned(),
+            "if they are events, insert them again",
         ),
-    }
+    };
+    raise!(Finding::warning(code, format!("table {table}"), message, hint), Lifetime::HOUR, %table);
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use walpost_core::diagnostics::label::EventLabel;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Marked};
-use walpost_core::internal::deferral;
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, codes, deferral};
 use walpost_core::port::Ticket;
 use walpost_core::table::TableName;
 use walpost_core::time::Moment;
 use walpost_core::wal::session::LossyValues;
 
+use crate::hint::command;
 use crate::telemetry::event_log;
 
 /// The shortest time between two warnings about the same column.
@@ -39,14 +41,13 @@ impl LossLog {
             *values += count;
             if warned_at.is_none_or(|at| now.since(at) >= LOSS_INTERVAL) {
                 *warned_at = Some(now);
-                tracing::warn!(
-                    code = "value_lost",
-                    table = %key.0,
-                    column = &*key.1,
-                    values = std::mem::take(values),
-                    "Debezium's format cannot represent a value of this column, so the record has null, the column's \
-                     DEFAULT or a different value; choose another mode under [outbox.connect], or store it as text"
-                );
+                let (table, column) = &key;
+                let message = "Debezium's format cannot represent a value of this column, so the record has null, the \
+                               column's DEFAULT or a different value";
+                let hint = "choose another mode under [outbox.connect], or store it as text";
+                let finding = Finding::warning(codes::VALUE_LOST, format!("column {table}.{column}"), message, hint);
+                let values = std::mem::take(values);
+                raise!(finding, Lifetime::HOUR, %table, column = &**column, values);
             }
         }
     }
@@ -137,7 +138,8 @@ impl ConclusionLog {
                 sent = self.sent,
                 dropped = self.dropped,
                 failed = self.failed,
-                "processed marked dead letters; `walpost dlq list` shows those that are still open"
+                "processed rows of the DLQ; to see those that are still open, run: {}",
+                command("dlq list")
             );
         }
         *self = Self { labels: std::mem::take(&mut self.labels), ..Self::default() };

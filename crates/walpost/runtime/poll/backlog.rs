@@ -4,6 +4,9 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::lasting::log_finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::PolledTable;
 
@@ -11,6 +14,7 @@ use super::database;
 use crate::config::Settings;
 use crate::runtime::dlq_age;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 use crate::wall_clock::wall_clock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -20,7 +24,11 @@ const PAUSE_FACTOR: u32 = 20;
 
 /// Counts forever. Only the first failure of a series is logged.
 pub(super) async fn count(settings: Settings, table: PolledTable, status: SharedStatus) {
-    let (mut session, mut is_failing) = (None, false);
+    let subject = format!("outbox {}", table.outbox().table);
+    let finding = Finding::warning(codes::POLL_COUNT_FAILED, subject, "cannot count the pending rows; retrying", "");
+    let mut upkeep = Upkeep::of(&settings, &status, finding.clone());
+    let mut session = None;
+    let mut is_failing = false;
     loop {
         let started_at = status.clock().now();
         let counted = async {
@@ -40,14 +48,12 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
             Ok::<_, PostgresError>(rows)
         };
         let counted = counted.await;
+        upkeep.record(counted.as_ref().map(drop).map_err(|error| chain(error)));
         let was_failing = std::mem::replace(&mut is_failing, counted.is_err());
         match counted {
             Ok(rows) => status.measurements().pending_rows = Some((rows, started_at)),
             Err(_) if was_failing => {}
-            Err(error) => {
-                let reason = walpost_core::diagnostics::failure::chain(&error);
-                tracing::warn!(code = "poll_count_failed", reason, "cannot count the pending rows; retrying");
-            }
+            Err(error) => log_finding!(&finding.clone().cause(chain(&error))),
         }
         sleep(INTERVAL.max(status.clock().now().since(started_at) * PAUSE_FACTOR)).await;
     }

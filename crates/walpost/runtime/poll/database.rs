@@ -8,6 +8,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::poll::{Grant, Outcomes, Read, Request, Rows};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -168,13 +170,11 @@ impl Worker {
     fn notice_replacement(&mut self, oid: Option<u32>) {
         let Some(oid) = oid else { return };
         if let Some(former_oid) = self.table_oid.replace(oid).filter(|former| *former != oid) {
-            tracing::warn!(
-                code = "poll_table_replaced",
-                table = %self.shared.table.outbox().table,
-                former_oid,
-                "another table now has the outbox's name, and the relay polls that one; if the former table still \
-                 exists, copy its unsent rows to the new one"
-            );
+            let table = &self.shared.table.outbox().table;
+            let message = "another table now has the outbox's name, and the relay polls that one";
+            let hint = "if the former table still exists, copy its unsent rows to the new one";
+            let finding = Finding::warning(codes::POLL_TABLE_REPLACED, format!("outbox {table}"), message, hint);
+            raise!(finding, Lifetime::HOUR, %table, former_oid);
         }
     }
 

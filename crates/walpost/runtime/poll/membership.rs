@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::internal::lasting::log_finding;
 use walpost_core::poll::Grant;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql::Session;
@@ -13,7 +14,7 @@ use walpost_postgres::poll::{Instance, PolledTable};
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
 use crate::operations::polled::{Polled, refuse_errors, refuse_to_join};
-use crate::telemetry::{events, log};
+use crate::telemetry::log;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -68,7 +69,7 @@ impl Membership {
             .max_by_key(|finding| finding.severity)
         {
             refuse_errors(std::slice::from_ref(&finding))?;
-            events::finding(&finding);
+            log_finding!(&finding);
         }
         Ok(membership)
     }

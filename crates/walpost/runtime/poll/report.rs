@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use walpost_core::diagnostics::failure::{Class, Failure};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::poll::{Failed, Outcomes, Poller, Request, Row};
 use walpost_core::port::Delivery;
 use walpost_core::record::Record;
@@ -15,6 +17,7 @@ use walpost_postgres::poll::internal::{HeldOutcomes, Written};
 
 use super::changed::ChangedRows;
 use super::database::Response;
+use crate::hint::command;
 use crate::operations::polled::Polled;
 use crate::runtime::driver::LossLog;
 use crate::telemetry::event_log::{self, about};
@@ -57,6 +60,7 @@ pub(super) struct Reporter {
     is_ordered: bool,
     leases: usize,
     failed_rows: u64,
+    locked_since: Option<Moment>,
     locks_logged_at: Option<Moment>,
     delivery_logged_at: Option<std::time::Instant>,
     loss_log: LossLog,
@@ -76,6 +80,7 @@ impl Reporter {
             is_ordered: polled.options.settings.is_ordered,
             leases: 0,
             failed_rows: 0,
+            locked_since: None,
             locks_logged_at: None,
             delivery_logged_at: None,
             loss_log: LossLog::default(),
@@ -149,17 +154,22 @@ impl Reporter {
     fn held(&mut self, held: &HeldOutcomes, now: Moment) {
         self.finished(Statement::RowWrite, held.rejection().map_or(Ok(()), Err), now);
         let locked = held.locked_ids();
-        if let Some(row) = locked.first()
-            && self.locks_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL)
-        {
+        let Some(row) = locked.first() else {
+            if self.locked_since.take().is_some() {
+                lasting::clear(codes::POLL_ROW_LOCKED, &format!("outbox {}", self.table));
+            }
+            return;
+        };
+        let locked_for = now.since(*self.locked_since.get_or_insert(now));
+        if self.locks_logged_at.is_none_or(|at| now.since(at) >= LOG_INTERVAL) {
             self.locks_logged_at = Some(now);
-            tracing::warn!(
-                code = "poll_row_locked",
-                table = %self.table,
-                row,
-                rows = locked.len(),
-                "another transaction has locked unsent rows; the relay goes on, and marks them once they are free"
-            );
+            let message = "another transaction has locked unsent rows";
+            let hint = "the relay goes on, and marks them once they are free";
+            let finding = Finding::warning(codes::POLL_ROW_LOCKED, format!("outbox {}", self.table), message, hint);
+            log_finding!(&finding, table = %self.table, row, rows = locked.len());
+            if locked_for >= self.stalled_after {
+                lasting::show(finding, Lifetime::UNLESS_RENEWED);
+            }
         }
     }
 
@@ -275,7 +285,7 @@ fn log_failed_row(table: &TableName, failed: &Failed) {
         ),
         None => about!(
             warn, target: module_path!(), attempt, code = "row_dead", %table, row, attempts, reason,
-            "cannot publish a row, and marked it as dead; to inspect it, run: walpost dlq list"
+            "cannot publish a row, and marked it as dead; to inspect it, run: {}", command("dlq list")
         ),
     }
 }

@@ -14,6 +14,7 @@ use walpost_postgres::internal::horizon::{self, Horizon};
 use walpost_postgres::internal::retention::{Attachment, Attachments};
 
 use crate::config::Settings;
+use crate::hint::command;
 use crate::operations::rows::coverage;
 use crate::telemetry::status::SharedStatus;
 
@@ -103,8 +104,8 @@ async fn report_omitted(
             table = %ancestor,
             partition,
             "a partition was attached. If the table was written to before that, PostgreSQL 14 omits its rows until the \
-             relay has caught up and reconnected, which it does by itself. To publish the omitted rows, run: walpost \
-             reconcile --since TIME --publish-missing"
+             relay has caught up and reconnected, which it does by itself. To publish the omitted rows, run: \
+             {}", command("reconcile --since TIME --publish-missing")
         );
     }
     let xids = omitted.iter().map(|attachment| attachment.xid).collect();

@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 use progress::{Progress, ProgressSink};
 use walpost_core::diagnostics::failure::Class;
+use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::Source as _;
 use walpost_core::position::NO_TIMELINE;
 use walpost_core::protocol::frame::Frame;
@@ -52,7 +54,6 @@ use crate::operations::rows::coverage;
 use crate::operations::rows::discarded;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
-use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
 /// A reason to give up the connection.
@@ -234,11 +235,14 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     if !claim.is_partial {
         coverage::backfilled(sql, settings, table, *started_at).await?;
     } else if !settings.backfills().into_iter().any(has_condition) {
-        events::warning(&format!(
-            "[backfill_where_removed] the backfill of {table} began with a `where` condition, and has not published the \
-             rows that it excluded until then; to publish all rows, run this and restart the relay: {}",
-            restart_statement(settings, table)
-        ));
+        let message =
+            "the backfill began with a `where` condition, and has not published the rows that it excluded until then";
+        let hint =
+            Hint::new("to publish all rows, run this and restart the relay: ").sql(restart_statement(settings, table));
+        raise!(
+            Finding::warning(codes::BACKFILL_WHERE_REMOVED, format!("outbox {table}"), message, hint),
+            Lifetime::HOUR
+        );
     }
     if settings.dead_letter().is_used_table() {
         move_behind_backfill(sql, settings.name(), table).await?;
@@ -269,8 +273,8 @@ fn without_slot_hint(ending: AttemptEnd) -> AttemptEnd {
         _ => return ending,
     };
     let message = format!(
-        "[row_unpublishable] the backfill cannot publish {cause}; correct or delete the row, or exclude it with `where` \
-         under [outbox.backfill], and restart"
+        "[row_unpublishable] the backfill cannot publish {cause}; correct or delete the row, or exclude it with \
+         `where` under [outbox.backfill], and restart"
     );
     AttemptEnd::BackfillFailed(CommandError::with_message(Exit::BadRow, message))
 }

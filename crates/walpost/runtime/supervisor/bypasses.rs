@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::lasting::log_finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
-use walpost_postgres::admin::preflight;
-use walpost_postgres::admin::preflight::Bypass;
+use walpost_postgres::internal::preflight;
 
 use crate::telemetry::status::SharedStatus;
 
@@ -14,7 +14,7 @@ use crate::telemetry::status::SharedStatus;
 #[derive(Debug, Default)]
 pub(super) struct BypassWatch {
     paths: Option<Vec<InsertPath>>,
-    bypasses: Vec<Bypass>,
+    bypasses: Vec<Finding>,
 }
 
 impl BypassWatch {
@@ -28,16 +28,18 @@ impl BypassWatch {
         let bypasses = preflight::bypasses(&paths, publications);
         // The first check skips inheritance children, because the checks that run after the first connection already
         // report them.
-        let is_new = |bypass: &&Bypass| match self.paths {
-            None => !bypass.is_inheritance(),
+        let is_new = |bypass: &&Finding| match self.paths {
+            None => bypass.code != codes::OUTBOX_INHERITANCE_CHILD,
             Some(_) => !self.bypasses.contains(bypass),
         };
-        bypasses.iter().filter(is_new).for_each(|bypass| crate::telemetry::events::finding(&bypass.finding));
+        for bypass in bypasses.iter().filter(is_new) {
+            log_finding!(bypass);
+        }
         for (before, now) in self.paths.iter().flatten().zip(&paths) {
             log_partition_changes(before, now);
         }
-        status.show_findings("bypasses", bypasses.iter().map(|bypass| bypass.finding.clone()).collect());
-        let error = bypasses.iter().find(|bypass| bypass.is_error()).map(|bypass| bypass.finding.clone());
+        status.show_findings("bypasses", bypasses.clone(), true);
+        let error = bypasses.iter().find(|bypass| bypass.is_error()).cloned();
         *self = Self { paths: Some(paths), bypasses };
         error
     }

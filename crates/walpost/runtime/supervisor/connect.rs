@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
+use walpost_core::internal::codes;
 use walpost_core::internal::deferral::UnlistedTable;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -19,11 +21,11 @@ use walpost_core::table::TableName;
 use walpost_core::wal::internal::Reassembler;
 use walpost_core::wal::session;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
-use walpost_postgres::admin::{inspect, preflight};
+use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::report::Walsender;
 use walpost_postgres::internal::retention::Attachments;
-use walpost_postgres::internal::{erased, streaming};
+use walpost_postgres::internal::{erased, preflight, streaming};
 use walpost_postgres::wal::stream::Stream;
 
 use super::decide::AttemptEnd;
@@ -45,6 +47,7 @@ use crate::operations::rows::origin;
 use crate::operations::switch;
 use crate::operations::{added_outboxes, backfill, destination, observed, orphaned_dlq, patterns, schema_check};
 use crate::telemetry::events;
+use crate::telemetry::findings::raise_once;
 
 /// A started stream and a claimed checkpoint.
 pub(super) struct Connection {
@@ -199,7 +202,7 @@ impl Supervisor {
         for finding in
             reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
         {
-            self.recorder.status().report_event(finding);
+            raise_once(finding, Lifetime::HOUR);
         }
         discarded::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
@@ -243,8 +246,13 @@ impl Supervisor {
         }
         match switch::active_instance(&sql, &self.configured).await? {
             Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
-            Some(finding) if !std::mem::replace(&mut self.has_logged_difference, true) => events::finding(&finding),
-            _ => {}
+            Some(finding) => {
+                if !std::mem::replace(&mut self.has_logged_difference, true) {
+                    log_finding!(&finding);
+                }
+                lasting::show_setting(finding, Lifetime::UNLESS_RENEWED);
+            }
+            None => lasting::clear(codes::INSTANCE_DIFFERS, "name"),
         }
         let mut store = factory::store(&self.settings);
         // Read the slot first: a relay that stops between the two reads then advances only the checkpoint.
@@ -323,13 +331,16 @@ impl Supervisor {
         if self.has_streamed {
             return Ok(());
         }
-        events::row_filters(&preflight::filters(&published, &subject));
+        for filter in preflight::filters(&published, &subject) {
+            log_finding!(&filter);
+        }
         let encoding = inspect::encoding(sql).await?;
-        preflight::encoding(&encoding).iter().for_each(events::finding);
+        if let Some(finding) = preflight::encoding(&encoding) {
+            log_finding!(&finding);
+        }
         // A relay that has never published cannot have missed rows since.
         if known.as_ref().is_some_and(|known| known.commit_time.is_some()) {
-            let reported =
-                publications::report_earlier_changes(sql, &self.settings, &published, self.recorder.status());
+            let reported = publications::report_earlier_changes(sql, &self.settings, &published);
             reported.await?;
         }
         let mismatches = schema_check::of_outboxes(sql, &self.settings, &published).await?;
@@ -340,7 +351,7 @@ impl Supervisor {
         if let Some(finding) = unreferable {
             return Err(AttemptEnd::Unpublished(finding));
         }
-        match orphaned_dlq::letters(sql, &self.settings).await {
+        match orphaned_dlq::orphans(sql, &self.settings).await {
             Ok(None) => Ok(()),
             Ok(Some(finding)) => Err(AttemptEnd::OrphanedDlq(finding)),
             Err(LookupError::Postgres(error)) => Err(AttemptEnd::Postgres(error)),

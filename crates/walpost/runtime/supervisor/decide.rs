@@ -5,7 +5,8 @@
 
 use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
+use walpost_core::internal::lasting::log_finding;
 use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::session::{Cause, SessionError};
@@ -16,6 +17,7 @@ use walpost_postgres::client::error::{Class, Error as PostgresError, Phase};
 use super::progress::Unfinished;
 use crate::backends::{checkpoint, dlq};
 use crate::exit::{CommandError, Exit};
+use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::telemetry::events;
 
@@ -226,7 +228,8 @@ impl Relay<'_> {
     /// Returns the commands that advance the slot to `to`.
     fn advance_commands(self, to: &str) -> String {
         let Self { slot, keeps_a_checkpoint, .. } = self;
-        let adopt = if keeps_a_checkpoint { ", then walpost checkpoint adopt-slot" } else { "" };
+        let adopt =
+            if keeps_a_checkpoint { format!(", then {}", command("checkpoint adopt-slot")) } else { String::new() };
         format!("SELECT pg_replication_slot_advance('{slot}', {to}){adopt}")
     }
 }
@@ -259,9 +262,11 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
             let message = events::with_remedy(&state.message(), state.remedy().as_deref());
             Decision::end_with(Exit::of_start(&state), message)
         }
-        AttemptEnd::Unpublished(finding) => Decision::end_with(Exit::SourceRefused, finding.without_severity()),
+        AttemptEnd::Unpublished(finding) => Decision::End(Err(CommandError::refusal(&finding))),
         AttemptEnd::SchemaMismatch(findings) => schema_mismatch(&findings),
-        AttemptEnd::OrphanedDlq(finding) => Decision::end_with(Exit::CheckpointRefused, finding.without_severity()),
+        AttemptEnd::OrphanedDlq(finding) => {
+            Decision::End(Err(CommandError::of_findings(Exit::CheckpointRefused, vec![finding])))
+        }
         // The slot was dropped after the startup checks. The next attempt's checks report that with its own exit code.
         AttemptEnd::Postgres(error @ PostgresError::Server { phase: Phase::Starting, .. })
             if error.sqlstate() == Some(UNDEFINED_OBJECT) =>
@@ -289,9 +294,12 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
         AttemptEnd::SetupRefused(error) | AttemptEnd::BackfillFailed(error) => Decision::End(Err(error)),
         AttemptEnd::FillFailed(error) => fill_failed(error),
         AttemptEnd::Unfillable(state, mut reasons) => {
-            let what = "[fill_not_possible] the relay cannot fill the gap by itself; fix the causes below and restart \
-                        it, or run: walpost repair --fill";
-            reasons.splice(..0, [state.message(), what.to_owned()]);
+            let what = format!(
+                "[fill_not_possible] the relay cannot fill the gap by itself; fix the causes below and restart it, or \
+                 run: {}",
+                command("repair --fill")
+            );
+            reasons.splice(..0, [state.message(), what]);
             Decision::End(Err(CommandError::with_messages(Exit::of_start(&state), &reasons)))
         }
         AttemptEnd::Backfilled | AttemptEnd::Filled | AttemptEnd::PartitionAttached | AttemptEnd::StreamChanged => {
@@ -316,10 +324,11 @@ fn undecodable(error: &PostgresError, received: Lsn, commit: Option<Lsn>, relay:
     };
     format!(
         "[transaction_undecodable] the server can never decode or convert {which}, and sends nothing after it: {}; \
-         nothing is lost, because the slot retains the WAL. Fix the failing row filter of the publication, or the \
-         row that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before the \
-         transaction: walpost repair --fill --since TIME. {}",
+         nothing is lost, because the slot retains the WAL. Fix the failing row filter of the publication, or the row \
+         that is too large or does not convert to UTF8. Then publish from the tables, with a TIME before the \
+         transaction: {}. {}",
         chain(error),
+        command("repair --fill --since TIME"),
         relay.skip_transaction_hint(commit)
     )
 }
@@ -351,7 +360,8 @@ fn session_ended(
             Exit::Future,
             format!(
                 "{diverged}; nothing is lost, because the slot retains those rows. Point source.url at the current \
-                 primary, or keep this server and resume from its slot: walpost repair --adopt-slot --yes"
+                 primary, or keep this server and resume from its slot: {}",
+                command("repair --adopt-slot --yes")
             ),
         ),
         Cause::Broken(error) => Decision::Retry(chain(&error)),
@@ -371,7 +381,9 @@ fn fill_failed(error: CommandError) -> Decision {
 
 /// Logs each schema mismatch and returns the decision to exit.
 fn schema_mismatch(findings: &[Finding]) -> Decision {
-    findings.iter().for_each(events::finding);
+    for finding in findings {
+        log_finding!(finding);
+    }
     let message = match findings.len() {
         1 => "[outbox_unroutable] cannot publish any row of an outbox: 1 schema mismatch".to_owned(),
         count => format!("[outbox_unroutable] cannot publish any row of an outbox: {count} schema mismatches"),
@@ -448,7 +460,8 @@ fn decide_by_class(class: Class, reason: &str, refusal: Exit) -> Decision {
 fn undeliverable(identity: Identity, failure: &Failure, relay: Relay<'_>) -> CommandError {
     let row = format!("commit {}, insert {} of its transaction", identity.commit_lsn, identity.ordinal + 1);
     match failure.class {
-        DeliveryClass::Configuration => CommandError::with_message(relay.sink_refusal, format!("{row}: {failure}")),
+        // The row is not at fault, so its position would only distract.
+        DeliveryClass::Configuration => CommandError::with_message(relay.sink_refusal, failure.reason.clone()),
         DeliveryClass::Row | DeliveryClass::Route | DeliveryClass::Sink | DeliveryClass::Withdrawn => {
             CommandError::with_message(Exit::BadRow, format!("{row}: {failure}; {}", relay.skip_row_hint(identity)))
         }

@@ -7,8 +7,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::lasting::{self, Lifetime};
 use walpost_core::internal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
+use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
 use walpost_core::wal::startup::StartState;
 
 use super::Supervisor;
@@ -55,7 +56,8 @@ impl Supervisor {
             Ok(filled) => {
                 tracing::info!(code = "fill_finished", rows = filled.published, "the fill has finished");
                 for warning in filled.warnings {
-                    self.recorder.status().show_event(Finding::warning("source.on_slot_lost", warning, ""));
+                    let warning = Diagnostic::parse(codes::FILL_AUTOMATIC, &warning);
+                    lasting::show(Finding::of(Severity::Warning, "source.on_slot_lost", warning), Lifetime::HOUR);
                 }
                 self.backoff.reset();
                 AttemptEnd::Filled
@@ -84,7 +86,7 @@ impl Supervisor {
             // Usually another instance has just filled. But a promotion may also have abandoned only the WAL that this
             // process remembers, and the stored checkpoint is then valid.
             if matches!(refused, StartState::Promoted { .. }) && self.last_session.take().is_some() {
-                events::warning(&refused.message());
+                events::warning_text(&refused.message());
             }
             return Err(AttemptEnd::CheckpointMoved);
         }
@@ -102,7 +104,7 @@ impl Supervisor {
         let analysis = GapAnalysis::run(&settings, &diagnosis, &request, None).await?;
         let mut reasons = analysis.reasons(&request);
         reasons.extend(diagnosis.slot_blocker());
-        reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::without_severity));
+        reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::to_string));
         if !reasons.is_empty() {
             return Err(AttemptEnd::Unfillable(state.clone(), reasons));
         }

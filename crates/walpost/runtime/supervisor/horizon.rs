@@ -21,6 +21,7 @@ use crate::operations::rows::coverage::{self, Occasion};
 use crate::operations::rows::origin::{self, Sample};
 use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 
 /// The time between two samples while events arrive, and while none do.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -66,6 +67,8 @@ impl<'a> HorizonKeeper<'a> {
     }
 
     pub(super) async fn run(&mut self, status: &SharedStatus) -> Infallible {
+        let message = "cannot store the relay's progress, so pruning may stop and a fill would repeat more rows";
+        let mut upkeep = Upkeep::new(self.settings, status, "walpost.horizon", message);
         let mut sampled_at = Instant::now();
         let mut events_at_sample = None;
         loop {
@@ -76,20 +79,24 @@ impl<'a> HorizonKeeper<'a> {
                 if durable >= oldest.point.position {
                     // After an error, all ranges are extended.
                     let dormant = self.dormancy.leaves(self.sql, self.settings.name()).await.unwrap_or_default();
-                    self.store(oldest, open_dead_letters, &dormant).await;
+                    upkeep.record(self.store(oldest, open_dead_letters, &dormant).await.map_err(|error| chain(&error)));
                     self.pending.clear();
                 }
                 continue;
             }
             let events = status.lock().totals.counters.events;
             let interval = if events_at_sample == Some(events) { IDLE_INTERVAL } else { INTERVAL };
-            if sampled_at.elapsed() >= interval
-                && let Ok(sample) = origin::sample(self.sql, self.settings).await
-            {
-                sampled_at = Instant::now();
-                // An open transaction keeps the sample from covering the events so far.
-                events_at_sample = (sample.point.xid >= sample.point.next_xid).then_some(events);
-                self.pending.push(sample);
+            if sampled_at.elapsed() < interval {
+                continue;
+            }
+            match origin::sample(self.sql, self.settings).await {
+                Ok(sample) => {
+                    sampled_at = Instant::now();
+                    // An open transaction keeps the sample from covering the events so far.
+                    events_at_sample = (sample.point.xid >= sample.point.next_xid).then_some(events);
+                    self.pending.push(sample);
+                }
+                Err(error) => upkeep.record(Err(chain(&error))),
             }
         }
     }
@@ -119,21 +126,15 @@ impl<'a> HorizonKeeper<'a> {
         }
     }
 
-    async fn store(&self, sample: &Sample, open_dead_letters: u64, dormant: &BTreeSet<u32>) {
+    async fn store(&self, sample: &Sample, open_dead_letters: u64, dormant: &BTreeSet<u32>) -> Result<(), Error> {
         let Self { sql, settings, server, attachments, .. } = *self;
         if !settings.checkpoint().is_beside_the_slot() {
-            return;
+            return Ok(());
         }
         // Another relay's prune can read the DLQ table, but not this relay's DLQ topic.
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
-        let stored: Result<(), Error> = async {
-            origin::store_horizon(sql, settings, server, sample, releases).await?;
-            let occasion = Occasion::Settled { horizon: sample.point.xid, dormant };
-            coverage::update_for_stream(sql, settings, occasion, attachments).await
-        }
-        .await;
-        if let Err(error) = stored {
-            tracing::debug!(reason = chain(&error), "cannot store the horizon");
-        }
+        origin::store_horizon(sql, settings, server, sample, releases).await?;
+        let occasion = Occasion::Settled { horizon: sample.point.xid, dormant };
+        coverage::update_for_stream(sql, settings, occasion, attachments).await
     }
 }

@@ -1,11 +1,13 @@
 //! Occasional work while the relay streams: creating partitions, and checking for renamed tables.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
@@ -16,8 +18,8 @@ use walpost_postgres::retention::partitions;
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::orphaned_dlq;
-use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 
 /// The delay before the first round, which keeps it from slowing down the first events.
 const FIRST_DELAY: Duration = Duration::from_secs(1);
@@ -28,26 +30,31 @@ pub(super) struct Maintenance {
     /// The tables of the database when the dead letters were last compared with them, and the result.
     tables: Vec<TableName>,
     renamed: Vec<Finding>,
+    /// The outboxes whose partitions could not be created in the last round.
+    failing: BTreeSet<TableName>,
 }
 
 impl Maintenance {
     pub(super) async fn run(&mut self, sql: &sql::Session, settings: &Settings, status: &SharedStatus) -> Infallible {
+        let message = "cannot read their partitions, so upcoming ones may be missing";
+        let mut catalog = Upkeep::new(settings, status, "the outboxes", message);
+        let message = "cannot compare its rows with the configuration, so a change that reorders them goes unnoticed";
+        let mut comparison = Upkeep::new(settings, status, "the DLQ", message);
         sleep(FIRST_DELAY).await;
         loop {
             // A reload can fence the server without ending any session.
             if let Err(fenced @ Error::Unreachable { .. }) = sql.reject_fenced(settings.connection()).await {
                 sql.give_up(fenced);
             }
-            if let Err(error) = add_partitions(sql, settings).await {
-                tracing::debug!(reason = chain(&error), "cannot read the catalog");
-            }
+            catalog.record(self.add_partitions(sql, settings).await.map_err(|error| chain(&error)));
             let has_dead_letters = status.durable().is_some_and(|(_, open)| open > 0);
             if !has_dead_letters {
                 self.renamed.clear();
-            } else if let Err(error) = self.check_dead_letters(sql, settings).await {
-                tracing::debug!(%error, "cannot compare the dead letters with the tables");
+                comparison.record(Ok(()));
+            } else {
+                comparison.record(self.check_dead_letters(sql, settings).await.map_err(|error| error.to_string()));
             }
-            status.show_findings("renamed tables", self.renamed.clone());
+            status.show_findings("renamed tables", self.renamed.clone(), true);
             sleep(INTERVAL).await;
         }
     }
@@ -58,33 +65,43 @@ impl Maintenance {
         let tables = inspect::all_tables(sql).await?;
         if tables != self.tables || !self.renamed.is_empty() {
             let renamed = orphaned_dlq::unparked_keys(settings, &tables).await?;
-            renamed.iter().filter(|finding| !self.renamed.contains(finding)).for_each(events::finding);
+            for finding in renamed.iter().filter(|finding| !self.renamed.contains(finding)) {
+                log_finding!(finding);
+            }
             self.renamed = renamed;
             self.tables = tables;
         }
         Ok(())
     }
+
+    /// Creates the upcoming partitions. The checks report a default partition that is too large for that.
+    async fn add_partitions(&mut self, sql: &sql::Session, settings: &Settings) -> Result<(), Error> {
+        for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
+            let subject = format!("outbox {table}");
+            let added =
+                if partitions::is_maintained(sql, table).await? { add_missing(sql, table).await } else { Ok(()) };
+            let Err(error) = added else {
+                if self.failing.remove(table) {
+                    lasting::clear(codes::PARTITIONS_NOT_CREATED, &subject);
+                }
+                continue;
+            };
+            let message =
+                "cannot create the upcoming partitions; retrying. Rows without one go to the default partition";
+            let finding = Finding::warning(codes::PARTITIONS_NOT_CREATED, subject, message, "").cause(chain(&error));
+            log_finding!(&finding, %table);
+            // A single lock timeout is normal.
+            if !self.failing.insert(table.clone()) {
+                lasting::show(finding, Lifetime::UNLESS_RENEWED);
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Creates the upcoming partitions. The checks report a default partition that is too large for that.
-async fn add_partitions(sql: &sql::Session, settings: &Settings) -> Result<(), Error> {
-    for table in settings.outboxes().iter().map(|outbox| &outbox.table) {
-        let add = async {
-            match upcoming(sql, table).await? {
-                Upcoming::Missing => partitions::add_upcoming(sql, table).await,
-                Upcoming::Complete | Upcoming::Blocked => Ok(()),
-            }
-        };
-        if partitions::is_maintained(sql, table).await?
-            && let Err(error) = add.await
-        {
-            tracing::warn!(
-                code = "partitions_not_created",
-                %table,
-                reason = chain(&error),
-                "cannot create the upcoming partitions; retrying. Rows without one go to the default partition"
-            );
-        }
+async fn add_missing(sql: &sql::Session, table: &TableName) -> Result<(), Error> {
+    match upcoming(sql, table).await? {
+        Upcoming::Missing => partitions::add_upcoming(sql, table).await,
+        Upcoming::Complete | Upcoming::Blocked => Ok(()),
     }
-    Ok(())
 }

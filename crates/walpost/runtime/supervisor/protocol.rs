@@ -12,7 +12,7 @@ use std::time::Duration;
 
 pub(super) use reassembled::Reassembled;
 use tokio::time::{sleep, timeout};
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::port::Window;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::internal::Reassembler;
@@ -99,10 +99,15 @@ impl Supervisor {
                 self.fallback_position = None;
             }
         }
-        let message = "[streaming_suspended] the relay uses protocol 1 for a large transaction, so events may wait while \
-                       the server decodes it";
-        let finding = Finding::warning("source.streaming", message, LARGE_TRANSACTION_REMEDY);
-        self.recorder.status().show_findings("protocol", Vec::from_iter(self.fallback_position.map(|_| finding)));
+        let message =
+            "the relay uses protocol 1 for a large transaction, so events may wait while the server decodes it";
+        let finding =
+            Finding::warning(codes::STREAMING_SUSPENDED, "source.streaming", message, LARGE_TRANSACTION_REMEDY);
+        self.recorder.status().show_findings(
+            "protocol",
+            Vec::from_iter(self.fallback_position.map(|_| finding)),
+            false,
+        );
         true
     }
 

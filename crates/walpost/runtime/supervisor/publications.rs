@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::Finding;
 use walpost_core::table::TableName;
+use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication, Subject};
 use walpost_postgres::admin::preflight::{Change, Coverage};
-use walpost_postgres::admin::{inspect, preflight};
 use walpost_postgres::client::error::{Error, Phase};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::retention::Attachments;
 
 use super::bypasses::BypassWatch;
@@ -31,6 +31,7 @@ use crate::operations::rows::coverage::Occasion;
 use crate::operations::{added_outboxes, observed, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
+use crate::telemetry::upkeep::Upkeep;
 
 /// How often to check that the outboxes are still published.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -46,6 +47,8 @@ pub(super) async fn watch_for_gap(
     status: &SharedStatus,
 ) -> Finding {
     let subject = factory::subject(settings);
+    let message = "cannot read it, so an outbox that leaves it goes unnoticed";
+    let mut upkeep = Upkeep::new(settings, status, "source.publication", message);
     loop {
         sleep(CHECK_INTERVAL).await;
         // No lock can block a ping, so a live server responds to it within the connect timeout.
@@ -53,7 +56,9 @@ pub(super) async fn watch_for_gap(
             sql.ping(settings.connection().connect_timeout()).await?;
             read_catalog(sql, &subject).await
         };
-        match read.await {
+        let catalog = read.await;
+        upkeep.record(catalog.as_ref().map(drop).map_err(|error| chain(error)));
+        match catalog {
             Ok((published, missing, paths)) => {
                 if let Some(finding) = bypasses.check(paths, &published, status) {
                     return bypassed(sql, settings, finding).await;
@@ -78,7 +83,7 @@ pub(super) async fn watch_for_gap(
             // The server did not respond at all, not even with a lock timeout.
             Err(error @ Error::Deadline { phase: Phase::Query, .. }) => sql.give_up(error),
             // Another session may hold a lock on the table. If this session has ended, its watcher reports that.
-            Err(error) => tracing::debug!(reason = chain(&error), "cannot read the publications"),
+            Err(_) => {}
         }
     }
 }
@@ -115,9 +120,6 @@ pub(super) fn report_changes(
         status.publication_broke(changes.iter().filter(|(_, change)| *change == Change::Broken).count());
         for (table, change) in changes {
             events::publication_changed(table, change);
-            let code =
-                if change == Change::Broken { codes::PUBLICATION_INTERRUPTED } else { codes::PUBLICATION_ALTERED };
-            status.show_event(may_have_skipped_rows(code, table));
         }
     }
     *coverage = Some(now);
@@ -129,7 +131,6 @@ pub(super) async fn report_earlier_changes(
     sql: &sql::Session,
     settings: &Settings,
     published: &[Publication],
-    status: &SharedStatus,
 ) -> Result<(), Error> {
     let source = settings.source();
     let mut late = inspect::late_members(sql, source.slot(), source.publications()).await?;
@@ -144,14 +145,5 @@ pub(super) async fn report_earlier_changes(
         late.retain(|member| !(member.is_added && member.table == record.columns.table));
     }
     events::late_members(&late, settings.outboxes());
-    for member in late {
-        let code = if member.is_added { codes::OUTBOX_ADDED_AFTER_SLOT } else { codes::PUBLICATION_ALTERED_AFTER_SLOT };
-        status.show_event(may_have_skipped_rows(code, &member.table));
-    }
     Ok(())
-}
-
-fn may_have_skipped_rows(code: Code, table: &TableName) -> Finding {
-    let message = format!("{code} its publication has changed, so rows may have been skipped");
-    Finding::warning(format!("outbox {table}"), message, "see \"Events are missing\" in docs/runbook.md")
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::Finding;
 use walpost_core::port::Sink;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;

@@ -75,9 +75,10 @@ async fn check_active(settings: &Settings) -> Result<(), Obstacle> {
 
 fn log_change(status: &SharedStatus, obstacles: &[Obstacle]) {
     let before = status.measurements().takeover.obstacles.clone().unwrap_or_default();
-    for Obstacle { server, reason } in obstacles {
+    for Obstacle { server, finding } in obstacles {
         if before.iter().all(|known| known.server != *server) {
             let server = server.label();
+            let reason = finding.to_string();
             tracing::error!(code = "takeover_check_failed", server, reason, "this standby could not take over");
         }
     }
@@ -108,7 +109,7 @@ async fn check_postgres(context: &Context) -> Result<(), Obstacle> {
 /// Fails with the first error about a server.
 async fn check(context: &Context, server: Server) -> Result<(), Obstacle> {
     let error = checks::run(context, server).await.into_findings().into_iter().find(checks::is_error);
-    error.map_or(Ok(()), |finding| Err(Obstacle { server, reason: finding.without_severity() }))
+    error.map_or(Ok(()), |finding| Err(Obstacle { server, finding: Box::new(finding) }))
 }
 
 impl Supervisor {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::internal::deferral::UnlistedTable;
+use walpost_core::internal::lasting::log_finding;
 use walpost_core::port::Source;
 use walpost_core::protocol::frame::{Frame, StatusUpdate};
 use walpost_core::protocol::lsn::Lsn;
@@ -25,8 +26,8 @@ use walpost_postgres::client::sql;
 
 use crate::checks::delayed::skipped_finding;
 use crate::config::Settings;
+use crate::hint::command;
 use crate::operations::added_outboxes::{self, Skipped};
-use crate::telemetry::events;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -122,13 +123,14 @@ impl<'a> Unlisted<'a> {
             tracing::warn!(
                 code = "outbox_not_published",
                 %table,
-                "the stream has rows of this outbox, but the publication lacks it now; run: walpost init"
+                "the stream has rows of this outbox, but the publication lacks it now; run: {}", command("init")
             );
             return Err(Error::Ended);
         }
         for rows in work.skipped {
             records.mark_skipped(&rows.table, rows.since).await?;
-            events::finding(&skipped_finding(&self.settings, &rows));
+            // The relay's checks show it until it is resolved.
+            log_finding!(&skipped_finding(&self.settings, &rows));
         }
         Ok(())
     }

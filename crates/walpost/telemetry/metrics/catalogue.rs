@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use walpost_core::delivery::breaker::Breaker;
-use walpost_core::diagnostics::code;
 use walpost_core::diagnostics::failure::Class;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Moment;
@@ -390,12 +389,12 @@ metrics! {
     Gauge "walpost_reconcile_interval_seconds" [] = |facts, to| {
         to.put_known(facts.measurements.reconciliation.as_ref().map(|last| last.interval.as_secs_f64()));
     };
-    /// Findings of the relay's own checks. The severity is `error`, `warning`, or `note` for a weak server setting.
+    /// Lasting conditions. The severity is `error` if events are lost or stopped, `warning`, or `note` for a weak
+    /// setting.
     Gauge "walpost_findings" ["code", "severity"] = |facts, to| {
         let mut counts = BTreeMap::new();
-        for finding in facts.findings() {
-            let code = code::split(&finding.sentence).0.unwrap_or_default();
-            *counts.entry([code, severity_name(finding.severity)]).or_default() += 1;
+        for finding in facts.conditions() {
+            *counts.entry([finding.code.name(), severity_name(finding.severity)]).or_default() += 1;
         }
         for (labels, count) in counts {
             to.of(&labels, number(count));

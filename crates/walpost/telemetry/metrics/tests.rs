@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use walpost_core::delivery::ledger::Load;
 use walpost_core::diagnostics::failure::{Class, Failure};
-use walpost_core::diagnostics::finding::Finding;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
 use walpost_core::wal::session::{Counters, View};
@@ -114,11 +113,8 @@ fn full_snapshot_renders_every_metric() {
     facts.measurements.filled_at = Some(Timestamp::default());
     facts.measurements.standbys = vec![("db-2:5432".to_owned(), Duration::ZERO)];
     facts.measurements.backfill = Some(crate::telemetry::measurements::BackfillProgress { rows: 1, estimate: Some(2) });
-    facts
-        .measurements
-        .findings
-        .current
-        .insert("filters", vec![Finding::warning("outbox", "[rows_unclaimed] rows", "")]);
+    let unclaimed = Finding::warning(walpost_core::internal::codes::ROWS_UNCLAIMED, "outbox", "rows", "");
+    facts.measurements.findings.replace("filters", vec![unclaimed], true);
     let page = Page::parse(&render(&facts)).unwrap();
     let mut shown: BTreeSet<&str> = page.samples.iter().map(|sample| sample.name.as_str()).collect();
     shown.retain(|name| !name.starts_with(latency::NAME));

@@ -1,7 +1,7 @@
 //! The next step for each problem. The table of codes has it for every problem that has a code.
 
-use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::codes::{self, Advice, Code};
+use walpost_core::internal::codes::{Advice, Code};
+use walpost_core::internal::{Finding, Severity};
 
 pub(super) const CIRCUIT_OPEN: Advice = Advice::reason(
     Severity::Warning,
@@ -25,35 +25,44 @@ const UNKNOWN: Advice = Advice::reason(
     "Run `walpost status`, and look up the code in `docs/codes.md`.",
 );
 
-pub(super) fn for_finding(severity: Severity) -> Advice {
-    let title = if severity == Severity::Note { "A server has a weak setting" } else { "A check needs attention" };
+pub(super) fn for_finding(finding: &Finding) -> Advice {
+    let title = match finding.severity {
+        Severity::Note => "A setting is weak",
+        Severity::Warning | Severity::Error => "A check needs attention",
+    };
     let next_step = "Run `walpost status`, and look up the code in `docs/codes.md`.";
-    Advice::reason(severity, title, "a-check-needs-attention", next_step)
+    let general = Advice::reason(finding.severity, title, "a-check-needs-attention", next_step);
+    own_advice(finding.code).map_or(general, |advice| Advice { severity: finding.severity, ..advice })
 }
 
-pub(super) fn for_reason(code: Option<&str>) -> Advice {
-    let advice = code.and_then(codes::find).and_then(|entry| entry.advice);
-    advice.filter(|advice| !advice.is_cause).unwrap_or(UNKNOWN)
+pub(super) fn for_reason(code: Code) -> Advice {
+    own_advice(code).unwrap_or(UNKNOWN)
 }
 
-/// Finds the innermost known cause in a message. It returns only constants, so it reveals nothing else about the
-/// message.
-pub(super) fn for_cause(message: &str) -> Option<(Code, Advice)> {
-    let advised = codes::in_message(message).filter_map(|entry| Some((entry.code, entry.advice?)));
+fn own_advice(code: Code) -> Option<Advice> {
+    code.entry().advice.filter(|advice| !advice.is_cause)
+}
+
+/// Finds the innermost known cause of a reason. It returns only constants, so it reveals nothing else about the reason.
+pub(super) fn for_cause(reason: &Finding) -> Option<(Code, Advice)> {
+    let advised = reason.codes_of_cause().filter_map(|code| Some((code, code.entry().advice?)));
     advised.filter(|(_, advice)| advice.is_cause).last()
 }
 
 #[cfg(test)]
 mod tests {
+    use walpost_core::internal::codes;
+
     use super::*;
 
     #[test]
     fn every_readiness_code_has_a_next_step() {
-        let codes = include_str!("../health.rs").split("\"[").skip(1).filter_map(|rest| Some(rest.split_once("] ")?.0));
-        let codes: Vec<&str> = codes.collect();
+        let source = include_str!("../health.rs");
+        let is_reason = |code: &Code| source.contains(&format!("reason(codes::{},", code.name().to_uppercase()));
+        let codes: Vec<Code> = codes::entries().map(|entry| entry.code).filter(is_reason).collect();
         assert!(codes.len() > 10, "{codes:?}");
         for code in codes {
-            assert_ne!(for_reason(Some(code)).title, UNKNOWN.title, "{code}");
+            assert_ne!(for_reason(code).title, UNKNOWN.title, "{code}");
         }
     }
 

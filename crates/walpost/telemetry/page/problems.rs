@@ -2,13 +2,13 @@
 
 use std::cmp::Reverse;
 
-use walpost_core::diagnostics::code;
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes::Advice;
+use walpost_core::internal::codes::{self, Advice};
+use walpost_core::internal::{Diagnostic, Finding, Severity};
 
 use super::Inputs;
 use super::advice;
 use super::report::{DeadLetters, Level, Problem, shortened};
+use crate::telemetry::findings::Shown;
 
 /// A ready relay with more lag than this gets a warning. The alert rule for lag has the same threshold.
 const MAX_LAG_SECONDS: f64 = 60.0;
@@ -16,16 +16,12 @@ const MAX_LAG_SECONDS: f64 = 60.0;
 /// Returns the problems, most urgent first. A cause comes before its symptoms.
 pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
     let facts = inputs.facts;
-    let mut messages = [facts.health().unready.clone(), facts.warnings()].concat();
+    let mut reasons = [facts.reasons(), &facts.warnings()].concat();
     if facts.usage().and_then(|usage| usage.slot.as_ref()?.wal_status.as_deref()) == Some("unreserved") {
-        messages
-            .push("[slot_unreserved] PostgreSQL may remove WAL that the slot needs at its next checkpoint".to_owned());
+        let message = "PostgreSQL may remove WAL that the slot needs at its next checkpoint";
+        reasons.push(Finding::error(codes::SLOT_UNRESERVED, "", message, ""));
     }
-    // While the stream is down, its reason already describes the same outage.
-    if let Some(reason) = inputs.snapshot.server.failure.as_ref().filter(|_| inputs.snapshot.link.is_some()) {
-        messages.push(format!("[slot_metrics_failed] cannot query the slot metrics: {reason}"));
-    }
-    let mut problems: Vec<Problem> = messages.iter().map(|message| explain(message, inputs.has_details)).collect();
+    let mut problems: Vec<Problem> = reasons.iter().map(|reason| explain(reason, inputs.has_details)).collect();
     // A known cause, such as a missing topic, has better advice than the breaker's.
     if facts.circuit_breaker() != "closed" && !problems.iter().any(has_known_cause) {
         problems.push(from_advice(advice::CIRCUIT_OPEN));
@@ -39,16 +35,14 @@ pub(super) fn collect(inputs: &Inputs<'_>) -> Vec<Problem> {
 
 /// Returns the relay's findings, the most severe first.
 pub(super) fn findings(inputs: &Inputs<'_>) -> Vec<Problem> {
-    let problem = |finding: &Finding| {
-        let message = finding.without_severity();
-        let (code, text) = code::split(&message);
-        Problem {
-            codes: Vec::from_iter(code.map(str::to_owned)),
-            message: inputs.has_details.then(|| shortened(text)),
-            ..from_advice(advice::for_finding(finding.severity))
-        }
-    };
-    let mut problems: Vec<Problem> = inputs.facts.findings().map(problem).collect();
+    let mut problems = Vec::new();
+    for Shown { finding, .. } in inputs.facts.findings() {
+        problems.push(Problem {
+            codes: vec![finding.code.name().to_owned()],
+            message: inputs.has_details.then(|| text(&finding)),
+            ..from_advice(advice::for_finding(&finding))
+        });
+    }
     problems.sort_by_key(|problem| Reverse(problem.level));
     problems
 }
@@ -57,15 +51,16 @@ fn has_known_cause(problem: &Problem) -> bool {
     problem.codes.len() > 1
 }
 
-fn explain(message: &str, has_details: bool) -> Problem {
-    let (code, text) = code::split(message);
-    let reason = advice::for_reason(code);
-    let cause = advice::for_cause(text);
-    Problem {
-        codes: code.into_iter().chain(cause.map(|(code, _)| code.name())).map(str::to_owned).collect(),
-        message: has_details.then(|| shortened(text)),
-        ..from_advice(cause.map_or(reason, |(_, advice)| advice))
-    }
+fn explain(reason: &Finding, has_details: bool) -> Problem {
+    let mut codes = vec![reason.code.name().to_owned()];
+    let cause = advice::for_cause(reason);
+    codes.extend(cause.map(|(code, _)| code.name().to_owned()));
+    let advice = cause.map_or(advice::for_reason(reason.code), |(_, advice)| advice);
+    Problem { codes, message: has_details.then(|| text(reason)), ..from_advice(advice) }
+}
+
+fn text(finding: &Finding) -> String {
+    shortened(&Diagnostic::from(finding.clone()).without_code())
 }
 
 fn from_advice(advice: Advice) -> Problem {
@@ -93,7 +88,7 @@ pub(super) fn summarize(problems: &[Problem], dead_letters: &DeadLetters, is_pol
     match (dead_letters.open.unwrap_or(0), dead_letters.retrying.unwrap_or(0)) {
         (0, 0) => (Level::Ok, format!("{activity} normally")),
         (0, rows) => (Level::Warning, format!("{activity}, and retrying {rows} row{}", plural(rows))),
-        (open, _) => (Level::Warning, format!("{activity}, with {open} open dead letter{}", plural(open))),
+        (open, _) => (Level::Warning, format!("{activity}, with {open} open row{} in the DLQ", plural(open))),
     }
 }
 
@@ -103,7 +98,10 @@ mod tests {
 
     #[test]
     fn known_cause_selects_the_next_step_without_revealing_the_message() {
-        let problem = explain("[rows_held] rows are held: [topic_missing] no topic [private_name] exists", false);
+        let problem = explain(
+            &Finding::error(codes::ROWS_HELD, "", "a", "").cause("[topic_missing] no topic [private_name] exists"),
+            false,
+        );
         assert_eq!(problem.codes, ["rows_held", "topic_missing"]);
         assert!(problem.next_step.starts_with("Create the topic") && !format!("{problem:?}").contains("private"));
     }

@@ -9,6 +9,9 @@ use tokio::sync::mpsc::{self, Receiver};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use walpost_core::internal::lasting::{self, Lifetime, raise};
+use walpost_core::internal::{Finding, codes};
+
 use super::client::Client;
 use super::options::Options;
 use super::otlp::{Encoder, rejected_spans};
@@ -26,6 +29,9 @@ const RETRY_DELAYS: [Duration; 3] = [Duration::from_millis(50), Duration::from_s
 /// The longest delay that a receiver can ask for.
 const MAX_RETRY_AFTER: Duration = Duration::from_mins(5);
 
+/// The subject of the findings about the export.
+const SUBJECT: &str = "traces";
+
 /// A handle to the thread, if one runs.
 pub(crate) struct Exporter(Option<oneshot::Receiver<()>>);
 
@@ -34,8 +40,7 @@ impl Exporter {
     /// wrong setting is only logged, because tracing must not stop events.
     pub(crate) fn start(settings: &Settings, status: &SharedStatus, tracer: &mut Option<Tracer>) -> Self {
         let started = spawn(settings, status).unwrap_or_else(|error| {
-            let reason = format!("{error:#}");
-            tracing::warn!(code = "otlp_invalid", reason, "not exporting spans; records keep their writer's context");
+            report_invalid("not exporting spans; records keep their writer's context", &format!("{error:#}"));
             None
         });
         let finished;
@@ -52,12 +57,17 @@ impl Exporter {
     }
 }
 
+fn report_invalid(message: &str, reason: &str) {
+    let finding = Finding::warning(codes::OTLP_INVALID, SUBJECT, message, "correct the variable, and restart");
+    raise!(finding.cause(reason), Lifetime::UntilCleared);
+}
+
 fn spawn(settings: &Settings, status: &SharedStatus) -> Result<Option<(Tracer, oneshot::Receiver<()>)>> {
     let mut routers = settings.all_outboxes().iter().map(|outbox| &outbox.router);
     let Some(router) = routers.find(|router| router.extensions().trace_column.is_some()) else { return Ok(None) };
     let Some(options) = Options::read(&Process).map_err(|reason| anyhow!(reason))? else { return Ok(None) };
     for reason in &options.ignored {
-        tracing::warn!(code = "otlp_invalid", reason, "ignoring a variable, and using its default");
+        report_invalid("ignoring a variable, and using its default", reason);
     }
     let own = [
         ("service.name", "walpost"),
@@ -157,10 +167,14 @@ impl Worker {
         };
         match (std::mem::replace(&mut self.is_failing, outcome.is_err()), outcome) {
             (false, Err(error)) => {
-                let reason = format!("{error:#}");
-                tracing::warn!(code = "otlp_export_failed", reason, "cannot export spans; dropping them meanwhile");
+                let message = "cannot export spans; dropping them meanwhile";
+                let finding = Finding::warning(codes::OTLP_EXPORT_FAILED, SUBJECT, message, "");
+                raise!(finding.cause(format!("{error:#}")), Lifetime::UntilCleared);
             }
-            (true, Ok(())) => tracing::info!(code = "otlp_export_resumed", "exporting spans again"),
+            (true, Ok(())) => {
+                lasting::clear(codes::OTLP_EXPORT_FAILED, SUBJECT);
+                tracing::info!(code = "otlp_export_resumed", "exporting spans again");
+            }
             _ => {}
         }
     }

@@ -1,5 +1,6 @@
 //! The errors that explain why a full DLQ holds delivery.
 
+use crate::diagnostic::hint::command;
 use crate::diagnostics::failure::{Class, Failure};
 
 pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64, reason: &str) -> Failure {
@@ -7,8 +8,9 @@ pub(super) fn flood_limit_error(roots: u64, uncommitted_writes: u64, limit: u64,
         Class::Row,
         format!(
             "[dlq_flood_limit] delivery is held at a row that cannot be published: dead_letter.flood_limit is {limit} \
-             and the number of failed dead letters has reached {roots}; list them with `walpost dlq list` and replay \
-             or drop them, or raise dead_letter.flood_limit{} (the row's error: {reason})",
+             and the number of failed dead letters has reached {roots}; list them with {} and replay or drop them, or \
+             raise dead_letter.flood_limit{} (the row's error: {reason})",
+            command("dlq list"),
             uncommitted_hint(uncommitted_writes)
         ),
     )
@@ -19,8 +21,9 @@ pub(super) fn parked_limit_error(bytes: u64, uncommitted_writes: u64, limit: u64
         Class::Row,
         format!(
             "[dlq_parked_limit] delivery is held at a row that must wait in the DLQ: dead_letter.parked_bytes is \
-             {limit} and parked or deferred rows already use {bytes} bytes; list them with `walpost dlq list`, and \
-             open their routes, replay or drop them, or raise dead_letter.parked_bytes{}",
+             {limit} and parked or deferred rows already use {bytes} bytes; list them with {}, and open their routes, \
+             replay or drop them, or raise dead_letter.parked_bytes{}",
+            command("dlq list"),
             uncommitted_hint(uncommitted_writes)
         ),
     )

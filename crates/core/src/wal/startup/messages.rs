@@ -1,12 +1,17 @@
 //! The name, message, remedy and exit code of each start state.
 
 use super::{Part, StartState};
+use crate::diagnostic::hint::command;
 
 /// The remedy that skips the gap.
-const ACCEPT_GAP: &str = "to LOSE the rows in the gap instead, run: walpost checkpoint forget, then walpost init";
+fn accept_gap() -> String {
+    format!("to LOSE the rows in the gap instead, run: {}, then {}", command("checkpoint forget"), command("init"))
+}
 
 /// Points to `walpost repair`, because a message has room for only some of the recovery options.
-const SEE_OPTIONS: &str = "to see the recovery options, including filling the gap from the table, run: walpost repair";
+fn see_options() -> String {
+    format!("to see the recovery options, including filling the gap from the table, run: {}", command("repair"))
+}
 
 impl StartState {
     /// Returns the state's stable name, for scripts.
@@ -57,9 +62,9 @@ impl StartState {
                  and assuming that all earlier rows are settled. If the relay was renamed, a prune keeps those rows"
             ),
             Self::CheckpointMissing { slot, confirmed } => format!(
-                "[checkpoint_missing] slot \"{slot}\" has no checkpoint: either the checkpoint was lost or is in another \
-                 store, or nothing was ever published from this slot. Starting at the slot's confirmed position {confirmed} \
-                 would duplicate any rows published after it, even for read_committed consumers"
+                "[checkpoint_missing] slot \"{slot}\" has no checkpoint: either the checkpoint was lost or is in \
+                 another store, or nothing was ever published from this slot. Starting at the slot's confirmed \
+                 position {confirmed} would duplicate any rows published after it, even for read_committed consumers"
             ),
             Self::SlotMissing { slot, position } => format!(
                 "[slot_missing] slot \"{slot}\" does not exist: the WAL after the checkpoint at {position} is no \
@@ -134,16 +139,21 @@ impl StartState {
     /// Returns the next step for the operator, or `None` if no action is needed.
     #[must_use]
     pub fn remedy(&self) -> Option<String> {
+        let see_options = see_options();
+        let accept_gap = accept_gap();
         let drop_slot = |slot: &str| format!("SELECT pg_drop_replication_slot('{slot}')");
         Some(match self {
             Self::Resume { .. } | Self::ResumePromoted { .. } => return None,
-            Self::Fresh { .. } => "run: walpost init".to_owned(),
-            Self::SlotOnly { .. } => "to see the stored positions, run: walpost checkpoint show".to_owned(),
-            Self::CheckpointMissing { .. } => "if nothing was published yet or duplicates are acceptable, run: \
-                 walpost checkpoint adopt-slot; if the checkpoint is in another store, use that store's configuration \
-                 and run: walpost checkpoint copy --to kafka; to see the recovery options, run: walpost repair"
-                .to_owned(),
-            Self::SlotMissing { .. } => format!("{SEE_OPTIONS}; {ACCEPT_GAP}"),
+            Self::Fresh { .. } => format!("run: {}", command("init")),
+            Self::SlotOnly { .. } => format!("to see the stored positions, run: {}", command("checkpoint show")),
+            Self::CheckpointMissing { .. } => format!(
+                "if nothing was published yet or duplicates are acceptable, run: {}; if the checkpoint is in another \
+                 store, use that store's configuration and run: {}; to see the recovery options, run: {}",
+                command("checkpoint adopt-slot"),
+                command("checkpoint copy --to kafka"),
+                command("repair")
+            ),
+            Self::SlotMissing { .. } => format!("{see_options}; {accept_gap}"),
             Self::SlotBusy { in_creation: true, .. } => "the relay waits for the slot; to list the open transactions, \
                  run: SELECT pid, xact_start, query FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY \
                  xact_start, and SELECT * FROM pg_prepared_xacts"
@@ -154,40 +164,44 @@ impl StartState {
             ),
             Self::SlotLost { slot, reason } => {
                 format!(
-                    "{}; {SEE_OPTIONS}; {ACCEPT_GAP}, after dropping the slot ({})",
+                    "{}; {see_options}; {accept_gap}, after dropping the slot ({})",
                     prevention(reason),
                     drop_slot(slot)
                 )
             }
             Self::SlotAhead { .. } => {
-                format!("{SEE_OPTIONS}; to LOSE the rows in the gap instead, run: walpost checkpoint adopt-slot")
+                format!("{see_options}; to LOSE the rows in the gap instead, run: {}", command("checkpoint adopt-slot"))
             }
             Self::SlotUnfinished { slot } | Self::SlotPhysical { slot } | Self::WrongPlugin { slot, .. } => {
                 format!(
-                    "set source.slot to another name, or drop this slot ({}) and run: walpost init",
-                    drop_slot(slot)
+                    "set source.slot to another name, or drop this slot ({}) and run: {}",
+                    drop_slot(slot),
+                    command("init")
                 )
             }
             Self::SlotTemporary { .. } => {
-                "set source.slot to another name, or end the session that created the slot, then run: walpost init"
-                    .to_owned()
+                format!(
+                    "set source.slot to another name, or end the session that created the slot, then run: {}",
+                    command("init")
+                )
             }
             Self::WrongDatabase { .. } => {
                 "correct the database in source.url, or set source.slot to another name".to_owned()
             }
             Self::Future { .. } | Self::TimelineBehind { .. } => format!(
-                "point source.url at the current primary, or keep this server and repair the gap; {SEE_OPTIONS}; \
-                 {ACCEPT_GAP}"
+                "point source.url at the current primary, or keep this server and repair the gap; {see_options}; \
+                 {accept_gap}"
             ),
             Self::Promoted { .. } => {
-                format!("{SEE_OPTIONS}; to continue from this server's slot, run: walpost checkpoint adopt-slot")
+                format!("{see_options}; to continue from this server's slot, run: {}", command("checkpoint adopt-slot"))
             }
             Self::OtherSystem { .. } => {
-                format!("point source.url at the right server; {ACCEPT_GAP}")
+                format!("point source.url at the right server; {accept_gap}")
             }
-            Self::OtherCheckpoint { .. } => "correct source.url, source.slot or the checkpoint's location; if the \
-                 configuration is right, run: walpost checkpoint adopt-slot"
-                .to_owned(),
+            Self::OtherCheckpoint { .. } => format!(
+                "correct source.url, source.slot or the checkpoint's location; if the configuration is right, run: {}",
+                command("checkpoint adopt-slot")
+            ),
             Self::InRecovery => "point source.url at the primary".to_owned(),
         })
     }

@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{ConnectionSettings, Endpoint, Host, Secret, TlsMode, warn_once};
+use walpost_core::internal::codes;
+
+use super::{ConnectionSettings, Endpoint, Host, Secret, TlsMode};
 use crate::client::error::Error;
+use crate::client::warnings;
 
 /// `invalid_authorization_specification`: no line of `pg_hba.conf` admits this kind of connection.
 const NOT_ADMITTED: Option<&str> = Some("28000");
@@ -36,7 +39,7 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
     log_in: impl Fn(Attempt) -> F,
 ) -> Result<T, Error> {
     for warning in &settings.ignored {
-        warn_once("libpq_variable_ignored", warning);
+        warnings::weak_setting(codes::LIBPQ_VARIABLE_IGNORED, warning);
     }
     let mode = settings.tls().mode;
     let has_choice = mode == TlsMode::Prefer && matches!(endpoint.host, Host::Name(_));
@@ -67,7 +70,7 @@ pub(crate) async fn connect<T, F: Future<Output = Result<T, Error>>>(
                     "connected to {endpoint} without TLS, because sslmode is prefer and the attempt with TLS failed: \
                      {first}; set sslmode to require or disable"
                 );
-                warn_once("tls_fallback", &message);
+                warnings::weak_setting(codes::TLS_FALLBACK, &message);
             }
             Ok(session)
         }

@@ -7,8 +7,14 @@ use std::panic::RefUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{ConnectionSettings, Endpoint, Secret, passfile, warn_once};
+use walpost_core::internal::{Finding, codes, lasting};
+
+use super::{ConnectionSettings, Endpoint, Secret, passfile};
 use crate::client::error::Error;
+use crate::client::warnings;
+
+/// The subject of a finding about the password.
+const PASSWORD: &str = "source.password";
 
 /// The sources of the password, in order of precedence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -51,16 +57,21 @@ impl ConnectionSettings {
             return Ok(Some(Secret(password)));
         }
         match reload.0.as_ref().map(|reload| reload()) {
-            Some(Ok(password)) => return Ok(Some(Secret(password))),
+            Some(Ok(password)) => {
+                lasting::clear(codes::PASSWORD_RELOAD_FAILED, PASSWORD);
+                return Ok(Some(Secret(password)));
+            }
             Some(Err(reason)) => {
-                warn_once("password_reload_failed", &format!("{reason}; using the password that was read at startup"));
+                let message = "using the password that was read at startup";
+                let finding = Finding::warning(codes::PASSWORD_RELOAD_FAILED, PASSWORD, message, "correct the file");
+                warnings::reload_failed(finding.cause(reason));
             }
             None => {}
         }
         let (None, Some(path)) = (fixed, passfile) else { return Ok(fixed.clone()) };
         // As in libpq, an unusable file is not an error, because the server may not ask for a password.
         let password = passfile::password(path, false, endpoint, &self.database, &self.user).unwrap_or_else(|error| {
-            warn_once("passfile_ignored", &format!("ignoring libpq's password file: {error}"));
+            warnings::weak_setting(codes::PASSFILE_IGNORED, &format!("ignoring libpq's password file: {error}"));
             None
         });
         Ok(password.map(Secret))

@@ -3,8 +3,14 @@
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
+use walpost_core::internal::{Finding, codes, lasting};
+
+use super::ConnectionSettings;
 use super::password::Reload;
-use super::{ConnectionSettings, warn_once};
+use crate::client::warnings;
+
+/// The subject of a finding about the URL.
+const URL: &str = "source.url";
 
 /// Makes each connection take its user and password from the URL that `read` returns.
 #[must_use]
@@ -26,7 +32,10 @@ fn validate(first_url: &str, url: String) -> Result<String, String> {
     }
     // All sessions of a relay must reach the same database.
     if ["host", "port", "dbname"].iter().any(|name| parameter(first_url, name) != parameter(&url, name)) {
-        warn_once("source_address_changed", "source.url now names another server or database; restart to use it");
+        let message = "it now names another server or database";
+        warnings::reload_failed(Finding::warning(codes::SOURCE_ADDRESS_CHANGED, URL, message, "restart to use it"));
+    } else {
+        lasting::clear(codes::SOURCE_ADDRESS_CHANGED, URL);
     }
     Ok(url)
 }
@@ -37,13 +46,16 @@ impl ConnectionSettings {
         let mut current = self.clone();
         match self.url_reload.0.as_ref().map(|reload| reload()) {
             Some(Ok(url)) => {
+                lasting::clear(codes::PASSWORD_RELOAD_FAILED, URL);
                 current.user = Self::parameter_in(&url, "user").unwrap_or(current.user);
                 if let Some(password) = Self::parameter_in(&url, "password") {
                     current = current.with_password(password);
                 }
             }
             Some(Err(reason)) => {
-                warn_once("password_reload_failed", &format!("{reason}; using the login that was read at startup"));
+                let message = "using the login that was read at startup";
+                let finding = Finding::warning(codes::PASSWORD_RELOAD_FAILED, URL, message, "correct the file");
+                warnings::reload_failed(finding.cause(reason));
             }
             None => {}
         }

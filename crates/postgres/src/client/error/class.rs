@@ -2,7 +2,20 @@
 //!
 //! An unknown SQLSTATE is classified as [`Class::Unforeseen`], which is retried and reported.
 
+use walpost_core::internal::hint::command;
+
 use super::{Error, Phase, ServerError};
+
+/// Returns [`Class::NeedsOperator`] with a formatted remedy, which suggests a command. The released variant needs a
+/// static text, and the caller's configuration file stays the same for the whole process.
+macro_rules! needs_operator {
+    ($($format:tt)+) => {{
+        static REMEDY: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| format!($($format)+));
+        $crate::client::error::Class::NeedsOperator(&REMEDY)
+    }};
+}
+
+pub(crate) use needs_operator;
 
 const CHECK_TLS: &str = "correct sslmode, sslrootcert, sslcert and sslkey in source.url, or the server's certificate";
 const USE_SCRAM: &str = "give the role a SCRAM password (SET password_encryption = 'scram-sha-256', then \
@@ -92,14 +105,15 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         // The database has ALLOW_CONNECTIONS false, usually for maintenance.
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
         "55000" if phase == Phase::Query => Class::NeedsOperator("correct what the server's message names"),
-        "55000" => Class::NeedsOperator("the slot is invalidated; to recover its events, run: walpost repair"),
-        "42704" if phase == Phase::Streaming => Class::NeedsOperator(
-            "the publication is missing at the stream's position, so the slot cannot be read any further: recreate \
-             the publication if it does not exist (walpost status prints the SQL), then, with a TIME before it was \
-             dropped, run: walpost repair --fill --since TIME",
+        "55000" => needs_operator!("the slot is invalidated; to recover its events, run: {}", command("repair")),
+        "42704" if phase == Phase::Streaming => needs_operator!(
+            "the publication is missing at the stream's position, so the slot cannot be read any further: recreate the \
+             publication if it does not exist ({} prints the SQL), then, with a TIME before it was dropped, run: {}",
+            command("status"),
+            command("repair --fill --since TIME")
         ),
-        "42704" => Class::NeedsOperator("the slot or publication is missing: run walpost init"),
-        "42710" => Class::NeedsOperator("the object already exists: run walpost init again, which reuses it"),
+        "42704" => needs_operator!("the slot or publication is missing: run {}", command("init")),
+        "42710" => needs_operator!("the object already exists: run {} again, which reuses it", command("init")),
         "42501" if error.message.contains("for database") => {
             Class::NeedsOperator("as the database's owner, grant the role that privilege; to log in, it needs CONNECT")
         }
@@ -108,10 +122,10 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "42501" if matches!(phase, Phase::Connecting | Phase::Starting) => {
             Class::NeedsOperator("give the role the attribute REPLICATION")
         }
-        "42501" => Class::NeedsOperator("as the owner, grant that privilege, or repeat walpost init with --grant-to"),
-        "42P01" | "42703" | "3F000" => Class::NeedsOperator("a table or column is missing: run walpost init"),
+        "42501" => needs_operator!("as the owner, grant that privilege, or run: {}", command("init --grant-to ROLE")),
+        "42P01" | "42703" | "3F000" => needs_operator!("a table or column is missing: run {}", command("init")),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
-        "58P01" => Class::NeedsOperator("the WAL that the slot needs is gone; to recover, run: walpost repair"),
+        "58P01" => needs_operator!("the WAL that the slot needs is gone; to recover, run: {}", command("repair")),
         "0A000" => Class::NeedsOperator(
             "this server lacks a required feature: connect to a primary that runs PostgreSQL 14 or later",
         ),
@@ -207,7 +221,8 @@ mod tests {
     fn data_errors_are_undecodable_only_while_streaming() {
         for text in [
             "division by zero (SQLSTATE 22012)",
-            "character with byte sequence 0x81 in encoding \"WIN1252\" has no equivalent in encoding \"UTF8\" (SQLSTATE 22P05)",
+            "character with byte sequence 0x81 in encoding \"WIN1252\" has no equivalent in encoding \"UTF8\" \
+             (SQLSTATE 22P05)",
             "invalid byte sequence for encoding \"UTF8\": 0xff (SQLSTATE 22021)",
             "a parameter of a row filter's function (SQLSTATE 22023)",
             "string buffer exceeds maximum allowed length (1073741823 bytes) (SQLSTATE 54000)",

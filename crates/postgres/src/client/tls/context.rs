@@ -10,11 +10,14 @@ use openssl::x509::X509;
 use openssl::x509::store::{X509Lookup, X509StoreBuilderRef};
 use openssl::x509::verify::X509VerifyFlags;
 
+use walpost_core::internal::codes;
+
 use super::internal;
+use crate::client::connection::TlsMode;
 use crate::client::connection::tls_options::{Files, Roots, TlsOptions};
-use crate::client::connection::{TlsMode, warn_once};
 use crate::client::error::Error;
 use crate::client::error::libraries::openssl_reasons;
+use crate::client::warnings;
 
 /// Mozilla's root certificates.
 static BUNDLED_ROOTS: LazyLock<Vec<X509>> = LazyLock::new(|| {
@@ -77,7 +80,10 @@ fn add_roots(store: &mut X509StoreBuilderRef, files: &Files) -> Result<(), Error
 }
 
 fn bundled_roots(advice: &str) -> Vec<X509> {
-    warn_once("tls_bundled_roots", &format!("no root certificate found, so walpost trusts Mozilla's list: {advice}"));
+    warnings::weak_setting(
+        codes::TLS_BUNDLED_ROOTS,
+        &format!("no root certificate found, so walpost trusts Mozilla's list: {advice}"),
+    );
     BUNDLED_ROOTS.clone()
 }
 
@@ -92,7 +98,10 @@ fn add_directory(store: &mut X509StoreBuilderRef, path: &Path) -> Result<bool, E
 /// libpq silently skips a list that it cannot use. walpost skips it with a warning.
 fn add_revocation_lists(store: &mut X509StoreBuilderRef, files: &Files, options: &TlsOptions) -> Result<(), Error> {
     let skip = |path: &Path, cause: &str| {
-        warn_once("tls_crl_ignored", &format!("not checking the revocation list {}: {cause}", path.display()));
+        warnings::weak_setting(
+            codes::TLS_CRL_IGNORED,
+            &format!("not checking the revocation list {}: {cause}", path.display()),
+        );
     };
     if files.roots == Roots::Unset && !files.mode.verifies() {
         files.crl.iter().chain(&options.crl_directory).for_each(|path| skip(path, "set sslrootcert too"));
@@ -147,7 +156,7 @@ fn private_key(path: &Path, options: &TlsOptions) -> Result<PKey<Private>, Error
     // libpq lets the group read a key that root owns.
     if path.metadata().is_ok_and(|file| file.mode() & if file.uid() == 0 { 0o037 } else { 0o077 } != 0) {
         let message = format!("other users can access the key {}, which psql refuses; set mode 0600", path.display());
-        warn_once("tls_key_permissions", &message);
+        warnings::weak_setting(codes::TLS_KEY_PERMISSIONS, &message);
     }
     // Without a callback, OpenSSL prompts for the password on the terminal.
     let password = options.key_password.as_ref().map_or(&[][..], |secret| secret.0.as_bytes());

@@ -6,8 +6,7 @@
 use std::fmt;
 
 use tokio_postgres::Row;
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::table::TableName;
 
 use crate::client::error::Error;
@@ -158,10 +157,9 @@ pub async fn foreign_code(session: &Session, severity: Severity) -> Result<Optio
         0 => String::new(),
         count => format!(", and {count} more"),
     };
-    let message =
-        format!("{} writing to the relay's tables as an administrator would run {first}{others}", codes::FOREIGN_CODE);
+    let message = format!("writing to the relay's tables as an administrator would run {first}{others}");
     let remedy = format!("remove that code, or connect as the role {} or as the relay's role", first.author);
-    Ok(Some(Finding::new(severity, "source.url", message, remedy)))
+    Ok(Some(Finding::new(severity, codes::FOREIGN_CODE, "source.url", message, remedy)))
 }
 
 /// Reports the code of other roles that an administrator would run by only reading one of these outboxes. The planner
@@ -173,9 +171,11 @@ pub async fn foreign_code_of_reads(session: &Session, outboxes: &[&TableName]) -
     for table in outboxes {
         let found = of_outbox(session, table).await?;
         if let Some(code) = found.iter().find(|code| code.runs_in_reads()) {
-            let message = format!("{} reading the outbox as an administrator would run {code}", codes::FOREIGN_CODE);
-            let remedy = "let the outbox's owner run the SQL from walpost config sql, and connect as the relay's role";
-            return Ok(Some(Finding::error("source.url", message, remedy)));
+            let message = format!("reading the outbox as an administrator would run {code}");
+            let remedy = Hint::new("let the outbox's owner run the SQL from ")
+                .walpost("config sql")
+                .text(", and connect as the relay's role");
+            return Ok(Some(Finding::error(codes::FOREIGN_CODE, "source.url", message, remedy)));
         }
     }
     Ok(None)

@@ -1,7 +1,7 @@
 //! Builds the part of `walpost.enqueue` that depends on the table.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::internal::Source;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{self, Options};
@@ -49,7 +49,8 @@ impl<'a> Insert<'a> {
                 }
             } else if REQUIRED.contains(&argument) {
                 let cause = format!(
-                    "walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is missing or unsuitable"
+                    "walpost.enqueue needs a column of its own for {argument}, but \"{column}\" is missing or \
+                     unsuitable"
                 );
                 return Err(unsupported(
                     outbox,
@@ -85,7 +86,7 @@ impl<'a> Insert<'a> {
 }
 
 fn unsupported(outbox: &Outbox, cause: &str, remedy: &str) -> Finding {
-    Finding::error(subject_of(&outbox.table), format!("[enqueue_unsupported] {cause}"), remedy)
+    Finding::error(codes::ENQUEUE_UNSUPPORTED, subject_of(&outbox.table), cause, remedy)
 }
 
 /// Returns each argument with the column for it, which may not exist.

@@ -1,7 +1,6 @@
 //! Checks the function `walpost.enqueue` that a database already has.
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 
 use crate::client::error::Error;
@@ -25,15 +24,15 @@ pub(crate) async fn other_target(session: &Session, outbox: &Outbox) -> Result<O
     );
     let Some(row) = session.text_rows(&query).await?.pop() else { return Ok(None) };
     let message = format!(
-        "[enqueue_exists] walpost.{function} inserts into {}, and its callers would be redirected",
+        "walpost.{function} inserts into {}, and its callers would be redirected",
         row.text(0).unwrap_or_default()
     );
-    let remedy = format!(
-        "set enqueue_function in [[outbox]] to another name, such as \"enqueue_invoice\". To redirect them, first run: \
-         DROP FUNCTION {}",
-        row.text(1).unwrap_or_default()
-    );
-    Ok(Some(Finding::error(format!("outbox {}", outbox.table), message, remedy)))
+    let remedy = Hint::new(
+        "set enqueue_function in [[outbox]] to another name, such as \"enqueue_invoice\". To redirect them, first \
+         run: ",
+    )
+    .sql(format!("DROP FUNCTION {}", row.text(1).unwrap_or_default()));
+    Ok(Some(Finding::error(codes::ENQUEUE_EXISTS, format!("outbox {}", outbox.table), message, remedy)))
 }
 
 /// Returns a finding for each function of these outboxes that has a form of an earlier release beside the current one.
@@ -48,11 +47,13 @@ GROUP BY proname, proargtypes[0] HAVING count(*) > 1";
     let mut findings = Vec::new();
     for row in session.text_rows(AMBIGUOUS).await? {
         let Some(name) = outboxes.iter().map(enqueue_name).find(|name| row.text(0) == Some(name)) else { continue };
-        let message = format!(
-            "{} the application's calls fail, because an earlier release has added its own form of the function",
-            codes::ENQUEUE_AMBIGUOUS
-        );
-        findings.push(Finding::error(format!("walpost.{name}"), message, "run: walpost init --with-enqueue"));
+        let message = "the application's calls fail, because an earlier release has added its own form of the function";
+        findings.push(Finding::error(
+            codes::ENQUEUE_AMBIGUOUS,
+            format!("walpost.{name}"),
+            message,
+            Hint::run("init --with-enqueue"),
+        ));
     }
     Ok(findings)
 }

@@ -4,8 +4,7 @@
 //! function's owner controls.
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 
@@ -24,7 +23,6 @@ SELECT prosrc FROM pg_proc WHERE proname = $1::text::name AND pronamespace = to_
 /// The text between the columns and the values of the function's `INSERT`.
 const VALUES: &str = "\n    ) VALUES (\n        ";
 
-const REPLACE: &str = "as the owner, run: walpost init --with-enqueue";
 const IF_UNUSED: &str = "if no application calls the function, drop it";
 
 /// A column that the function fills.
@@ -48,30 +46,33 @@ pub async fn broken_enqueue(session: &Session, outbox: &Outbox) -> Result<Option
         Some(stored) => breakage(session, &outbox.table, &stored).await?,
         None if sources.iter().any(|source| source.contains(VALUES)) => {
             let has_table = other_target(session, outbox).await?.is_some();
-            (!has_table).then(|| ("the function's table was renamed or dropped".to_owned(), REPLACE))
+            (!has_table).then(|| ("the function's table was renamed or dropped".to_owned(), replace_hint()))
         }
         None => None,
     };
     let Some((cause, remedy)) = breakage else { return Ok(None) };
-    let message = format!("{} no call can insert into {}: {cause}", codes::ENQUEUE_BROKEN, outbox.table);
-    Ok(Some(Finding::warning(format!("walpost.{name}"), message, format!("{remedy}; {IF_UNUSED}"))))
+    let message = format!("no call can insert into {}", outbox.table);
+    Ok(Some(
+        Finding::warning(codes::ENQUEUE_BROKEN, format!("walpost.{name}"), message, remedy.also(IF_UNUSED))
+            .cause(cause),
+    ))
+}
+
+fn replace_hint() -> Hint {
+    Hint::new("as the owner, run: ").walpost("init --with-enqueue")
 }
 
 /// Returns why the function's `INSERT` fails, and the remedy.
-async fn breakage(
-    session: &Session,
-    name: &TableName,
-    stored: &[Stored<'_>],
-) -> Result<Option<(String, &'static str)>, Error> {
+async fn breakage(session: &Session, name: &TableName, stored: &[Stored<'_>]) -> Result<Option<(String, Hint)>, Error> {
     let Some(table) = table_shape(session, name).await? else { return Ok(None) };
     let traits = column_traits(session, name).await?;
     if let Some(cause) = stored.iter().find_map(|stored| mismatch(stored, &table, &traits.strings)) {
-        return Ok(Some((cause, REPLACE)));
+        return Ok(Some((cause, replace_hint())));
     }
     let mut required = traits.required.iter();
     let unfilled = required.find(|name| stored.iter().all(|stored| stored.column != quote_identifier(name)));
     let cause = unfilled.map(|name| format!("the function leaves the NOT NULL column \"{name}\" empty"));
-    Ok(cause.map(|cause| (cause, "give that column a default")))
+    Ok(cause.map(|cause| (cause, Hint::new("give that column a default"))))
 }
 
 /// Reads the `INSERT` that [`Insert`](super::insert::Insert) has written. Returns `None` for any other function.

@@ -1,6 +1,6 @@
 //! Plans the functions in the schema `walpost`.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Finding, Severity};
 
 use super::Planner;
 use super::ownership::hand_over;

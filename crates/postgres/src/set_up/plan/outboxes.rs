@@ -1,11 +1,11 @@
 //! Plans the missing outboxes of WAL mode.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
 use super::{Planner, subject_of};
+use crate::admin::checks;
 use crate::admin::inspect::InspectedTable;
-use crate::admin::preflight;
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
 use crate::objects::outboxes::{DEBEZIUM, PARTITIONED, for_table};
 use crate::objects::{Functions, Object};
@@ -20,11 +20,11 @@ impl Planner<'_> {
             if inspected.found.is_none() {
                 self.missing_wal_outbox(wal, inspected);
             } else if wal.is_partitioned {
-                let message = "[outbox_exists] the table already exists, so --partitioned does not change it";
-                self.report(Finding::note(subject_of(table), message, ""));
+                let message = "the table already exists, so --partitioned does not change it";
+                self.report(Finding::note(codes::OUTBOX_EXISTS, subject_of(table), message, ""));
             }
         }
-        self.plan.findings.extend(preflight::heirs(&self.facts.outboxes));
+        self.plan.findings.extend(checks::heirs(&self.facts.outboxes));
     }
 
     fn missing_wal_outbox(&mut self, wal: &WalSource, inspected: &InspectedTable) {
@@ -36,8 +36,8 @@ impl Planner<'_> {
         let recipient = self.ownership.recipient_of_outbox(table);
         match definition {
             Some(_) if wal.is_partitioned => {
-                let message = "[config_conflict] a table with the layout \"walpost\" cannot be partitioned";
-                self.refuse(table, message, "omit --partitioned");
+                let message = "a table with the layout \"walpost\" cannot be partitioned";
+                self.refuse(codes::CONFIG_CONFLICT, table, message, "omit --partitioned");
             }
             None if wal.is_partitioned => self.partitioned_outbox(table),
             Some(sql) => self.create_outbox(table, "", sql, recipient),
@@ -50,14 +50,17 @@ impl Planner<'_> {
         let table = &inspected.subject.table;
         let has_schema = self.facts.outbox_schemas.contains_key(&table.schema);
         if self.wanted.with_outbox && !has_schema {
-            let remedy = format!("correct outbox.table, or run: CREATE SCHEMA {}", quote_identifier(&table.schema));
-            self.refuse(table, "[outbox_schema_missing] the table's schema does not exist", &remedy);
+            let remedy = Hint::new("correct outbox.table, or run: ")
+                .sql(format!("CREATE SCHEMA {}", quote_identifier(&table.schema)));
+            self.refuse(codes::OUTBOX_SCHEMA_MISSING, table, "the table's schema does not exist", remedy);
         } else if !self.wanted.with_outbox && !self.facts.is_assumed {
             let remedy = match &inspected.nearest {
-                Some(name) => format!("did you mean {name}? To create the table, run: walpost init --with-outbox"),
-                None => "correct outbox.table, or run: walpost init --with-outbox".to_owned(),
+                Some(name) => {
+                    Hint::new(format!("did you mean {name}? To create the table, run: ")).walpost("init --with-outbox")
+                }
+                None => Hint::new("correct outbox.table, or run: ").walpost("init --with-outbox"),
             };
-            self.refuse(table, "[outbox_table_missing] the table does not exist", &remedy);
+            self.refuse(codes::OUTBOX_TABLE_MISSING, table, "the table does not exist", remedy);
         }
         self.wanted.with_outbox && has_schema
     }
@@ -78,10 +81,10 @@ impl Planner<'_> {
         let owner = recipient.unwrap_or(&self.facts.role.name);
         if let Some(other) = self.owner_of_partition_functions().filter(|other| *other != owner) {
             let message = format!(
-                "[config_conflict] the table would belong to the role \"{owner}\", but walpost can maintain only the \
-                 partitions of \"{other}\", which owns walpost.add_partitions"
+                "the table would belong to the role \"{owner}\", but walpost can maintain only the partitions of \
+                 \"{other}\", which owns walpost.add_partitions"
             );
-            return self.refuse(table, &message, "omit --partitioned");
+            return self.refuse(codes::CONFIG_CONFLICT, table, &message, "omit --partitioned");
         }
         self.partition_functions(recipient);
         self.create_outbox(table, ", partitioned by day", &for_table(PARTITIONED, table), recipient);

@@ -6,8 +6,8 @@ mod indexes;
 mod lost_state;
 mod numbering;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
-use walpost_core::internal::codes;
+use walpost_core::internal::codes::Code;
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 
 use super::privileges::POLL;
@@ -57,12 +57,11 @@ impl Planner<'_> {
             // The function's owner would see the deleted rows, and the table's owner could run code as that role.
             Some(function) => {
                 let message = format!(
-                    "{} the table gets no triggers, because their function belongs to the role \"{}\". Only the statistics \
-                     will show removed rows, and they can miss a few",
-                    codes::POLL_TRIGGERS_OMITTED,
+                    "the table gets no triggers, because their function belongs to the role \"{}\". Only the \
+                     statistics will show removed rows, and they can miss a few",
                     function.owner
                 );
-                self.report(Finding::note(subject_of(table), message, ""));
+                self.report(Finding::note(codes::POLL_TRIGGERS_OMITTED, subject_of(table), message, ""));
             }
             None => sql += &format!(";\n{}", triggers_sql(table)),
         }
@@ -84,15 +83,24 @@ fn mismatch(source: &PollSource) -> Option<Finding> {
         None if is_mapped => "what [poll.columns] or [poll.statuses] names".to_owned(),
         None => return None,
     };
-    let message = format!("[column_missing] the table that walpost creates in poll mode would not have {other}");
-    Some(Finding::error(subject_of(&source.outbox.table), message, "remove that setting, or create the table yourself"))
+    let message = format!("the table that walpost creates in poll mode would not have {other}");
+    Some(Finding::error(
+        codes::COLUMN_MISSING,
+        subject_of(&source.outbox.table),
+        message,
+        "remove that setting, or create the table yourself",
+    ))
 }
 
 impl TablePlanner<'_> {
     /// Plans what the table lacks, and reports what keeps the relay from polling it as this role.
     fn complete(mut self, role: &str) {
         if !matches!(self.shape.kind, 'r' | 'p') {
-            return self.refuse("[outbox_not_a_table] it is a view or a foreign table", "set outbox.table to a table");
+            return self.refuse(
+                codes::OUTBOX_NOT_A_TABLE,
+                "it is a view or a foreign table",
+                "set outbox.table to a table",
+            );
         }
         self.check_lost_state();
         self.columns();
@@ -108,9 +116,13 @@ impl TablePlanner<'_> {
             self.plan.steps.push(self.alteration(Lock::Maintenance, description, &sql).optional());
         }
         if let Some(sequence) = &self.facts.cached_sequence {
-            let message =
-                "[poll_sequence_cached] the ID sequence caches values, so events may be published out of order";
-            self.report(Severity::Warning, message, &format!("run: ALTER SEQUENCE {sequence} CACHE 1"));
+            let message = "the ID sequence caches values, so events may be published out of order";
+            self.report(
+                Severity::Warning,
+                codes::POLL_SEQUENCE_CACHED,
+                message,
+                Hint::new("run: ").sql(format!("ALTER SEQUENCE {sequence} CACHE 1")),
+            );
         }
     }
 
@@ -118,19 +130,25 @@ impl TablePlanner<'_> {
         let table = &self.outbox.table;
         let role = quote_identifier(role);
         let finding = if !self.facts.may_poll {
-            let remedy = format!(
-                "as the owner, run: GRANT USAGE ON SCHEMA {} TO {role}; GRANT {POLL} ON {} TO {role}",
+            let remedy = Hint::new("as the owner, run: ").sql(format!(
+                "GRANT USAGE ON SCHEMA {} TO {role}; GRANT {POLL} ON {} TO {role}",
                 quote_identifier(&table.schema),
                 quote_table(table)
-            );
+            ));
             Finding::error(
+                codes::OUTBOX_UPDATE_DENIED,
                 subject_of(table),
-                "[outbox_update_denied] the role cannot read and change the table",
+                "the role cannot read and change the table",
                 remedy,
             )
         } else if self.facts.has_row_security {
-            let message = "[outbox_update_denied] row-level security may hide rows from the role";
-            Finding::error(subject_of(table), message, format!("run: ALTER ROLE {role} BYPASSRLS"))
+            let message = "row-level security may hide rows from the role";
+            Finding::error(
+                codes::OUTBOX_UPDATE_DENIED,
+                subject_of(table),
+                message,
+                Hint::new("run: ").sql(format!("ALTER ROLE {role} BYPASSRLS")),
+            )
         } else {
             return;
         };
@@ -148,12 +166,12 @@ impl TablePlanner<'_> {
         step.executed(Execution::Locked(table.clone(), lock))
     }
 
-    fn report(&mut self, severity: Severity, message: &str, remedy: &str) {
-        self.plan.findings.push(Finding::new(severity, subject_of(&self.outbox.table), message, remedy));
+    fn report(&mut self, severity: Severity, code: Code, message: &str, remedy: impl Into<Hint>) {
+        self.plan.findings.push(Finding::new(severity, code, subject_of(&self.outbox.table), message, remedy));
     }
 
-    fn refuse(&mut self, message: &str, remedy: &str) {
-        self.report(Severity::Error, message, remedy);
+    fn refuse(&mut self, code: Code, message: &str, remedy: impl Into<Hint>) {
+        self.report(Severity::Error, code, message, remedy);
     }
 
     fn has_column(&self, name: &str) -> bool {

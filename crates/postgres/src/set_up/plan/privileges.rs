@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 
 use super::relay_tables::is_in_schema;
 use super::{Difference, Planner, subject_of};
@@ -36,18 +35,15 @@ impl<'a> Planner<'a> {
 
     fn excluded_owner(&self, name: &str) -> Finding {
         let role = quote_identifier(name);
-        let message = format!(
-            "{} the role \"{name}\" cannot read the new tables, so its pg_dump fails",
-            codes::OWNER_LACKS_ACCESS
-        );
-        let mut remedy = format!(
-            "run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA walpost TO {role}; \
-             GRANT SELECT ON ALL SEQUENCES IN SCHEMA walpost TO {role}"
+        let message = format!("the role \"{name}\" cannot read the new tables, so its pg_dump fails");
+        let mut grants = format!(
+            "GRANT USAGE ON SCHEMA walpost TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA walpost TO {role}; GRANT \
+             SELECT ON ALL SEQUENCES IN SCHEMA walpost TO {role}"
         );
         for table in self.wanted.outboxes().iter().filter(|table| self.facts.table(table).is_none()) {
-            remedy += &format!("; GRANT SELECT, INSERT ON {} TO {role}", quote_table(table));
+            grants += &format!("; GRANT SELECT, INSERT ON {} TO {role}", quote_table(table));
         }
-        Finding::note("schema walpost", message, remedy)
+        Finding::note(codes::OWNER_LACKS_ACCESS, "schema walpost", message, Hint::new("run: ").sql(grants))
     }
 
     /// Plans the grants on the new tables and functions for the applications' owners.
@@ -84,7 +80,7 @@ impl<'a> Planner<'a> {
         if !sequences.is_empty() {
             sql += &format!(";\nGRANT {ADVANCE_SEQUENCE} ON {} TO {role} WITH GRANT OPTION", sequences.join(", "));
         }
-        self.add(grant(name, "lets the application's owner dump the new tables, and run walpost init", &sql));
+        self.add(grant(name, "lets the application's owner dump the new tables, and repeat the set-up", &sql));
     }
 
     fn callers_of_new_functions(&self) -> BTreeSet<&'a str> {
@@ -132,9 +128,9 @@ impl<'a> Planner<'a> {
         let replicates = self.facts.relays.grantee_replicates;
         if replicates.is_none() && !self.facts.is_assumed {
             let attribute = if self.wanted.is_polling() { "" } else { " REPLICATION" };
-            let message = format!("[role_missing] the role \"{name}\" does not exist");
-            let remedy = format!("create it with: CREATE ROLE {role} LOGIN{attribute} PASSWORD '…'");
-            return self.report(Finding::error("--grant-to", message, remedy));
+            let message = format!("the role \"{name}\" does not exist");
+            let remedy = Hint::new("create it with: ").sql(format!("CREATE ROLE {role} LOGIN{attribute} PASSWORD '…'"));
+            return self.report(Finding::error(codes::ROLE_MISSING, "--grant-to", message, remedy));
         }
         let description = format!("grants the relay's privileges to the role \"{name}\"");
         self.add(grant(name, &description, &self.relay_grants(name).sql()));
@@ -212,32 +208,33 @@ impl<'a> Planner<'a> {
         missing.extend(self.missing_ownership());
         let name = &self.facts.role.name;
         if !self.facts.role.may_replicate && self.plan.creates_slot() {
-            let message = format!("[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute");
-            let remedy = format!(
-                "as a superuser, run: ALTER ROLE {} REPLICATION. If it is the application's role, let it run the SQL \
-                 from walpost config sql instead, and run this command as the relay's role",
-                quote_identifier(name)
-            );
-            missing.push(Finding::error("source.url", message, remedy));
+            let message = format!("the role \"{name}\" lacks the REPLICATION attribute");
+            let remedy = Hint::new("as a superuser, run: ")
+                .sql(format!("ALTER ROLE {} REPLICATION", quote_identifier(name)))
+                .text(". If it is the application's role, let it run the SQL from ")
+                .walpost("config sql")
+                .text(" instead, and run this command as the relay's role");
+            missing.push(Finding::error(codes::ROLE_LACKS_REPLICATION, "source.url", message, remedy));
         }
         self.plan.missing_privileges = missing;
     }
 
     fn missing_create(&self) -> Option<Finding> {
         let place = self.plan.steps.iter().find_map(|step| self.forbidden_place(step))?;
-        let message =
-            format!("[role_lacks_create] the role \"{}\" lacks the CREATE privilege on {place}", self.facts.role.name);
+        let message = format!("the role \"{}\" lacks the CREATE privilege on {place}", self.facts.role.name);
         if self.wanted.is_polling() {
-            return Some(Finding::error("source.url", message, AS_OWNER));
+            return Some(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, AS_OWNER));
         }
         let lacks_outbox = self.facts.outboxes.iter().any(|inspected| inspected.found.is_none());
-        let remedy = format!(
-            "let the owner run the SQL from: walpost config sql{} --grant-to {}, with any other options that you gave \
-             init, then run: walpost init",
-            if lacks_outbox { " --with-outbox" } else { "" },
-            quote_identifier(&self.facts.role.name)
-        );
-        Some(Finding::error("source.url", message, remedy))
+        let remedy = Hint::new("let the owner run the SQL from: ")
+            .walpost(format!(
+                "config sql{} --grant-to {}",
+                if lacks_outbox { " --with-outbox" } else { "" },
+                quote_identifier(&self.facts.role.name)
+            ))
+            .text(", with any other options that you gave init, then run: ")
+            .walpost("init");
+        Some(Finding::error(codes::ROLE_LACKS_CREATE, "source.url", message, remedy))
     }
 
     /// Returns where a step creates an object, if the role may not do that.
@@ -266,20 +263,18 @@ impl<'a> Planner<'a> {
             }
             let is_altered = self.wanted.is_polling() && self.plan.steps.iter().any(changes_outbox);
             if is_altered {
-                let message = format!("[role_not_table_owner] the role \"{name}\" does not own {table}");
-                missing.push(Finding::error("source.url", message, AS_OWNER));
+                let message = format!("the role \"{name}\" does not own {table}");
+                missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, AS_OWNER));
             } else if self.is_unpublished(table) {
-                let message =
-                    format!("[role_not_table_owner] the role \"{name}\" does not own {table}, so it cannot publish it");
-                let remedy =
-                    format!("let the owner run the SQL from: walpost config sql --grant-to {}", quote_identifier(name));
-                missing.push(Finding::error("source.url", message, remedy));
+                let message = format!("the role \"{name}\" does not own {table}, so it cannot publish it");
+                let remedy = Hint::new("let the owner run the SQL from: ")
+                    .walpost(format!("config sql --grant-to {}", quote_identifier(name)));
+                missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, remedy));
             }
             if self.wanted.grant_to.is_some() {
                 // Without ownership, GRANT only prints a warning and grants nothing.
-                let message =
-                    format!("[grant_needs_owner] cannot grant privileges: the role \"{name}\" does not own the table");
-                missing.push(Finding::error(subject_of(table), message, AS_OWNER));
+                let message = format!("cannot grant privileges: the role \"{name}\" does not own the table");
+                missing.push(Finding::error(codes::GRANT_NEEDS_OWNER, subject_of(table), message, AS_OWNER));
             }
         }
         missing

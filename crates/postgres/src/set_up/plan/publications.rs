@@ -1,7 +1,6 @@
 //! Plans the publications, and the records of the outboxes in them.
 
-use walpost_core::diagnostics::finding::Finding;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::router::{Input, outbox};
 use walpost_core::table::TableName;
@@ -40,9 +39,13 @@ impl Planner<'_> {
                 None => self.create_publication(name, tables),
                 Some(_) if tables.is_empty() => {}
                 Some(publication) if publication.all_tables => {
-                    let message =
-                        format!("[outbox_not_published] the publication \"{name}\" excludes {}", table_list(tables));
-                    self.report(Finding::error(SUBJECT, message, "remove the outbox from its EXCEPT clause"));
+                    let message = format!("the publication \"{name}\" excludes {}", table_list(tables));
+                    self.report(Finding::error(
+                        codes::OUTBOX_NOT_PUBLISHED,
+                        SUBJECT,
+                        message,
+                        "remove the outbox from its EXCEPT clause",
+                    ));
                 }
                 Some(_) => self.extend_publication(name, tables),
             }
@@ -110,8 +113,13 @@ impl Planner<'_> {
             self.differ(publication_sql::ALL_TABLES_COST.to_owned(), Some(sql));
         }
         if !publication.inserts {
-            let message = format!("[publication_without_inserts] the publication \"{name}\" does not publish inserts");
-            self.report(Finding::error(SUBJECT, message, format!("run: {}", publication.publish_inserts_sql())));
+            let message = format!("the publication \"{name}\" does not publish inserts");
+            self.report(Finding::error(
+                codes::PUBLICATION_WITHOUT_INSERTS,
+                SUBJECT,
+                message,
+                Hint::new("run: ").sql(publication.publish_inserts_sql()),
+            ));
         } else if publication.updates || publication.deletes || publication.truncates {
             let message = format!(
                 "[publication_extra_operations] the publication \"{name}\" publishes more than inserts, which adds \
@@ -185,15 +193,13 @@ pub(crate) fn added_tables(wal: &WalSource, facts: &Facts) -> Vec<TableName> {
 /// A slot decodes WAL with the catalog as it was at the time, so it would not find a new publication.
 fn newer_than_slot(name: &str, wal: &WalSource) -> Finding {
     let message = format!(
-        "[publication_missing] the publication \"{name}\" does not exist, but the slot \"{}\" does: a slot cannot \
-         decode WAL that is older than the publication",
+        "the publication \"{name}\" does not exist, but the slot \"{}\" does: a slot cannot decode WAL that is older \
+         than the publication",
         wal.slot
     );
-    let remedy = format!(
-        "set source.publication to the publication that was used with this slot, or {}",
-        publication_sql::dropped_hint(name, &wal.outboxes)
-    );
-    Finding::error(SUBJECT, message, remedy)
+    let remedy = Hint::new("set source.publication to the publication that was used with this slot, or ")
+        .append(publication_sql::dropped_hint(name, &wal.outboxes));
+    Finding::error(codes::PUBLICATION_MISSING, SUBJECT, message, remedy)
 }
 
 /// Returns SQL that applies the rules of [`Planner::publications`] when it runs.

@@ -1,6 +1,6 @@
 //! Plans the schema `walpost` and the relay's own tables.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::table::TableName;
 
 use super::Planner;
@@ -89,19 +89,29 @@ impl Planner<'_> {
         let schema = &self.facts.schema;
         if !schema.is_usable(RelayTable::Leases) {
             let role = quote_identifier(&self.facts.role.name);
-            let message = "[lease_table_denied] the role cannot read and write walpost.lease and walpost.poller";
-            let remedy = format!(
-                "as their owner, run: GRANT USAGE ON SCHEMA walpost TO {role}; GRANT {READ_AND_WRITE} ON {} TO {role}",
+            let message = "the role cannot read and write walpost.lease and walpost.poller";
+            let remedy = Hint::new("as their owner, run: ").sql(format!(
+                "GRANT USAGE ON SCHEMA walpost TO {role}; GRANT {READ_AND_WRITE} ON {} TO {role}",
                 RelayTable::Leases.qualified_names().join(", ")
-            );
-            self.plan.missing_relay_privileges.push(Finding::error("walpost.lease", message, remedy));
+            ));
+            self.plan.missing_relay_privileges.push(Finding::error(
+                codes::LEASE_TABLE_DENIED,
+                "walpost.lease",
+                message,
+                remedy,
+            ));
         }
         if !schema.lacks(POLLER_SETTINGS) {
             return;
         }
-        let message = "[poll_settings_unrecorded] walpost.poller has no column for the settings of the instances, so \
-                       they cannot detect one with another sink type, key or ordering";
-        self.report(Finding::warning("walpost.poller", message, "as the table's owner, run: walpost init"));
+        let message = "walpost.poller has no column for the settings of the instances, so they cannot detect one with \
+                       another sink type, key or ordering";
+        self.report(Finding::warning(
+            codes::POLL_SETTINGS_UNRECORDED,
+            "walpost.poller",
+            message,
+            Hint::new("as the table's owner, run: ").walpost("init"),
+        ));
         if schema.is_owned(POLLER_SETTINGS.table) {
             let table = TableName { schema: "walpost".to_owned(), table: POLLER_SETTINGS.table.to_owned() };
             let description = "adds a column to walpost.poller, in which instances compare their settings";

@@ -1,11 +1,12 @@
 //! Plans the replication slot.
 
-use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::hint::command;
+use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::wal::startup::{SlotKind, SlotState};
 
 use super::Planner;
-use crate::admin::failover;
+use crate::admin::{checks, failover};
 use crate::client::identifier::{SlotName, quote_literal};
 use crate::objects::Object;
 use crate::set_up::step::Execution;
@@ -18,13 +19,10 @@ impl Planner<'_> {
     pub(super) fn slot_of_other_database(&self, wal: &WalSource) -> Option<Finding> {
         let owner = self.facts.slot.as_ref()?.database.as_ref()?;
         let database = self.facts.database.as_ref().filter(|database| *database != owner)?;
-        let message = format!(
-            "[slot_wrong_database] the slot \"{}\" belongs to the database \"{owner}\", not to \"{database}\"",
-            wal.slot
-        );
+        let message = format!("the slot \"{}\" belongs to the database \"{owner}\", not to \"{database}\"", wal.slot);
         let remedy = "slot names are unique on a server, so set source.slot to another name, or correct the database \
                       in source.url";
-        Some(Finding::error(SUBJECT, message, remedy))
+        Some(Finding::error(codes::SLOT_WRONG_DATABASE, SUBJECT, message, remedy))
     }
 
     /// A migration runs in a transaction that has written, where no slot can be created.
@@ -34,8 +32,7 @@ impl Planner<'_> {
         }
         let supports_failover = self.facts.version >= failover::FIRST_VERSION;
         if wal.is_failover_slot && !supports_failover {
-            let message = failover::unsupported_message(self.facts.version);
-            self.report(Finding::error("source.failover", message, failover::UNSUPPORTED_HINT));
+            self.report(checks::failover_unsupported(self.facts.version));
         }
         let is_failover_slot = wal.is_failover_slot && supports_failover;
         match &self.facts.slot {
@@ -50,11 +47,11 @@ impl Planner<'_> {
         }
         let needs_room = self.wanted.caller != Caller::Relay && !self.facts.has_unused_slot;
         if let Some(no_room) = self.facts.no_room.as_ref().filter(|_| needs_room) {
-            let message = format!("[slots_exhausted] cannot create the slot \"{name}\": {no_room}");
-            return self.report(Finding::error(SUBJECT, message, ""));
+            let message = format!("cannot create the slot \"{name}\"");
+            return self.report(Finding::error(codes::SLOTS_EXHAUSTED, SUBJECT, message, "").because(no_room));
         }
         let sql = creation_sql(name, is_failover_slot);
-        let description = "the slot, which retains WAL until you run: walpost remove";
+        let description = format!("the slot, which retains WAL until you run: {}", command("remove"));
         let creation = Step::new(Action::Create, Object::Slot(name.clone()), description, &sql);
         let step = if self.facts.has_unused_slot { replacement_of(name, &sql) } else { creation };
         self.add(step.executed(Execution::Slot));
@@ -65,21 +62,28 @@ impl Planner<'_> {
             slot.kind == SlotKind::Logical && !slot.temporary && slot.plugin.as_deref() == Some("pgoutput");
         if !is_compatible || slot.lost.is_some() {
             let cause = slot.lost.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
-            let message = format!("[slot_unusable] the slot \"{name}\" exists, but walpost cannot read it{cause}");
-            let repair =
-                if is_compatible { "to publish the missed rows, run: walpost repair; to skip them, " } else { "" };
-            let remedy =
-                format!("{repair}set source.slot to another name, or run: SELECT pg_drop_replication_slot('{name}')");
-            return self.report(Finding::error(SUBJECT, message, remedy));
+            let message = format!("the slot \"{name}\" exists, but walpost cannot read it{cause}");
+            let repair = if is_compatible {
+                Hint::new("to publish the missed rows, run: ").walpost("repair").text("; to skip them, ")
+            } else {
+                Hint::default()
+            };
+            let remedy = repair
+                .text("set source.slot to another name, or run: ")
+                .sql(format!("SELECT pg_drop_replication_slot('{name}')"));
+            return self.report(Finding::error(codes::SLOT_UNUSABLE, SUBJECT, message, remedy));
         }
         if !is_failover_slot || self.facts.is_failover_slot {
             return;
         }
         if let Some(pid) = slot.active_pid {
-            let message = format!(
-                "[slot_failover_off] cannot turn the slot \"{name}\" into a failover slot: process {pid} is reading it"
-            );
-            return self.report(Finding::error(SUBJECT, message, "stop the relay and run walpost init again"));
+            let message = format!("cannot turn the slot \"{name}\" into a failover slot: process {pid} is reading it");
+            return self.report(Finding::error(
+                codes::SLOT_FAILOVER_OFF,
+                SUBJECT,
+                message,
+                Hint::new("stop the relay and run ").walpost("init").text(" again"),
+            ));
         }
         let description = "turns the slot into a failover slot";
         let step = Step::new(Action::Alter, Object::Slot(name.clone()), description, &failover::command(name));
@@ -104,28 +108,27 @@ pub(crate) fn replacement_of(name: &SlotName, creation: &str) -> Step {
 /// If the checkpoint belongs to another slot, no rows are missing while that slot exists. Forgetting the checkpoint
 /// would then lose the rows that the other slot still retains.
 fn missing_slot(checkpoint: &Checkpoint, name: &str) -> Finding {
-    const FORGET: &str = "run: walpost checkpoint forget, then walpost init";
+    let forget = Hint::run("checkpoint forget").text(", then ").walpost("init");
     let Checkpoint { slot, database, system, position, .. } = checkpoint;
     if slot == name {
         let message = format!(
-            "[slot_missing] the checkpoint is at {position}, but the slot \"{name}\" does not exist: rows committed \
-             since then may be unpublished"
+            "the checkpoint is at {position}, but the slot \"{name}\" does not exist: rows committed since then may be \
+             unpublished"
         );
-        let remedy = format!(
-            "to see the recovery options, including filling the gap from the outbox table, run: walpost repair; to \
-             skip those rows, {FORGET}"
-        );
-        return Finding::error(SUBJECT, message, remedy);
+        let remedy = Hint::new("to see the recovery options, including filling the gap from the outbox table, run: ")
+            .walpost("repair")
+            .text("; to skip those rows, ")
+            .append(forget);
+        return Finding::error(codes::SLOT_MISSING, SUBJECT, message, remedy);
     }
     let message = format!(
-        "[checkpoint_of_other_relay] the slot \"{name}\" does not exist, and the checkpoint is at {position} of the \
-         slot \"{slot}\" (database \"{database}\", system identifier {}): a new slot would skip the rows that are \
-         still pending in \"{slot}\"",
+        "the slot \"{name}\" does not exist, and the checkpoint is at {position} of the slot \"{slot}\" (database \
+         \"{database}\", system identifier {}): a new slot would skip the rows that are still pending in \"{slot}\"",
         system.0
     );
-    let remedy = format!(
-        "to keep using that slot, set slot = \"{slot}\" under [source]; if none of its rows need to be published, \
-         {FORGET}"
-    );
-    Finding::error(SUBJECT, message, remedy)
+    let remedy = Hint::new(format!(
+        "to keep using that slot, set slot = \"{slot}\" under [source]; if none of its rows need to be published, "
+    ))
+    .append(forget);
+    Finding::error(codes::CHECKPOINT_OF_OTHER_RELAY, SUBJECT, message, remedy)
 }

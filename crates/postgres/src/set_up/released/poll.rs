@@ -1,6 +1,7 @@
 //! The released items of `poll::setup`.
 
 use walpost_core::diagnostics::finding::Finding;
+use walpost_core::internal::released;
 use walpost_core::router::outbox::Outbox;
 
 use crate::admin::inspect::Table;
@@ -88,8 +89,8 @@ impl Plan {
         Ok(Self {
             table: facts.table(&outbox.table).cloned(),
             steps: plan.steps.into_iter().map(Step::of).collect(),
-            findings: plan.findings,
-            missing_privileges: plan.missing_relay_privileges,
+            findings: released(plan.findings),
+            missing_privileges: released(plan.missing_relay_privileges),
         })
     }
 
@@ -105,7 +106,7 @@ impl Plan {
         let after = set_up::plan(&wanted, &facts);
         let problems = after.findings.into_iter().chain(after.missing_privileges);
         let known = [before.findings, before.missing_privileges].concat();
-        self.findings.extend(problems.filter(|finding| !known.contains(finding)));
+        self.findings.extend(problems.filter(|finding| !known.contains(finding)).map(Finding::from));
         self.steps.extend(after.steps.into_iter().filter(|step| step.action == Action::Grant).map(Step::of));
         Ok(())
     }
@@ -142,7 +143,7 @@ pub async fn enqueue_step(
     let columns = Columns { table: table.cloned(), added: new_columns.to_vec() };
     let mut sql = match enqueue::sql(outbox, &columns, schedule) {
         Ok(sql) => sql,
-        Err(finding) => return Ok(Err(finding)),
+        Err(finding) => return Ok(Err(finding.into())),
     };
     if !session.query_value::<bool>("SELECT to_regnamespace('walpost') IS NOT NULL", &[]).await? {
         sql = format!("CREATE SCHEMA IF NOT EXISTS walpost;\n{sql}");
@@ -160,6 +161,7 @@ pub async fn has_enqueue(session: &Session) -> Result<bool, Error> {
 }
 
 async fn has_function(session: &Session, name: &str) -> Result<bool, Error> {
-    const EXISTS: &str = "SELECT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('walpost') AND proname = $1::text::name)";
+    const EXISTS: &str = "SELECT EXISTS (SELECT FROM pg_proc WHERE pronamespace = to_regnamespace('walpost') AND \
+                          proname = $1::text::name)";
     session.query_value(EXISTS, &[&name]).await
 }

@@ -4,6 +4,7 @@
 mod tests;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::released;
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
@@ -120,12 +121,12 @@ impl Plan {
     pub(super) fn of(plan: set_up::Plan) -> Self {
         let mut released = Self {
             steps: plan.steps.iter().map(Step::of).collect(),
-            obstacles: plan.errors().map(Finding::without_severity).collect(),
-            lacks: plan.missing_privileges.iter().map(Finding::without_severity).collect(),
+            obstacles: plan.errors().map(ToString::to_string).collect(),
+            lacks: plan.missing_privileges.iter().map(ToString::to_string).collect(),
             differences: Vec::new(),
         };
         for finding in plan.findings.iter().filter(|finding| finding.severity != Severity::Error) {
-            released.differences.push(Difference { sentence: finding.without_severity(), sql: None });
+            released.differences.push(Difference { sentence: finding.to_string(), sql: None });
         }
         for set_up::Difference { message, sql } in plan.differences {
             released.differences.push(Difference { sentence: message, sql });
@@ -285,7 +286,7 @@ pub fn added_tables(settings: &SetupSettings, facts: &Facts) -> Vec<TableName> {
 /// # Errors
 /// The session has ended.
 pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Result<Vec<Finding>, Error> {
-    set_up::review(session, subject, &facts.complete()).await
+    set_up::review(session, subject, &facts.complete()).await.map(released)
 }
 
 /// Applies a plan. The caller must first report any [`Plan::obstacles`] or [`Plan::lacks`] and stop.

@@ -4,6 +4,7 @@
 use std::io::ErrorKind;
 
 use walpost_core::diagnostics::row_error::RowError;
+use walpost_core::internal::codes;
 use walpost_core::position::Timeline;
 use walpost_core::table::TableName;
 use walpost_postgres::checkpoint::Error as StoreError;
@@ -81,9 +82,11 @@ fn maps_each_attempt_end_to_its_decision() {
     type End = AttemptEnd;
     const FILE: &str = "[checkpoint_file_failed]";
     let slot = || "orders".to_owned();
-    let finding = Finding::error("outbox", "unpublished", "run: walpost init");
-    let renamed = Finding::error("name", "dead letters under another name", "set name = \"former\"");
-    let mismatches = ["no key", "no route"].map(|message| Finding::error("outbox", message, "fix it"));
+    let finding = Finding::error(codes::OUTBOX_NOT_PUBLISHED, "outbox", "unpublished", "run: walpost init");
+    let renamed =
+        Finding::error(codes::DLQ_ORPHANED_NAME, "name", "dead letters under another name", "set name = \"former\"");
+    let mismatches =
+        ["no key", "no route"].map(|message| Finding::error(codes::COLUMN_MISSING, "outbox", message, "fix it"));
     let cases = [
         ("stopped between sessions", End::StoppedBefore(NOTHING_LEFT), "0", ""),
         ("stopped", ended(Cause::Stopped), "0", ""),

@@ -2,6 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::{Hint, codes};
 
 use super::TablePlanner;
 use crate::client::identifier::quote_literal;
@@ -19,32 +20,28 @@ impl TablePlanner<'_> {
         written.extend(&options.sent_flag);
         let read = self.outbox.router.required_columns();
         if let Some(name) = written.iter().find(|name| read.contains(&name.as_str())) {
-            let message =
-                format!("[config_conflict] the relay would overwrite column \"{name}\", which the router reads");
-            self.refuse(&message, "name another column under [poll.columns]");
+            let message = format!("the relay would overwrite column \"{name}\", which the router reads");
+            self.refuse(codes::CONFIG_CONFLICT, &message, "name another column under [poll.columns]");
         }
         let pending = &options.statuses.pending;
         if let Some(column) = shape.description.column(status)
             && let Some(default) = &column.default
             && !is_constant(default, pending)
         {
-            let message = format!(
-                "[poll_status_default] new rows get the status {default}, but the relay reads only {pending:?}"
-            );
+            let message = format!("new rows get the status {default}, but the relay reads only {pending:?}");
             let remedy = "set pending under [poll.statuses], or change the column's default";
-            self.report(Severity::Warning, &message, remedy);
+            self.report(Severity::Warning, codes::POLL_STATUS_DEFAULT, &message, remedy);
         }
         if let Some(child) = shape.heirs.first() {
-            let message =
-                format!("[outbox_inheritance_child] the relay does not read {child}, which inherits from the outbox");
+            let message = format!("the relay does not read {child}, which inherits from the outbox");
             let remedy = "run another relay for that table, or use declarative partitioning";
-            self.report(Severity::Warning, &message, remedy);
+            self.report(Severity::Warning, codes::OUTBOX_INHERITANCE_CHILD, &message, remedy);
         }
         let is_partitioned = shape.kind == 'p';
         if is_partitioned && shape.identity != std::slice::from_ref(id) {
-            let message = format!("[poll_id_not_unique] nothing keeps column \"{id}\" unique across the partitions");
+            let message = format!("nothing keeps column \"{id}\" unique across the partitions");
             let remedy = "fill it from one sequence, because the ID gives the order and selects rows in walpost dlq";
-            self.report(Severity::Warning, &message, remedy);
+            self.report(Severity::Warning, codes::POLL_ID_NOT_UNIQUE, &message, remedy);
         }
     }
 
@@ -55,50 +52,55 @@ impl TablePlanner<'_> {
         let Some(flag) = self.options.sent_flag.as_ref().and_then(|name| shape.description.column(name)) else {
             if self.facts.has_rows && !self.has_column(status) && self.has_column(sent_at) {
                 let message = format!(
-                    "[poll_rows_pending] a new status column would make all rows pending, including those that have a \
-                     time in column \"{sent_at}\""
+                    "a new status column would make all rows pending, including those that have a time in column \
+                     \"{sent_at}\""
                 );
                 let remedy = format!("set status = {sent_at:?} under [poll.columns], or name a new column as sent_at");
-                self.refuse(&message, &remedy);
+                self.refuse(codes::POLL_ROWS_PENDING, &message, remedy);
             }
             return;
         };
         let name = &flag.name;
         let is_boolean = shape.kind_of(name) == Some(Kind::Boolean);
         if !is_boolean && flag.not_null {
-            let message = format!("[poll_column_type] column \"{name}\" is NOT NULL, so every row would count as sent");
-            self.refuse(&message, "name another column as the status under [poll.columns]");
+            let message = format!("column \"{name}\" is NOT NULL, so every row would count as sent");
+            self.refuse(codes::POLL_COLUMN_TYPE, &message, "name another column as the status under [poll.columns]");
         } else if let Some(default) =
             flag.default.as_ref().filter(|default| *default != "false" && !default.starts_with("NULL"))
         {
-            let message =
-                format!("[poll_status_default] new rows get {default} in column \"{name}\", and so count as sent");
-            self.refuse(&message, "name another column as the status under [poll.columns], or drop the default");
+            let message = format!("new rows get {default} in column \"{name}\", and so count as sent");
+            self.refuse(
+                codes::POLL_STATUS_DEFAULT,
+                &message,
+                "name another column as the status under [poll.columns], or drop the default",
+            );
         }
     }
 
     pub(super) fn check_replica_identity(&mut self) {
         let Some(Unidentified { table, publication }) = &self.facts.unidentified else { return };
         let message = format!(
-            "[poll_replica_identity] PostgreSQL rejects the relay's changes, because {table} has no replica identity \
-             and is in the publication \"{publication}\""
+            "PostgreSQL rejects the relay's changes, because {table} has no replica identity and is in the publication \
+             \"{publication}\""
         );
-        self.refuse(&message, &format!("add a primary key, or run: ALTER TABLE {table} REPLICA IDENTITY FULL"));
+        self.refuse(
+            codes::POLL_REPLICA_IDENTITY,
+            &message,
+            Hint::new("add a primary key, or run: ").sql(format!("ALTER TABLE {table} REPLICA IDENTITY FULL")),
+        );
     }
 
     pub(super) fn check_statuses(&mut self) {
         let name = &self.options.columns.status;
         for RejectedStatus { key, value } in &self.facts.rejected_statuses {
-            let message = format!(
-                "[poll_status_invalid] the type or a constraint of column \"{name}\" rejects the value {value:?}"
-            );
+            let message = format!("the type or a constraint of column \"{name}\" rejects the value {value:?}");
             let alternative = if *key == "processing" { " (it may equal pending)" } else { "" };
             let remedy = format!(
                 "set {key} under [poll.statuses] to a value that the column accepts{alternative}, or allow {} in its \
                  CHECK constraint or type",
                 quote_literal(value)
             );
-            self.refuse(&message, &remedy);
+            self.refuse(codes::POLL_STATUS_INVALID, &message, remedy);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::diagnostics::finding::Severity;
+use walpost_core::internal::{Hint, codes};
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
@@ -148,11 +149,11 @@ impl TablePlanner<'_> {
             };
             if !accepts(kind) {
                 let section = if key == "due_column" { "[poll]" } else { "[poll.columns]" };
-                let message =
-                    format!("[poll_column_type] column \"{name}\" has a type that poll mode cannot use as its {key}");
-                let remedy =
-                    format!("name a new column, as in {key} = \"walpost_{key}\" under {section}; walpost init adds it");
-                self.refuse(&message, &remedy);
+                let message = format!("column \"{name}\" has a type that poll mode cannot use as its {key}");
+                let remedy = Hint::new(format!("name a new column, as in {key} = \"walpost_{key}\" under {section}; "))
+                    .walpost("init")
+                    .text(" adds it");
+                self.refuse(codes::POLL_COLUMN_TYPE, &message, remedy);
             }
         }
     }
@@ -170,20 +171,24 @@ impl TablePlanner<'_> {
         // The ID column is added with the relay's own columns.
         missing.retain(|name| *name != self.options.columns.id);
         for name in missing {
-            let message = format!("[column_missing] the table has no column \"{name}\", which the router needs");
-            self.refuse(&message, "name the right column in [[outbox]], or choose another outbox.layout");
+            let message = format!("the table has no column \"{name}\", which the router needs");
+            self.refuse(
+                codes::COLUMN_MISSING,
+                &message,
+                "name the right column in [[outbox]], or choose another outbox.layout",
+            );
         }
     }
 
     fn note_pending_rows(&mut self) {
-        let message = "[poll_rows_pending] the new status column makes all existing rows pending";
-        let remedy = format!(
-            "if some are already published, mark them before the first run: UPDATE {} SET {} = {} WHERE …",
+        let message = "the new status column makes all existing rows pending";
+        let remedy = Hint::new("if some are already published, mark them before the first run: ").sql(format!(
+            "UPDATE {} SET {} = {} WHERE …",
             quote_table(&self.outbox.table),
             quote_identifier(&self.options.columns.status),
             quote_literal(&self.options.statuses.sent)
-        );
-        self.report(Severity::Note, message, &remedy);
+        ));
+        self.report(Severity::Note, codes::POLL_ROWS_PENDING, message, remedy);
     }
 
     /// Makes the ID column NOT NULL, and scans the table only while writers can continue.

@@ -1,7 +1,7 @@
 //! Reports the columns that a migration has taken from a polled table, because adding them does not restore their values.
 
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Hint, codes};
 
 use super::TablePlanner;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
@@ -20,11 +20,9 @@ impl TablePlanner<'_> {
         if needs_status && !self.has_column(status) {
             self.refuse_lost_status();
         } else if !self.has_column(next_attempt_at) {
-            let message = format!(
-                "{} the table has lost column \"{next_attempt_at}\", so any scheduled rows become due at once",
-                codes::POLL_STATE_LOST
-            );
-            self.report(Severity::Note, &message, KEEP_COLUMNS);
+            let message =
+                format!("the table has lost column \"{next_attempt_at}\", so any scheduled rows become due at once");
+            self.report(Severity::Note, codes::POLL_STATE_LOST, &message, KEEP_COLUMNS);
         }
     }
 
@@ -34,15 +32,19 @@ impl TablePlanner<'_> {
         let pending = quote_literal(&self.options.statuses.pending);
         let sent = quote_literal(&self.options.statuses.sent);
         let message = format!(
-            "{} the table was polled before and now has no column {status}, so nothing shows which rows are \
-             published. Adding the column, or reverting the migration, would send them all again",
-            codes::POLL_STATE_LOST
+            "the table was polled before and now has no column {status}, so nothing shows which rows are published. \
+             Adding the column, or reverting the migration, would send them all again"
         );
-        let remedy = format!(
+        let remedy = Hint::new(format!(
             "if it was renamed, set status under [poll.columns]. Otherwise {KEEP_COLUMNS}, and run this with a \
-             condition for the published rows, followed by `walpost init`: BEGIN; ALTER TABLE {table} ADD {status} \
-             text NOT NULL DEFAULT {pending}; UPDATE {table} SET {status} = {sent} WHERE …; COMMIT"
-        );
-        self.refuse(&message, &remedy);
+             condition for the published rows, followed by `"
+        ))
+        .walpost("init")
+        .text("`: ")
+        .sql(format!(
+            "BEGIN; ALTER TABLE {table} ADD {status} text NOT NULL DEFAULT {pending}; UPDATE {table} SET {status} = \
+             {sent} WHERE …; COMMIT"
+        ));
+        self.refuse(codes::POLL_STATE_LOST, &message, remedy);
     }
 }

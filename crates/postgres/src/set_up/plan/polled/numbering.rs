@@ -15,18 +15,23 @@ impl TablePlanner<'_> {
     /// Plans the ID column, and returns `true`. Without a time column it only adds a note.
     pub(super) fn number_rows(&mut self) -> bool {
         let Some(time) = &self.options.order_column else {
-            let message = "[poll_rows_unordered] the table has no time column, so its rows are numbered in physical \
-                           order, which can reorder the unsent events of a key";
+            let message = "the table has no time column, so its rows are numbered in physical order, which can reorder \
+                           the unsent events of a key";
             let remedy =
                 "set time_column in [[outbox]] to a timestamp column, or let the old relay publish those rows first";
-            self.report(Severity::Note, message, remedy);
+            self.report(Severity::Note, codes::POLL_ROWS_UNORDERED, message, remedy);
             return false;
         };
         let message = format!(
-            "[poll_rows_unordered] rows with the same value in \"{time}\" are numbered by their last write, so a row \
-             that was updated can follow a later event of its key"
+            "rows with the same value in \"{time}\" are numbered by their last write, so a row that was updated can \
+             follow a later event of its key"
         );
-        self.report(Severity::Note, &message, "if the old relay has updated unsent rows, let it publish them first");
+        self.report(
+            Severity::Note,
+            codes::POLL_ROWS_UNORDERED,
+            &message,
+            "if the old relay has updated unsent rows, let it publish them first",
+        );
         self.refuse_foreign_code();
         let description = format!(
             "adds the column {} to {} and numbers the rows by {}, which rewrites the table: all its readers and \
@@ -42,10 +47,9 @@ impl TablePlanner<'_> {
     /// The `UPDATE` runs the table's triggers and constraints with this role's privileges.
     fn refuse_foreign_code(&mut self) {
         let Some(code) = self.facts.foreign_code.iter().find(|code| code.part != Part::Default) else { return };
-        let message =
-            format!("{} numbering the rows would run {code} with this role's privileges", codes::FOREIGN_CODE);
+        let message = format!("numbering the rows would run {code} with this role's privileges");
         let remedy = "run this command with the URL of the table's owner in WALPOST_SOURCE__URL";
-        self.refuse(&message, remedy);
+        self.refuse(codes::FOREIGN_CODE, &message, remedy);
     }
 
     fn numbering_sql(&self, time: &str) -> String {

@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use pgwire_replication::{Lsn as WireLsn, ReplicationConfig, SslMode, TlsConfig};
 
+use walpost_core::internal::codes;
+
 use crate::client::connection::tls_options::{Files, Roots};
-use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, Host, TlsMode, warn_once};
+use crate::client::connection::{ChannelBinding, ConnectionSettings, Endpoint, Host, TlsMode};
 use crate::client::error::{Error, Phase};
 use crate::client::replication::server_options;
+use crate::client::warnings;
 use crate::wal::stream::StreamSettings;
 
 /// The minimum time between status updates. The session's confirmations are a second apart anyway, so this only delays
@@ -25,10 +28,10 @@ pub(in super::super) fn can_connect(settings: &ConnectionSettings, endpoint: &En
     if cfg!(feature = "library-tls") || tls(settings, endpoint).mode == SslMode::Disable {
         return true;
     }
-    warn_once(
-        "library_engine_without_tls",
-        "the relay uses the native engine, because source.engine = \"library\" has no TLS in this build; use the release \
-         archive, or build with --features library-tls",
+    warnings::weak_engine(
+        codes::LIBRARY_ENGINE_WITHOUT_TLS,
+        "the relay uses the native engine, because source.engine = \"library\" has no TLS in this build",
+        "use the release archive, or build with --features library-tls",
     );
     false
 }
@@ -70,10 +73,11 @@ fn warn_about_unchecked_settings(settings: &ConnectionSettings) {
     let files = Files::find(settings.tls(), options);
     let limits_versions = options.min_version.is_some() || options.max_version.is_some();
     if settings.require_auth.is_set() || files.crl.is_some() || options.crl_directory.is_some() || limits_versions {
-        warn_once(
-            "library_engine_weaker",
+        warnings::weak_engine(
+            codes::LIBRARY_ENGINE_WEAKER,
             "source.engine = \"library\" does not apply require_auth, revocation lists or TLS version limits to the \
-             replication connection; use source.engine = \"native\"",
+             replication connection",
+            "use source.engine = \"native\"",
         );
     }
 }

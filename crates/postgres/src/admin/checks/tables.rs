@@ -1,5 +1,6 @@
 //! Checks that each outbox exists, has the columns that its router needs, and is fully published.
 
+use walpost_core::internal::{Hint, codes};
 use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
@@ -22,8 +23,9 @@ pub fn heirs(tables: &[InspectedTable]) -> Vec<Finding> {
             }
         };
         Some(Finding::warning(
+            codes::OUTBOX_INHERITANCE_CHILD,
             subject_of(&inspected.subject.table),
-            format!("[outbox_inheritance_child] {problem}, so walpost skips them"),
+            format!("{problem}, so walpost skips them"),
             "insert into the outbox itself, configure each child table as an outbox of its own, or use PARTITION BY \
              instead of INHERITS",
         ))
@@ -56,23 +58,24 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
     let (name, table) = (&inspected.subject.table, inspected.found.as_ref()?);
     let quoted = quote_table(name);
     if table.identity.is_empty() {
-        let remedy = format!(
-            "add a primary key and run: ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT, or run: ALTER TABLE {quoted} \
-             REPLICA IDENTITY USING INDEX with a unique index, {KEEP}"
-        );
-        let message =
-            "[outbox_key_missing] the table has no replica identity key, so dead letters cannot reference its rows";
-        return Some(Finding::error(subject_of(name), message, remedy));
+        let remedy = Hint::new("add a primary key and run: ")
+            .sql(format!("ALTER TABLE {quoted} REPLICA IDENTITY DEFAULT"))
+            .text(", or run: ")
+            .sql(format!("ALTER TABLE {quoted} REPLICA IDENTITY USING INDEX"))
+            .text(format!(" with a unique index, {KEEP}"));
+        let message = "the table has no replica identity key, so dead letters cannot reference its rows";
+        return Some(Finding::error(codes::OUTBOX_KEY_MISSING, subject_of(name), message, remedy));
     }
     let published = publications.iter().flat_map(|publication| &publication.tables).filter(|table| table.name == *name);
     let omitted = published
         .filter_map(|published| published.columns.as_ref())
         .find_map(|columns| table.identity.iter().find(|column| !columns.contains(column)))?;
     Some(Finding::error(
+        codes::OUTBOX_KEY_NOT_PUBLISHED,
         subject_of(name),
         format!(
-            "[outbox_key_not_published] the publication's column list omits the key column \"{omitted}\", so dead \
-             letters cannot reference the table's rows"
+            "the publication's column list omits the key column \"{omitted}\", so dead letters cannot reference the \
+             table's rows"
         ),
         format!("add the table to the publication again, with this column or without a column list, {KEEP}"),
     ))
@@ -80,11 +83,13 @@ pub fn unreferable(inspected: &InspectedTable, publications: &[Publication]) -> 
 
 fn unreadable(subject: &OutboxSubject, table: &Table, role: &str, found: &mut Vec<Finding>) {
     if !table.is_readable {
-        let message = format!(
-            "[outbox_select_denied] the role \"{role}\" cannot read the table, but dead letters reference its rows"
-        );
-        let grant = format!("run: GRANT SELECT ON {} TO {}", quote_table(&subject.table), quote_identifier(role));
-        found.push(Finding::error(subject_of(&subject.table), message, grant));
+        let message = format!("the role \"{role}\" cannot read the table, but dead letters reference its rows");
+        let grant = Hint::new("run: ").sql(format!(
+            "GRANT SELECT ON {} TO {}",
+            quote_table(&subject.table),
+            quote_identifier(role)
+        ));
+        found.push(Finding::error(codes::OUTBOX_SELECT_DENIED, subject_of(&subject.table), message, grant));
     }
 }
 
@@ -99,29 +104,38 @@ fn missing(inspected: &InspectedTable) -> Finding {
         .as_ref()
         .map(|name| format!("if you meant {name}, correct outbox.table; otherwise, "))
         .unwrap_or("if it was renamed or moved, correct outbox.table; otherwise, ".into());
-    let remedy = format!("{hint}to create the reference table, run: walpost init --with-outbox");
-    Finding::error(subject_of(table), "[outbox_table_missing] the table does not exist", remedy)
+    let remedy = Hint::new(format!("{hint}to create the reference table, run: ")).walpost("init --with-outbox");
+    Finding::error(codes::OUTBOX_TABLE_MISSING, subject_of(table), "the table does not exist", remedy)
 }
 
 fn shape(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
     let name = subject_of(&subject.table);
     if !matches!(table.kind, 'r' | 'p') {
-        let message = "[outbox_not_a_table] the outbox is a view or foreign table, whose rows never reach the WAL";
-        found.push(Finding::error(&name, message, "set outbox.table to the table that stores the rows"));
+        let message = "the outbox is a view or foreign table, whose rows never reach the WAL";
+        found.push(Finding::error(
+            codes::OUTBOX_NOT_A_TABLE,
+            &name,
+            message,
+            "set outbox.table to the table that stores the rows",
+        ));
     }
     if table.is_unlogged {
-        let remedy = format!("run: ALTER TABLE {} SET LOGGED", quote_table(&subject.table));
+        let remedy = Hint::new("run: ").sql(format!("ALTER TABLE {} SET LOGGED", quote_table(&subject.table)));
         found.push(Finding::error(
+            codes::OUTBOX_UNLOGGED,
             &name,
-            "[outbox_unlogged] the table is unlogged or temporary, so its rows never reach the WAL",
+            "the table is unlogged or temporary, so its rows never reach the WAL",
             remedy,
         ));
     }
     if let Some(root) = &table.root {
-        let message = format!(
-            "[outbox_published_as_ancestor] the table is a partition of {root}, so its rows are sent under that name"
-        );
-        found.push(Finding::error(&name, message, format!("set outbox.table to \"{root}\"")));
+        let message = format!("the table is a partition of {root}, so its rows are sent under that name");
+        found.push(Finding::error(
+            codes::OUTBOX_PUBLISHED_AS_ANCESTOR,
+            &name,
+            message,
+            format!("set outbox.table to \"{root}\""),
+        ));
     }
 }
 
@@ -145,7 +159,8 @@ fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
                 let known = table.columns.iter().map(|column| column.name.as_str());
                 let remedy = match nearest(required, known) {
                     Some(name) => format!(
-                        "if you meant \"{name}\", correct it in [[outbox]]; otherwise add the column \"{required}\" to {}",
+                        "if you meant \"{name}\", correct it in [[outbox]]; otherwise add the column \"{required}\" to \
+                         {}",
                         subject.table
                     ),
                     None => format!(
@@ -155,16 +170,16 @@ fn columns(subject: &OutboxSubject, table: &Table, found: &mut Vec<Finding>) {
                     ),
                 };
                 found.push(Finding::error(
+                    codes::COLUMN_MISSING,
                     subject_of(&subject.table),
-                    format!("[column_missing] the table has no column \"{required}\", which the router needs"),
+                    format!("the table has no column \"{required}\", which the router needs"),
                     remedy,
                 ));
             }
             Some(column) if column.is_generated => found.push(Finding::error(
+                codes::COLUMN_GENERATED,
                 subject_of(&subject.table),
-                format!(
-                    "[column_generated] the column \"{required}\" is generated, and generated columns are not published"
-                ),
+                format!("the column \"{required}\" is generated, and generated columns are not published"),
                 "write the value into an ordinary column",
             )),
             Some(_) => {}
@@ -195,23 +210,24 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
     let by_leaf = inspection.publications.iter().find(is_by_leaf).filter(|_| table.kind == 'p');
     Some(match by_leaf {
         Some(by_leaf) => Finding::error(
+            codes::PUBLICATION_BY_PARTITION,
             subject_of(&subject.table),
-            "[publication_by_partition] the table is partitioned, and its publication sends rows under the names \
-             of the partitions, so walpost would skip them",
-            format!("run: {}", by_leaf.publish_via_root_sql()),
+            "the table is partitioned, and its publication sends rows under the names of the partitions, so walpost \
+             would skip them",
+            Hint::new("run: ").sql(by_leaf.publish_via_root_sql()),
         ),
         None => Finding::error(
+            codes::OUTBOX_NOT_PUBLISHED,
             subject_of(&subject.table),
             format!(
-                "[outbox_not_published] the publication \"{}\" does not contain the table, so walpost would receive \
-                 none of its rows",
+                "the publication \"{}\" does not contain the table, so walpost would receive none of its rows",
                 publication.name
             ),
-            format!(
-                "run: walpost init, or run: ALTER PUBLICATION {} ADD TABLE {}",
+            Hint::run("init").text(", or run: ").sql(format!(
+                "ALTER PUBLICATION {} ADD TABLE {}",
                 quote_identifier(&publication.name),
                 quote_table(&subject.table)
-            ),
+            )),
         ),
     })
 }
@@ -232,11 +248,9 @@ pub fn filters(publications: &[Publication], subject: &Subject) -> Vec<Finding> 
 fn filter(publication: &Publication, published: &PublishedTable) -> Option<Finding> {
     let filter = published.row_filter.as_ref()?;
     Some(Finding::note(
+        codes::PUBLICATION_ROW_FILTER,
         subject_of(&published.name),
-        format!(
-            "[publication_row_filter] the publication \"{}\" has a row filter on the table: {filter}",
-            publication.name
-        ),
+        format!("the publication \"{}\" has a row filter on the table: {filter}", publication.name),
         "this relay publishes only matching rows, so if the filter is unintended, add the table to the publication \
          again without WHERE",
     ))
@@ -264,19 +278,17 @@ fn restrictions(
         .collect();
     if !omitted.is_empty() {
         found.push(Finding::error(
+            codes::PUBLICATION_COLUMN_LIST,
             &name,
-            format!(
-                "[publication_column_list] the publication \"{}\" has a column list without {}",
-                publication.name,
-                omitted.join(", ")
-            ),
+            format!("the publication \"{}\" has a column list without {}", publication.name, omitted.join(", ")),
             "add the table to the publication again, with these columns or without a column list",
         ));
     }
     if (150_000..150_002).contains(&inspection.server.version) && !columns.is_empty() {
         found.push(Finding::note(
+            codes::COLUMN_LIST_BUG,
             &name,
-            "[column_list_bug] PostgreSQL 15.0 and 15.1 decode column lists incorrectly in some cases",
+            "PostgreSQL 15.0 and 15.1 decode column lists incorrectly in some cases",
             "upgrade to the latest minor release of PostgreSQL 15, and avoid column lists until then",
         ));
     }

@@ -6,6 +6,7 @@ use walpost_core::table::description::Description;
 
 use super::*;
 use crate::admin::inspect::{Entry, InspectedTable, OutboxSubject, OwnTable, PublishedTable, Role, Table, TableColumn};
+use crate::admin::preflight::{findings, gap, heirs, unprepared};
 use crate::client::error::{Phase, ServerError};
 use crate::client::identifier::SlotName;
 
@@ -510,7 +511,8 @@ fn missing_column_is_reported_once_with_suggestion() {
     for (existing, remedy) in [
         (
             "payloads",
-            "if you meant \"payloads\", correct it in [[outbox]]; otherwise add the column \"payload\" to public.outbox",
+            "if you meant \"payloads\", correct it in [[outbox]]; otherwise add the column \"payload\" to \
+             public.outbox",
         ),
         ("body", "add the column \"payload\" to public.outbox, or name another one in [[outbox]] as payload_column"),
     ] {

@@ -5,12 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::{Finding, Severity, codes};
 
 use crate::admin::inspect::InsertPath;
 use crate::client::identifier::quote_identifier;
-
-pub(super) const CODE: &str = "outbox_update_moves_row";
 
 /// Parts of the names of columns that a relay or a job updates.
 const STATE_WORDS: [&str; 16] = [
@@ -38,8 +36,8 @@ pub(super) fn finding(path: &InsertPath) -> Option<Finding> {
     };
     let columns = columns.into_iter().reduce(|list, column| format!("{list} or {column}"))?;
     let message = format!(
-        "[{CODE}] an UPDATE of {columns} that moves a row to another partition publishes its event again, because \
-         PostgreSQL logs the move as an insert"
+        "an UPDATE of {columns} that moves a row to another partition publishes its event again, because PostgreSQL \
+         logs the move as an insert"
     );
-    Some(Finding::new(severity, format!("outbox {}", path.outbox), message, remedy))
+    Some(Finding::new(severity, codes::OUTBOX_UPDATE_MOVES_ROW, format!("outbox {}", path.outbox), message, remedy))
 }

@@ -2,52 +2,18 @@
 //!
 //! A bypass is an error if it certainly loses rows. It is a warning if that depends on the application.
 
-use walpost_core::diagnostics::finding::{Finding, Severity};
+use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::table::TableName;
 
 use super::row_movement;
 use crate::admin::inspect::{InsertPath, Link, Publication, Target};
 use crate::client::identifier::{quote_identifier, quote_table};
 
-/// One way in which rows of an outbox can miss the stream.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Bypass {
-    /// A stable name for the kind of bypass, for the log.
-    pub code: &'static str,
-    /// The description and the remedy.
-    pub finding: Finding,
-}
-
-impl Bypass {
-    /// Whether this bypass prevents the relay from running.
-    #[must_use]
-    pub fn is_error(&self) -> bool {
-        self.finding.severity == Severity::Error
-    }
-
-    /// Whether [`super::findings`] reports the same problem.
-    #[must_use]
-    pub fn is_among_findings(&self) -> bool {
-        [NOT_A_TABLE, UNLOGGED, PUBLISHED_AS_ANCESTOR, CHILD].contains(&self.code)
-    }
-
-    /// Whether [`super::heirs`] reports the same problem.
-    #[must_use]
-    pub fn is_inheritance(&self) -> bool {
-        self.code == CHILD
-    }
-}
-
-const NOT_A_TABLE: &str = "outbox_not_a_table";
-const UNLOGGED: &str = "outbox_unlogged";
-const PUBLISHED_AS_ANCESTOR: &str = "outbox_published_as_ancestor";
-const CHILD: &str = "outbox_inheritance_child";
-
 /// Lists every bypass of these outboxes, and the updates that reach the stream as inserts. `publications` are the
 /// relay's publications that exist.
 #[must_use]
-pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypass> {
+pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Finding> {
     let is_outbox = |name: &TableName| paths.iter().any(|path| path.outbox == *name);
     let is_published = |name: &TableName| {
         publications.iter().flat_map(|publication| &publication.tables).any(|table| table.name == *name)
@@ -58,7 +24,7 @@ pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypas
         // pgoutput sends a row under the name of the topmost published ancestor of its partition.
         if let Some(ancestor) = path.ancestors.iter().rfind(|name| is_published(name) || is_outbox(name)) {
             report.error(
-                PUBLISHED_AS_ANCESTOR,
+                codes::OUTBOX_PUBLISHED_AS_ANCESTOR,
                 format!("the table is a partition of {ancestor}, and its rows are published under that name"),
                 format!("configure {ancestor} as the outbox instead of its partition"),
             );
@@ -74,7 +40,7 @@ pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypas
                 }
             }
         }
-        found.extend(row_movement::finding(path).map(|finding| Bypass { code: row_movement::CODE, finding }));
+        found.extend(row_movement::finding(path));
     }
     found
 }
@@ -82,27 +48,25 @@ pub fn bypasses(paths: &[InsertPath], publications: &[Publication]) -> Vec<Bypas
 /// Collects the bypasses of one outbox.
 struct Report<'a> {
     outbox: &'a TableName,
-    found: &'a mut Vec<Bypass>,
+    found: &'a mut Vec<Finding>,
 }
 
 impl Report<'_> {
-    fn error(&mut self, code: &'static str, message: String, remedy: String) {
+    fn error(&mut self, code: Code, message: String, remedy: impl Into<Hint>) {
         self.add(Severity::Error, code, message, remedy);
     }
 
-    fn warning(&mut self, code: &'static str, message: String, remedy: String) {
+    fn warning(&mut self, code: Code, message: String, remedy: impl Into<Hint>) {
         self.add(Severity::Warning, code, message, remedy);
     }
 
-    fn add(&mut self, severity: Severity, code: &'static str, mut message: String, remedy: String) {
-        message.insert_str(0, &format!("[{code}] "));
-        let finding = Finding::new(severity, format!("outbox {}", self.outbox), message, remedy);
-        self.found.push(Bypass { code, finding });
+    fn add(&mut self, severity: Severity, code: Code, message: String, remedy: impl Into<Hint>) {
+        self.found.push(Finding::new(severity, code, format!("outbox {}", self.outbox), message, remedy));
     }
 
     fn child(&mut self, Target { name, .. }: &Target) {
         self.warning(
-            CHILD,
+            codes::OUTBOX_INHERITANCE_CHILD,
             format!("{name} inherits from the outbox, and rows inserted into it are not published"),
             format!("configure {name} as an outbox too, or use PARTITION BY instead of INHERITS"),
         );
@@ -116,9 +80,9 @@ impl Report<'_> {
             _ => "not a table",
         };
         self.error(
-            NOT_A_TABLE,
+            codes::OUTBOX_NOT_A_TABLE,
             format!("the outbox is {kind}, and PostgreSQL can publish only local tables"),
-            "set outbox.table to the table that stores the rows".to_owned(),
+            "set outbox.table to the table that stores the rows",
         );
     }
 
@@ -127,21 +91,21 @@ impl Report<'_> {
         // A partitioned table stores no rows, so the persistence of one in the middle of the tree does not matter.
         if target.is_unlogged && (target.link == Link::Outbox || target.kind == 'r') {
             self.error(
-                if target.link == Link::Outbox { UNLOGGED } else { "outbox_partition_unlogged" },
+                if target.link == Link::Outbox { codes::OUTBOX_UNLOGGED } else { codes::OUTBOX_PARTITION_UNLOGGED },
                 format!("{table} is unlogged, so its rows never reach the WAL"),
-                format!("run: ALTER TABLE {quoted} SET LOGGED; {FILL}"),
+                Hint::new("run: ").sql(format!("ALTER TABLE {quoted} SET LOGGED")).also(fill_hint()),
             );
         }
         if target.kind == 'f' {
             self.error(
-                "outbox_partition_foreign",
+                codes::OUTBOX_PARTITION_FOREIGN,
                 format!("{table} is a foreign table, so its rows never reach this server's WAL"),
                 format!("detach it from {outbox}, or replace it with a local partition"),
             );
         }
         if target.is_detaching {
             self.warning(
-                "outbox_partition_detaching",
+                codes::OUTBOX_PARTITION_DETACHING,
                 format!("{table} is being detached, and rows inserted directly into it will not be published"),
                 format!(
                     "insert into the outbox instead; if the detach was interrupted, finish it by running ALTER TABLE \
@@ -151,12 +115,12 @@ impl Report<'_> {
         }
         if let Some(method) = target.access_method.as_ref().filter(|_| target.kind == 'r') {
             self.warning(
-                "outbox_access_method",
+                codes::OUTBOX_ACCESS_METHOD,
                 format!(
                     "{table} uses the access method {}, which may not support logical decoding",
                     quote_identifier(method)
                 ),
-                "check that a test row is published, or store the table with the heap access method".to_owned(),
+                "check that a test row is published, or store the table with the heap access method",
             );
         }
     }
@@ -165,36 +129,39 @@ impl Report<'_> {
         let (table, quoted) = (describe_target(target), quote_table(&target.name));
         for name in &target.rules {
             let rule = quote_identifier(name);
-            let drop = format!("run: DROP RULE {rule} ON {quoted}");
+            let drop = Hint::new("run: ").sql(format!("DROP RULE {rule} ON {quoted}"));
             // A rule on a partition does not apply to rows that are inserted through its parent.
             if target.link == Link::Outbox && target.replacing_rules.contains(name) {
                 self.error(
-                    "outbox_rule_replaces_inserts",
+                    codes::OUTBOX_RULE_REPLACES_INSERTS,
                     format!("the DO INSTEAD rule {rule} replaces every INSERT, so no row reaches the table"),
-                    format!("{drop}, or set outbox.table to the table that receives the rows"),
+                    drop.text(", or set outbox.table to the table that receives the rows"),
                 );
             } else {
                 self.warning(
-                    "outbox_rule_diverts_inserts",
+                    codes::OUTBOX_RULE_DIVERTS_INSERTS,
                     format!("the DO INSTEAD rule {rule} diverts inserts from {table}"),
-                    format!("diverted rows are published only if they go to another outbox; to keep them here, {drop}"),
+                    Hint::new("diverted rows are published only if they go to another outbox; to keep them here, ")
+                        .append(drop),
                 );
             }
         }
         for trigger in &target.triggers {
             self.warning(
-                "outbox_trigger_may_skip_rows",
+                codes::OUTBOX_TRIGGER_MAY_SKIP_ROWS,
                 format!(
                     "the BEFORE INSERT trigger {} on {table} may return NULL, which skips the row without an error",
                     quote_identifier(trigger)
                 ),
-                "make sure that its function returns NEW for every row that must be published".to_owned(),
+                "make sure that its function returns NEW for every row that must be published",
             );
         }
     }
 }
 
-const FILL: &str = "to publish rows that a relay has missed, run: walpost repair --fill --since TIME";
+fn fill_hint() -> Hint {
+    Hint::new("to publish rows that a relay has missed, run: ").walpost("repair --fill --since TIME")
+}
 
 fn describe_target(target: &Target) -> String {
     match target.link {

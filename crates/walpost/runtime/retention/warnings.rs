@@ -1,0 +1,102 @@
+//! Reports what keeps `[retention]` from removing rows. The findings of a round replace those of the previous one.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::retention::Tally;
+
+use crate::exit::{CommandError, Exit};
+use crate::operations::prune::{self, Target};
+
+/// A running relay advances its horizon at least once a minute.
+const STUCK_AFTER: Duration = Duration::from_mins(5);
+
+/// The number of failed rounds in a row from which a failure of the database is shown. A single lock timeout is normal.
+const LASTING_FAILURES: u32 = 3;
+
+/// How long a round may take before the findings of the previous one expire, as they must on a standby instance.
+const ROUND_TIME: Duration = Duration::from_mins(10);
+
+#[derive(Default)]
+pub(super) struct Warnings {
+    previous: Vec<Finding>,
+    current: Vec<Finding>,
+    /// The number of earlier rounds in a row that have failed, and whether this one has.
+    failed_rounds: u32,
+    has_failed: bool,
+    /// The horizon of each table's slowest other relay, and since when it has had that value.
+    other_horizons: BTreeMap<TableName, (i64, Instant)>,
+}
+
+impl Warnings {
+    /// Shows the findings of the round that has ended.
+    pub(super) fn end_round(&mut self, interval: Duration) {
+        for ended in self.previous.iter().filter(|previous| !has(&self.current, previous)) {
+            lasting::clear(ended.code, &ended.subject);
+        }
+        for finding in &self.current {
+            lasting::show(finding.clone(), Lifetime::For(interval.saturating_add(ROUND_TIME)));
+        }
+        self.previous = std::mem::take(&mut self.current);
+        self.failed_rounds =
+            if std::mem::take(&mut self.has_failed) { self.failed_rounds.saturating_add(1) } else { 0 };
+    }
+
+    pub(super) fn add(&mut self, finding: Finding) {
+        if !has(&self.previous, &finding) {
+            log_finding!(&finding);
+        }
+        self.current.push(finding);
+    }
+
+    pub(super) fn failed(&mut self, subject: &str, error: &CommandError) {
+        self.has_failed = true;
+        for Diagnostic { code, what, cause, hint } in error.diagnostics() {
+            let reason = Diagnostic { code, what, cause, hint: Hint::default() };
+            let finding =
+                Finding::warning(codes::PRUNE_FAILED, subject, "cannot prune; retrying in the next round", hint);
+            log_finding!(&finding.clone().cause(reason.without_code()), cause = code.name());
+            let may_pass = error.exit == Exit::Unreachable || code == codes::POSTGRES_REFUSED;
+            if !may_pass || self.failed_rounds + 1 >= LASTING_FAILURES {
+                self.current.push(finding.cause(reason.to_string()));
+            }
+        }
+    }
+
+    /// Reports the expired rows that stay until an operator acts.
+    pub(super) fn kept(&mut self, target: &Target, tally: &Tally) {
+        let table = target.name();
+        let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
+        let mut reasons = Vec::new();
+        if let Some(relay) = stuck.filter(|_| tally.for_other_relays > 0) {
+            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay)));
+        }
+        if tally.unproven > 0 {
+            reasons.push((tally.unproven, "they are not proven to be published; see docs/retention.md".to_owned()));
+        }
+        for (rows, reason) in reasons {
+            let finding =
+                Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", "");
+            if !has(&self.previous, &finding) {
+                log_finding!(&finding.clone().cause(&reason), %table, rows);
+            }
+            self.current
+                .push(Finding { message: format!("keeping expired rows ({rows})"), ..finding }.because(&reason));
+        }
+    }
+
+    fn is_stuck(&mut self, table: &TableName, horizon: i64) -> bool {
+        let known = self.other_horizons.entry(table.clone()).or_insert((horizon, Instant::now()));
+        if known.0 != horizon {
+            *known = (horizon, Instant::now());
+        }
+        known.1.elapsed() >= STUCK_AFTER
+    }
+}
+
+fn has(findings: &[Finding], finding: &Finding) -> bool {
+    findings.iter().any(|known| known.is_same_problem(finding))
+}

@@ -1,0 +1,69 @@
+//! Says in a few words why a route is closed.
+//!
+//! The reason of a failed record is stored with it, so it names the topic, the record's size and the client's error.
+//! A person who reads about the route needs none of that again.
+
+use walpost_core::internal::hint::Part;
+use walpost_core::internal::{Diagnostic, Finding, Hint, codes, deferral};
+
+/// Adds the cause and the next step from a record's reason to a finding.
+pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
+    let Diagnostic { code, hint, .. } = Diagnostic::parse(codes::DESTINATION_ROUTE_CLOSED, reason);
+    let command = hint.parts().iter().find_map(|part| match part {
+        Part::Shell(command) => Some(command),
+        _ => None,
+    });
+    let (state, advice) = match code {
+        codes::TOPIC_MISSING => ("does not exist", "set [sink.topic_creation], or create it: "),
+        codes::TOPIC_NOT_AUTHORIZED => ("is denied to the relay's principal", "grant access: "),
+        _ => return finding.because(reason),
+    };
+    let Some((command, topic)) = command.zip(quoted_topic(reason)) else { return finding.because(reason) };
+    let topic = format!("the topic \"{topic}\"");
+    let name = if finding.subject == topic { "it" } else { &topic };
+    let hint = Hint::new(advice).shell(command).also(finding.hint.clone());
+    Finding { hint, ..finding }.cause(format!("{code} {name} {state}"))
+}
+
+fn quoted_topic(reason: &str) -> Option<&str> {
+    Some(reason.split_once("topic \"")?.1.split_once('"')?.0)
+}
+
+/// Returns the finding about the events that are deferred with this reason.
+pub(crate) fn deferred(message: String, reason: &str) -> Option<Finding> {
+    let (route, cause) = deferral::split(reason)?;
+    let finding = Finding::error(codes::ROWS_DEFERRED, route, message, "");
+    let finding = match deferral::is_unlisted(reason) {
+        true => finding.cause(cause).also("deploy a file that does, or see \"Removing an outbox\" in docs/outboxes.md"),
+        false => explain(finding, cause),
+    };
+    Some(finding.also("the events then go out automatically"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MISSING: &str = "[topic_missing] cannot deliver a record of 17 bytes to topic \"orders\": \
+                           UnknownTopicOrPartition (Broker: Unknown topic or partition); to create the topic, run: \
+                           kafka-topics.sh --create --topic orders";
+
+    #[test]
+    fn names_a_missing_topic_once() {
+        let hint = "set [sink.topic_creation], or create it: kafka-topics.sh --create --topic orders";
+        for (subject, cause) in [
+            ("the topic \"orders\"", "[topic_missing] it does not exist"),
+            ("", "[topic_missing] the topic \"orders\" does not exist"),
+        ] {
+            let finding = explain(Finding::error(codes::ROWS_DEFERRED, subject, "a", ""), MISSING);
+            assert_eq!((finding.cause.as_deref(), finding.hint.to_string().as_str()), (Some(cause), hint));
+        }
+    }
+
+    #[test]
+    fn keeps_any_other_reason() {
+        let reason = "[destination_route_closed] the server answered 404; correct the URL";
+        let finding = explain(Finding::error(codes::ROWS_DEFERRED, "a", "b", ""), reason);
+        assert_eq!(finding.to_string(), format!("[rows_deferred] a: b: {reason}"));
+    }
+}

@@ -1,0 +1,136 @@
+//! A lasting problem cannot be only logged, a suggested command names the caller's file, and findings stay typed.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use fancy_regex::Regex;
+use walpost_core::internal::codes::{self, Nature};
+
+use super::codes::PRODUCT;
+use crate::support::sources::sources;
+
+/// Returns the first group of each match, in lower case, in the product's files outside the excluded ones.
+fn find(pattern: &str, excluded: &[&str]) -> BTreeSet<(String, String)> {
+    let regex = Regex::new(pattern).unwrap();
+    let mut found = BTreeSet::new();
+    for (path, text) in sources(PRODUCT) {
+        let file = path.strip_prefix(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap().display().to_string();
+        if excluded.iter().any(|part| file.contains(part)) {
+            continue;
+        }
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let code = Vec::from_iter(lines).join("\n");
+        for captures in regex.captures_iter(&code) {
+            found.insert((captures.unwrap()[1].to_lowercase(), file.clone()));
+        }
+    }
+    found
+}
+
+fn nature(code: &str) -> Option<Nature> {
+    codes::find(code).unwrap_or_else(|| panic!("{code} is not in the table")).nature
+}
+
+/// The codes that a log macro writes as a warning or an error, without a finding.
+fn only_logged() -> BTreeSet<(String, String)> {
+    let logged =
+        find(r#"(?:warn!\(|error!\(|about!\(\s*warn,)[^";]*?(?:"librdkafka", )?(?:code = "|\?code, "\[)(\w+)"#, &[]);
+    assert!(logged.len() > 50, "{logged:?}");
+    logged
+}
+
+#[test]
+fn every_logged_warning_is_passing_or_lasting() {
+    for (code, file) in only_logged() {
+        assert!(nature(&code).is_some(), "{file}: mark `{code}` as (Passing) or (Lasting) in crates/core/src/codes");
+    }
+}
+
+#[test]
+fn no_lasting_condition_is_only_logged() {
+    // The relay's readiness shows these, and a check finds the others again.
+    let reasons = find(r"reason\(codes::(\w+)", &[]);
+    let found_again = ["outbox_not_published", "streaming_suspended"];
+    for (code, file) in only_logged() {
+        let is_shown = reasons.iter().any(|(reason, _)| *reason == code) || found_again.contains(&code.as_str());
+        assert!(is_shown || nature(&code) != Some(Nature::Lasting), "{file}: report `{code}` with `raise!`");
+    }
+}
+
+#[test]
+fn every_finding_of_the_relay_is_passing_or_lasting() {
+    let of_commands = [
+        "commands/",
+        "checks/slot.rs",
+        "checks/dlq.rs",
+        "checks/context.rs",
+        "operations/endpoint.rs",
+        "operations/gap/analysis.rs",
+        "operations/trial.rs",
+        "set_up/review.rs",
+        "set_up/plan/privileges.rs",
+        "set_up/plan/publications.rs",
+        "set_up/plan/slot.rs",
+    ];
+    // Only a command finds these, or the relay exits with them.
+    let not_in_relay = [
+        "backfill_invalid",
+        "backfill_table_missing",
+        "dlq_orphaned_name",
+        "dlq_orphaned_store",
+        "enqueue_exists",
+        "enqueue_unsupported",
+        "http_address_in_use",
+        "outbox_rows_deleted",
+        "pattern_not_published",
+        "poll_keys_blocked",
+        "poll_rows_stuck",
+        "slot_unreserved",
+    ];
+    let pattern =
+        r"(?:Finding::(?:error|warning)\(|Finding::new\(\s*\w+,|self\.(?:refuse|error|warning)\()\s*codes::(\w+)";
+    let findings = find(pattern, &of_commands);
+    assert!(findings.len() > 100, "{findings:?}");
+    for (code, file) in findings {
+        let is_known = nature(&code).is_some() || not_in_relay.contains(&code.as_str());
+        assert!(is_known, "{file}: mark `{code}` as (Passing) or (Lasting) in crates/core/src/codes");
+    }
+}
+
+#[test]
+fn suggested_commands_come_from_hints() {
+    let have_no_caller = [
+        // The help, the reference, the status page and generated files.
+        "/cli",
+        "src/codes",
+        "reference.rs",
+        "options/known.rs",
+        "page/advice.rs",
+        "config_new/",
+        "crates/import/",
+        "set_up/script.rs",
+        // SQL that stays in the database.
+        "migrations/",
+        "sql/",
+        "enqueue.rs",
+        "enqueue/insert.rs",
+        "plan/publications.rs",
+        // Reasons that are stored with a dead letter. `dlq show` adds the file.
+        "router/binding.rs",
+        "dlq/fetch.rs",
+        "dlq/store.rs",
+        "backends/dlq.rs",
+    ];
+    let commands = "init|run|check|status|repair|dlq|checkpoint|prune|replay|reconcile|tail|history|remove|config sql";
+    let literal = find(
+        &format!(r"(?:run|with|from|then|use|see):? (?:\\\s+)?`?walpost (?:\\\s+)?({commands})\b"),
+        &have_no_caller,
+    );
+    assert_eq!(literal, BTreeSet::new(), "use `Hint::walpost` or `hint::command`, which add the caller's -c");
+}
+
+#[test]
+fn only_released_functions_use_the_finding_that_is_text() {
+    let released = ["core/src/diagnostic", "admin/preflight.rs", "set_up/released/", "telemetry/events.rs"];
+    assert_eq!(find(r"(\.sentence\b|without_severity)", &released), BTreeSet::new());
+}
