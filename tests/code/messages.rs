@@ -21,7 +21,7 @@ fn find(pattern: &str, excluded: &[&str]) -> BTreeSet<(String, String)> {
         let lines = text.lines().filter(|line| !line.trim_start().starts_with("//"));
         let code = Vec::from_iter(lines).join("\n");
         for captures in regex.captures_iter(&code) {
-            found.insert((captures.unwrap()[1].to_lowercase(), file.clone()));
+            found.insert((captures.unwrap().get(1).unwrap().as_str().to_lowercase(), file.clone()));
         }
     }
     found

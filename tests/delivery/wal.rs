@@ -44,8 +44,8 @@ fn added_partitions_are_used_without_a_restart() {
     // Each batch has thirty keys of its own.
     let insert = |batch: &str| {
         rig.sql(&format!(
-            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) \
-             SELECT gen_random_uuid(), 'order', '{batch}-' || key, 'Changed', '{{}}', 0 FROM generate_series(1, 30) AS key"
+            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) SELECT gen_random_uuid(), \
+             'order', '{batch}-' || key, 'Changed', '{{}}', 0 FROM generate_series(1, 30) AS key"
         ));
     };
     insert("before");
@@ -57,6 +57,7 @@ fn added_partitions_are_used_without_a_restart() {
     assert!(warning.contains("WARN"), "{warning}");
     insert("after");
     rig.verdict(&rig.stdout_truth()).assert_clean(Repeats::Forbidden);
+    assert_eq!(relay.log().count_lines("[topic_partitions_changed]"), 1, "{}", relay.log());
     let mut consumer = rig.consumer();
     let records = consumer.read_to_end(LIMIT).unwrap();
     let keys = records.iter().filter_map(|record| Some((record.key.as_deref()?, record.partition)));
@@ -148,7 +149,8 @@ fn each_outbox_uses_its_own_router() {
     let _relay = rig.start();
     rig.workload().transactions(60).run(LIMIT).unwrap();
     rig.sql(
-        "INSERT INTO events SELECT gen_random_uuid(), 'any', number % 3, 'body ' || number FROM generate_series(1, 20) AS number",
+        "INSERT INTO events SELECT gen_random_uuid(), 'any', number % 3, 'body ' || number FROM generate_series(1, 20) \
+         AS number",
     );
     let url = rig.database.url();
     let mut truth = Truth::read(&url, &rig.outboxes[0].truth()).unwrap();
@@ -211,9 +213,9 @@ const CHANGES: [&str; 8] = [
 /// Returns an INSERT that works with each of the table's schemas.
 fn insert_for_any_schema(seq: usize) -> String {
     format!(
-        "INSERT INTO outbox SELECT * FROM jsonb_populate_record(NULL::outbox, jsonb_build_object('id', gen_random_uuid(), \
-         'aggregatetype', 'order', 'aggregateid', 'key', 'type', 'Changed', 'kind', 'Changed', 'number', 7, \
-         'payload', jsonb_build_object('seq', {seq}, 'text', 'é'), 'seq', {seq}))"
+        "INSERT INTO outbox SELECT * FROM jsonb_populate_record(NULL::outbox, jsonb_build_object('id', \
+         gen_random_uuid(), 'aggregatetype', 'order', 'aggregateid', 'key', 'type', 'Changed', 'kind', 'Changed', \
+         'number', 7, 'payload', jsonb_build_object('seq', {seq}, 'text', 'é'), 'seq', {seq}))"
     )
 }
 
@@ -318,7 +320,8 @@ fn null_key_stays_null_and_empty_payload_can_be_a_tombstone() {
     }
     let query = |table, topic, value| {
         format!(
-            "SELECT id::text AS id, '{topic}' AS topic, aggregateid AS key, convert_to({value}, 'UTF8') AS value, id AS seq FROM {table}"
+            "SELECT id::text AS id, '{topic}' AS topic, aggregateid AS key, convert_to({value}, 'UTF8') AS value, id \
+             AS seq FROM {table}"
         )
     };
     let url = rig.database.url();
@@ -354,8 +357,8 @@ fn row_deleted_in_its_own_transaction_is_published() {
     let _relay = rig.start();
     rig.sql("CREATE TABLE kept (LIKE outbox)");
     rig.sql(
-        "BEGIN; INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'key', 'Changed', '{}', seq FROM generate_series(1, 20) AS seq; \
-         INSERT INTO kept SELECT * FROM outbox; DELETE FROM outbox; COMMIT",
+        "BEGIN; INSERT INTO outbox SELECT gen_random_uuid(), 'order', 'key', 'Changed', '{}', seq FROM \
+         generate_series(1, 20) AS seq; INSERT INTO kept SELECT * FROM outbox; DELETE FROM outbox; COMMIT",
     );
     let kept = rig.outboxes[0].truth().replace("public.outbox", "kept");
     let truth = Truth::read(&rig.database.url(), &kept).unwrap();

@@ -2,6 +2,7 @@
 //! otherwise.
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Postgres, postgres_of, shared_kafka};
 
 use crate::support::lost_slot::publish_and_stop;

@@ -83,36 +83,41 @@ async fn show(settings: &Settings) -> Outcome {
     let mut store = factory::store(settings);
     let (stored, stale_warning) = store.peek().await?;
     stale_warning.iter().for_each(|stale_warning| complain!("{stale_warning}"));
-    say!("store:      {}", store.place());
+    report!("store:      {}", store.place());
     match &stored {
         Some(stored) => print_checkpoint(stored),
-        None => say!("checkpoint: none"),
+        None => report!("checkpoint: none"),
     }
     match &slot {
         Some(slot) => {
             let (confirmed, restart) = (lsn_or_none(slot.confirmed), lsn_or_none(slot.restart));
-            say!("slot:       {}, confirmed_flush_lsn {confirmed}, restart_lsn {restart}", slot.name);
+            report!("slot:       {}, confirmed_flush_lsn {confirmed}, restart_lsn {restart}", slot.name);
         }
-        None => say!("slot:       [slot_missing] {} does not exist", settings.slot()),
+        None => report!("slot:       [slot_missing] {} does not exist", settings.slot()),
     }
-    say!("server:     system {}, timeline {}, WAL flushed to {}", server.system.0, server.timeline.0, server.flushed);
+    report!(
+        "server:     system {}, timeline {}, WAL flushed to {}",
+        server.system.0,
+        server.timeline.0,
+        server.flushed
+    );
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    say!("next start: {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
+    report!("next start: {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
     Ok(Exit::Success)
 }
 
 fn print_checkpoint(stored: &Stored) {
-    say!("checkpoint: {} on timeline {} of system {}", stored.position, stored.timeline.0, stored.system.0);
-    say!("            database {}, slot {}, epoch {}", stored.database, stored.slot, stored.epoch.0);
+    report!("checkpoint: {} on timeline {} of system {}", stored.position, stored.timeline.0, stored.system.0);
+    report!("            database {}, slot {}, epoch {}", stored.database, stored.slot, stored.epoch.0);
     if let Some(rows) = stored.settled_rows {
-        say!(
+        report!(
             "            the transaction that commits at {} is partly settled, up to the row at {}",
             rows.commit_lsn,
             rows.through
         );
     }
     if let Some(time) = stored.commit_time {
-        say!("            last settled commit at {} ({} ms since 1970)", time.to_rfc3339(), time.unix_millis());
+        report!("            last settled commit at {} ({} ms since 1970)", time.to_rfc3339(), time.unix_millis());
     }
 }
 
@@ -129,7 +134,7 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     super::repair::adopt_slot(&sql, settings, &server, &slot, &Audit::new(settings, None, &[])).await?;
     if let Some(pid) = slot.active_pid {
-        say!(
+        report!(
             "note: process {pid} is using the slot and will restart its stream; if it exits because the slot is ahead \
              of the checkpoint, run this command again"
         );
@@ -140,9 +145,9 @@ async fn adopt_slot(settings: &Settings) -> Outcome {
 async fn forget(settings: &Settings) -> Outcome {
     let mut store = factory::store(settings);
     if store.forget().await? {
-        say!("deleted the checkpoint in {}", store.place());
+        report!("deleted the checkpoint in {}", store.place());
     } else {
-        say!("there is no checkpoint to delete in {}", store.place());
+        report!("there is no checkpoint to delete in {}", store.place());
     }
     Ok(Exit::Success)
 }
@@ -151,7 +156,7 @@ async fn copy(settings: &Settings, to: &Target) -> Outcome {
     let (mut from, mut to) = (factory::store(settings), factory::store_of(settings, &to.store(settings)?));
     to.create().await?;
     let copied = from.copy_to(&mut to).await?;
-    say!("copied the checkpoint at {} from {} to {}", copied.position, from.place(), to.place());
+    report!("copied the checkpoint at {} from {} to {}", copied.position, from.place(), to.place());
     Ok(Exit::Success)
 }
 

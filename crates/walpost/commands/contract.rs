@@ -42,9 +42,9 @@ pub(crate) fn check_contracts(directory: &Path, against: Option<&Path>, is_json:
         Some(contracts) => {
             let samples = files.keys().filter(|file| file.starts_with(SAMPLES)).count();
             let (schemas, samples) = (counted(contracts.count() as u64, "schema"), counted(samples as u64, "sample"));
-            say!("check passed: {schemas} and {samples}");
+            report!("check passed: {schemas} and {samples}");
         }
-        None => say!("check failed: {} found", counted(problems.len() as u64, "problem")),
+        None => report!("check failed: {} found", counted(problems.len() as u64, "problem")),
     }
     Ok(if problems.is_empty() { Exit::Success } else { Exit::Findings })
 }

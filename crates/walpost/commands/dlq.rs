@@ -158,7 +158,7 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
             true => say!("{}", json::line(&json::UnreadableEntry::new(entry))),
             false => {
                 let drop = command(&format!("dlq drop --id {} --yes", entry.id));
-                say!("{}; to drop it, run: {drop}", describe_unreadable(entry));
+                report!("{}; to drop it, run: {drop}", describe_unreadable(entry));
             }
         }
     }
@@ -202,9 +202,9 @@ fn describe_unreadable(Unreadable { id, key, reason }: &Unreadable) -> String {
 fn summarize(listed: u32, total: i64) {
     let listed = i64::from(listed);
     if listed == 0 {
-        say!("no dead letters match");
+        report!("no dead letters match");
     } else if listed < total {
-        say!("showing the first {listed} of {}; raise --limit to see more", counted(total));
+        report!("showing the first {listed} of {}; raise --limit to see more", counted(total));
     } else {
         say!("{}", counted(listed));
     }
@@ -247,7 +247,7 @@ async fn show(
             show::lines(&listed, &entry).iter().for_each(|line| say!("{line}"));
             if suggests_correction {
                 let replay = command(&format!("dlq replay --id {id} --changed"));
-                say!("hint:       if the row is wrong, correct it in its table, then run: {replay}");
+                report!("hint:       if the row is wrong, correct it in its table, then run: {replay}");
             }
         }
         DlqFormat::Json => say!("{}", json::line(&json::FullEntry::new(&listed, &entry))),
@@ -316,16 +316,16 @@ async fn drop_unreadable(admin: &mut AnyDlqAdmin, marking: &Marking, audit: &Aud
         return Ok(false);
     }
     if !is_meant {
-        say!("would delete these unreadable dead letters, whose rows would never be published:");
-        unreadable.iter().for_each(|entry| say!("{}", describe_unreadable(entry)));
-        say!("dry run, nothing was deleted; to apply, add --yes");
+        report!("would delete these unreadable dead letters, whose rows would never be published:");
+        unreadable.iter().for_each(|entry| report!("{}", describe_unreadable(entry)));
+        report!("dry run, nothing was deleted; to apply, add --yes");
         return Ok(true);
     }
     let ids: Vec<i64> = unreadable.iter().map(|entry| entry.id).collect();
     let entry = audit::begin(audit, *mark, filter, &ids).await;
     let count = i64::try_from(admin.delete_unreadable(&ids).await?).unwrap_or(i64::MAX);
     entry.finish(count.unsigned_abs()).await;
-    say!("deleted {} that could not be read", counted(count));
+    report!("deleted {} that could not be read", counted(count));
     Ok(true)
 }
 
@@ -355,19 +355,19 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
         return Ok(Exit::Success);
     }
     if count == 0 {
-        say!("[dlq_no_match] no open dead letter matches; to list the open ones, run: {}", command("dlq list"));
+        report!("[dlq_no_match] no open dead letter matches; to list the open ones, run: {}", command("dlq list"));
         return Ok(Exit::Success);
     }
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
     let hints = hints(admin, &affected, mark, keeps_order).await?;
     if !is_meant {
-        say!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
+        report!("would {}, in {}:", describe_action(mark, count), super::counted(affected.len() as u64, "key"));
         table::affected(affected.get(..PREVIEW_KEYS).unwrap_or(&affected)).iter().for_each(|line| say!("{line}"));
         if affected.len() > PREVIEW_KEYS {
-            say!("… and {} more", affected.len() - PREVIEW_KEYS);
+            report!("… and {} more", affected.len() - PREVIEW_KEYS);
         }
-        hints.iter().for_each(|hint| say!("{hint}"));
-        say!("dry run, nothing was marked; to apply, add --yes");
+        hints.iter().for_each(|hint| report!("{hint}"));
+        report!("dry run, nothing was marked; to apply, add --yes");
         return Ok(Exit::Success);
     }
     let first = admin.list(&audit::first_of(&selection.filter), -1).await?;
@@ -376,15 +376,15 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     let count = admin.mark(&selection, mark, &operator_name(&Process)).await?;
     entry.finish(count.unsigned_abs()).await;
     if count == 0 {
-        say!(
+        report!(
             "[dlq_unchanged] nothing changed, because the dead letters are already in that state; to list them, run: \
              {}",
             command("dlq list")
         );
         return Ok(Exit::Success);
     }
-    say!("{}", describe_result(mark, count));
-    hints.iter().for_each(|hint| say!("{hint}"));
+    report!("{}", describe_result(mark, count));
+    hints.iter().for_each(|hint| report!("{hint}"));
     Ok(Exit::Success)
 }
 

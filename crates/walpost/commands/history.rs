@@ -29,7 +29,7 @@ pub(crate) async fn history(settings: Settings, options: History) -> Outcome {
         complain!("showing the latest {}; raise --limit to see more", counted(options.limit.into(), "operation"));
     }
     if entries.is_empty() && !options.is_json {
-        say!("no operation is recorded{}", if options.since.is_some() { " in that period" } else { "" });
+        report!("no operation is recorded{}", if options.since.is_some() { " in that period" } else { "" });
     }
     for entry in entries.iter().rev() {
         match options.is_json {

@@ -74,7 +74,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     preparation.check_privileges()?;
     announce(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
-        say!("{created}");
+        report!("{created}");
     }
     let (applied, position) = preparation.apply(settings).await?;
     for unpublished in older_rows(settings, &applied) {
@@ -88,8 +88,8 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     }
     match position {
         _ if preparation.plan.creates_slot() => {}
-        Some(position) => say!("stored the first checkpoint at {position} in {}", preparation.store.place()),
-        None => say!("the checkpoint is unchanged"),
+        Some(position) => report!("stored the first checkpoint at {position} in {}", preparation.store.place()),
+        None => report!("the checkpoint is unchanged"),
     }
     preparation.ensure_no_abandoned_dead_letters(settings).await?;
     Ok(Exit::Success)
@@ -98,7 +98,7 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
 /// Prints the steps before they run, because creating the slot can wait for a long time.
 fn announce(plan: &setup::Plan) {
     if plan.is_empty() {
-        say!("the database is already set up");
+        report!("the database is already set up");
     }
     Summary::default().print(&plan.steps);
     for Difference { message, sql } in &plan.differences {

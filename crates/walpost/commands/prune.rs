@@ -46,7 +46,7 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
         return Err(usage("there is no table to prune: walpost prunes only an [[outbox]] that has the key `table`"));
     }
     if settings.reads(Input::Pattern) {
-        say!("note: tables that match a table_pattern are not pruned");
+        report!("note: tables that match a table_pattern are not pruned");
     }
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
     let request = Request { older_than, by: options.by.as_deref(), archive };
@@ -63,7 +63,7 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
     };
     long_reads::command(&settings, work).await?;
     if !options.is_agreed {
-        say!("dry run, nothing was changed; to apply, add --yes");
+        report!("dry run, nothing was changed; to apply, add --yes");
     }
     Ok(Exit::Success)
 }
@@ -149,13 +149,13 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
 
 fn print_count(table: &TableName, count: u64, cutoff: Option<Timestamp>) {
     let age = cutoff.map(|cutoff| format!(" and older than {}", cutoff.to_rfc3339())).unwrap_or_default();
-    say!("{table}: {} to remove (published{age})", counted(count, "row"));
+    report!("{table}: {} to remove (published{age})", counted(count, "row"));
 }
 
 fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
     let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
     let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
-    say!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
+    report!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
 }
 
 fn print_tally(target: &Target, tally: &Tally) {
@@ -172,9 +172,9 @@ fn print_tally(target: &Target, tally: &Tally) {
         (tally.filter_unproven, Reason::FilterUnproven.phrase()),
     ];
     for (count, reason) in kept.into_iter().filter(|(count, _)| *count > 0) {
-        say!("  keeping {}: {reason}", rows(count));
+        report!("  keeping {}: {reason}", rows(count));
     }
     if tally.unproven > 0 {
-        say!("  to verify and remove the rows that are not proven, see docs/retention.md");
+        report!("  to verify and remove the rows that are not proven, see docs/retention.md");
     }
 }

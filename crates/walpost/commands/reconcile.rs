@@ -28,10 +28,10 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
         return Ok(report.exit());
     }
     let (topics, since) = (counted(report.topics.len() as u64, "topic"), options.since.to_rfc3339());
-    say!("compared the rows of {} since {since} with {topics}", counted(tables.len() as u64, "table"));
+    report!("compared the rows of {} since {since} with {topics}", counted(tables.len() as u64, "table"));
     report.print();
     if options.include_unverifiable {
-        say!(
+        report!(
             "warning: [reconcile_unverifiable] the broker may already have had and removed these events; on a \
              compacted topic, an old event replaces the latest value of its key"
         );
@@ -47,10 +47,10 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
 fn conclude(report: &Report, published: u64, is_requeued: bool) -> Exit {
     let left = report.total().saturating_sub(published);
     match left {
-        0 if report.is_empty() => say!("the tables have no rows in that period, so nothing was compared"),
-        0 if is_requeued && published > 0 => say!("to confirm that they arrive, run this comparison again"),
-        0 => say!("the topics match the tables"),
-        _ => say!("found {}", counted(left, "difference")),
+        0 if report.is_empty() => report!("the tables have no rows in that period, so nothing was compared"),
+        0 if is_requeued && published > 0 => report!("to confirm that they arrive, run this comparison again"),
+        0 => report!("the topics match the tables"),
+        _ => report!("found {}", counted(left, "difference")),
     }
     if left == 0 { Exit::Success } else { Exit::Findings }
 }

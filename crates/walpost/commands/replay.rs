@@ -44,7 +44,7 @@ pub(crate) async fn replay(settings: Settings, options: Replay) -> Outcome {
 async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     // The stdout sink reserves standard output for records.
     let is_quiet = options.is_agreed && settings.prints_records();
-    let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
+    let print = |line: &str| if is_quiet { complain!("{line}") } else { report!("{line}") };
     let sql = settings.connect(sql::BULK_TIMEOUT).await?;
     let progress = Progress::load(&sql, settings, options).await?;
     let request = &progress.request;

@@ -58,13 +58,13 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
     if options.is_json {
         report.print_json();
     } else {
-        say!("compared {} with {}", counted(events, "event"), counted(report.topics.len() as u64, "topic"));
+        report!("compared {} with {}", counted(events, "event"), counted(report.topics.len() as u64, "topic"));
         report.print();
         match report.total() {
             0 if events == 0 => {}
-            0 if options.ignored != Ignored::default() => say!("found no difference, apart from the ignored ones"),
-            0 => say!("walpost would have published the same records"),
-            total => say!("found {}", counted(total, "difference")),
+            0 if options.ignored != Ignored::default() => report!("found no difference, apart from the ignored ones"),
+            0 => report!("walpost would have published the same records"),
+            total => report!("found {}", counted(total, "difference")),
         }
     }
     Ok(if events == 0 { Exit::Findings } else { report.exit() })

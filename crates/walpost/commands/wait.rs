@@ -50,7 +50,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         }
         return Err(CommandError::of_findings(Exit::ForcedStop, vec![failure]));
     }
-    say!("all earlier events are settled");
+    report!("all earlier events are settled");
     Ok(Exit::Success)
 }
 

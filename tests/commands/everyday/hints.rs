@@ -3,7 +3,7 @@
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 
 use super::{call, prepare, shell};
-use crate::support::rig::eventually;
+use crate::support::rig::{Rig, eventually};
 
 /// A command, the code that it reports, and the SQL that stages it.
 type Staged = (&'static str, &'static str, &'static str);
@@ -42,7 +42,8 @@ const IN_WAL_MODE: &[Staged] = &[
     (
         "check",
         "not_initialized",
-        "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; GRANT ALL ON walpost.checkpoint TO walpost",
+        "SELECT pg_drop_replication_slot('walpost'); DELETE FROM walpost.checkpoint; GRANT ALL ON walpost.checkpoint \
+         TO walpost",
     ),
     ("check", "publication_missing", UNPUBLISH),
     ("init", "role_lacks_create", UNPUBLISH),
@@ -133,4 +134,24 @@ fn the_first_hint_on_an_empty_database_solves_every_error() {
     let (code, _) = first_error.split_once(']').unwrap();
     paste_hint(&shop, "check", code);
     shop.call_as(Role::Administrator, &["check"]).unwrap().assert_success();
+}
+
+#[test]
+fn suggested_commands_name_the_callers_file() {
+    let rig = Rig::ready("own_file", &["public.outbox"]);
+    rig.insert("key", 0, 1);
+    rig.catch_up();
+    rig.drop_slot();
+    let folder = rig.walpost.folder();
+    std::fs::copy(folder.join("walpost.toml"), folder.join("b.toml")).unwrap();
+    for command in ["repair", "status", "check", "wait --timeout 1s", "checkpoint show", "run"] {
+        let ended = rig.call(&Vec::from_iter(command.split(' ').chain(["-c", "b.toml"])));
+        let text = format!("{}\n{}", ended.output, ended.log);
+        let suggested = Vec::from_iter(text.split("walpost repair").skip(1));
+        assert!(!suggested.is_empty(), "{command}: {text}");
+        for rest in suggested {
+            let arguments = rest.split([',', ';', '\n']).next().unwrap();
+            assert!(arguments.contains(" -c b.toml"), "{command}: {text}");
+        }
+    }
 }

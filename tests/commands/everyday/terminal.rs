@@ -25,3 +25,24 @@ fn reports_are_coloured_and_wrapped() {
     let log = shell.run("script -qc 'walpost run --drain' /dev/null").output;
     assert!(log.contains("drained") && !log.contains("walpost::"), "{log}");
 }
+
+#[test]
+fn previews_fit_the_terminal() {
+    let shop = prepare(Mode::Wal);
+    shop.insert(ROUTE, "1", "1").unwrap();
+    let shell = shell(&shop);
+    for command in [
+        "repair",
+        "checkpoint show",
+        "prune --older-than 1d",
+        "replay --since 1h",
+        "dlq replay --all",
+        "dlq erase --key 1",
+    ] {
+        let output =
+            shell.run(&format!("NO_COLOR=1 script -qc 'stty cols 80 rows 24; walpost {command}' /dev/null")).output;
+        assert!(!output.contains("Usage:") && !output.trim().is_empty(), "{output}");
+        let mut prose = output.lines().filter(|line| !line.trim_start().starts_with("walpost "));
+        assert!(prose.all(|line| line.chars().count() <= 80), "{output}");
+    }
+}

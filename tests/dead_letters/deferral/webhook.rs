@@ -108,6 +108,8 @@ fn new_type_in_an_address_is_a_route_of_its_own() {
     shop.rig.sql("SELECT walpost.enqueue('order', 'other', 'order', '3', numbered => true)");
     shop.expect(&receiver, 1);
     shop.call("status").assert_said(10, &["[rows_deferred] … \"late\" … 2 events"]);
+    let shown = shop.call("dlq show 1").output;
+    assert!(shown.contains("[destination_route_closed]") && !shown.contains("walpost-type"), "{shown}");
     receiver.create_topic(LATE).unwrap();
     await_open(&shop, 0);
 }

@@ -218,3 +218,21 @@ fn added_columns_work_for_a_row_that_fails() {
     relay.stop(LIMIT).unwrap().assert_success();
     rig.call(&["prune", "--older-than", "published", "--yes"]).assert_said(0, &["removed 2 rows"]);
 }
+
+#[test]
+fn wal_mode_warns_about_a_column_that_would_delay_a_row() {
+    let rig = Rig::empty("new_delay");
+    create(&rig, "deliver_after timestamptz", &["now()"]);
+    let generated = generate(&rig, &[]);
+    assert!(generated.log.says("warning: [column_ignored] … deliver_after"), "{}", generated.log);
+    create(&rig, "source text", &["'shop'"]);
+    assert!(!generate(&rig, &[]).log.says("[column_ignored]"));
+}
+
+#[test]
+fn routing_key_selects_the_topic() {
+    let rig = Rig::empty("new_routing_key");
+    rig.sql("CREATE TABLE outbox (id bigserial PRIMARY KEY, routing_key text, aggregate_id text, payload text)");
+    let generated = generate(&rig, &[]);
+    generated.assert_has(&["route_column = \"routing_key\"", "\"routing_key\" selects the topic"]);
+}

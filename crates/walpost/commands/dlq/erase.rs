@@ -84,12 +84,15 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
         reject_unknown_outbox(settings, options)?;
     }
     matches.print(options, "dead letter");
-    say!("not erased: outbox rows, published records, archives and backups");
+    report!("not erased: outbox rows, published records, archives and backups");
     if let DlqStoreKind::Kafka(_) = settings.dead_letter().store() {
-        say!("erased dead letters stay readable in topic {} until Kafka compacts it", settings.dead_letter().topic());
+        report!(
+            "erased dead letters stay readable in topic {} until Kafka compacts it",
+            settings.dead_letter().topic()
+        );
     }
     if !options.is_agreed {
-        say!("dry run, nothing was erased; to apply, add --yes");
+        report!("dry run, nothing was erased; to apply, add --yes");
         return reject_incomplete(&admin).and(has_all_keys);
     }
     let ids: Vec<i64> = entries.iter().map(|entry| entry.id).collect();
@@ -102,7 +105,7 @@ async fn erase_dead_letters(settings: &Settings, options: &Erase) -> Result<(), 
     record(settings, &mut admin, &later).await?;
     let erased = admin.erase_ended(&filter).await?.unsigned_abs();
     history.end(erased, open == 0 && !admin.is_incomplete()).await;
-    say!("erased {}", counted(erased, "dead letter"));
+    report!("erased {}", counted(erased, "dead letter"));
     reject_incomplete(&admin).and(has_all_keys)?;
     if open > 0 {
         let message = format!(
@@ -226,15 +229,15 @@ async fn erase_rows(polled: Polled<'_>, options: &Erase) -> Result<(), SetupErro
         matches.add(polled.outbox.table.clone(), row.route, true);
     }
     matches.print(options, "dead, retrying or parked row");
-    say!("not erased: pending and sent outbox rows, published records, archives and backups");
+    report!("not erased: pending and sent outbox rows, published records, archives and backups");
     poll::warn_about_retrying(table.count_retrying(&sql, &filter).await?);
     if !options.is_agreed {
-        say!("dry run, nothing was erased; to apply, add --yes");
+        report!("dry run, nothing was erased; to apply, add --yes");
         return Ok(());
     }
     let history = options.begin(polled.settings, &ids).await;
     let erased = poll::delete(&sql, polled.settings, &table, &filter, true).await?;
-    say!("erased {}", counted(erased, "row"));
+    report!("erased {}", counted(erased, "row"));
     let (failed, parked) = table.count_blocking(&sql, &filter).await?;
     history.end(erased, failed + parked == 0).await;
     if failed + parked > 0 {
@@ -265,7 +268,7 @@ impl Erase {
         let routes: BTreeSet<Option<&str>> = routes.collect();
         if !routes.is_empty() && !routes.iter().any(|route| self.has_route(*route)) {
             let routes: Vec<String> = routes.iter().map(|route| quoted(route.unwrap_or("NULL"))).collect();
-            say!("warning: [dlq_no_match] --route matches nothing; the key has these routes: {}", routes.join(", "));
+            report!("warning: [dlq_no_match] --route matches nothing; the key has these routes: {}", routes.join(", "));
         }
     }
 
@@ -298,16 +301,16 @@ impl Matches {
         let total = self.0.values().map(|(open, ended)| open + ended).sum();
         let outbox = options.outbox.as_ref().map(|outbox| format!(" in {outbox}")).unwrap_or_default();
         let route = options.route.as_ref().map(|route| format!(" and the route {}", quoted(route))).unwrap_or_default();
-        say!("found {} with the key {}{route}{}", counted(total, noun), quoted(&options.key), printable(&outbox));
+        report!("found {} with the key {}{route}{}", counted(total, noun), quoted(&options.key), printable(&outbox));
         for ((outbox, route), (open, ended)) in &self.0 {
             let route = route.as_ref().map(|route| format!(", route {route}")).unwrap_or_default();
             let open = (*open > 0).then(|| format!("{open} open (will never be published)"));
             let counts: Vec<_> =
                 open.into_iter().chain((*ended > 0).then(|| format!("{ended} sent or dropped"))).collect();
-            say!("  {}: {}", printable(&format!("{outbox}{route}")), counts.join(", "));
+            report!("  {}: {}", printable(&format!("{outbox}{route}")), counts.join(", "));
         }
         if self.0.len() > 1 {
-            say!(
+            report!(
                 "warning: [dlq_erase_ambiguous] the key may mean something else in each of these; to erase only one, \
                  add --route or --outbox"
             );

@@ -31,7 +31,7 @@ const PREVIEW_ROWS: u32 = 20;
 /// Warns before retrying rows are deleted, because their next attempt may already be waiting in a relay's sink.
 pub(super) fn warn_about_retrying(rows: u64) {
     if rows > 0 {
-        say!(
+        report!(
             "warning: {} a running relay may have read {} for the next attempt, and can then send the event after \
              its deletion; to rule that out, stop all instances first",
             codes::DLQ_ROW_IN_FLIGHT,
@@ -154,7 +154,7 @@ impl Admin<'_> {
     /// Keeps a filter from selecting the rows that the relay has not given up on.
     async fn keep_retrying(&mut self, filter: &Filter) -> Result<(), SetupError> {
         if let rows @ 1.. = self.table.count_retrying(&self.sql, filter).await? {
-            say!("keeping {}; to delete one anyway, name it with --id", counted(rows, "retrying row"));
+            report!("keeping {}; to delete one anyway, name it with --id", counted(rows, "retrying row"));
         }
         self.table = self.table.without_retrying();
         Ok(())
@@ -172,7 +172,7 @@ impl Admin<'_> {
         }
         let count = if drops { failed + parked } else { failed };
         if *mark == Mark::ReplayChanged && count > 0 && keeps_order(self.settings.poll()) {
-            say!("{}", super::CHANGED_ORDER);
+            report!("{}", super::CHANGED_ORDER);
         }
         if count == 0 {
             let parked = if parked > 0 {
@@ -180,15 +180,15 @@ impl Admin<'_> {
             } else {
                 ""
             };
-            say!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: {}", command("dlq list"));
+            report!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: {}", command("dlq list"));
         } else if !is_meant {
             match drops {
-                true => say!("would delete {} without publishing:", counted(count, "row")),
-                false => say!("would replay {}, and then the parked rows with the same key:", counted(count, "row")),
+                true => report!("would delete {} without publishing:", counted(count, "row")),
+                false => report!("would replay {}, and then the parked rows with the same key:", counted(count, "row")),
             }
             let limit = Some(filter.limit.map_or(PREVIEW_ROWS, |limit| limit.min(PREVIEW_ROWS)));
             self.print(&self.table.blocking(&self.sql, &Filter { limit, ..filter.clone() }).await?);
-            say!("dry run, nothing was changed; to apply, add --yes");
+            report!("dry run, nothing was changed; to apply, add --yes");
         } else {
             self.apply(*mark, filter, audit).await?;
         }
@@ -202,11 +202,18 @@ impl Admin<'_> {
         if mark == Mark::Drop {
             let count = delete(&self.sql, self.settings, &self.table, filter, false).await?;
             entry.finish(count).await;
-            say!("deleted {}; a running relay now publishes any parked rows with the same key", counted(count, "row"));
+            report!(
+                "deleted {}; a running relay now publishes any parked rows with the same key",
+                counted(count, "row")
+            );
         } else {
             let count = self.table.replay(&self.sql, filter).await?;
             entry.finish(count).await;
-            say!("{} pending again; to see any that fail again, run: {}", counted(count, "row"), command("dlq list"));
+            report!(
+                "{} pending again; to see any that fail again, run: {}",
+                counted(count, "row"),
+                command("dlq list")
+            );
         }
         Ok(())
     }

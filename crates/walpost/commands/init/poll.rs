@@ -38,7 +38,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     }
     refuse_errors(&plan.missing_privileges)?;
     if plan.steps.is_empty() {
-        say!("the database is already set up");
+        report!("the database is already set up");
     }
     steps::apply(polled, &sql, plan.steps, extras).await?;
     // Building the indexes has waited for open transactions, which may have added a trigger.

@@ -24,10 +24,10 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
     let entry = Audit::new(&settings, None, &[]).begin(RETIRE, &table.to_string()).await;
     records(&sql, &settings).remove(&table).await?;
     entry.finish(0).await;
-    say!("retired {table}; an instance whose file lacks it skips its rows");
+    report!("retired {table}; an instance whose file lacks it skips its rows");
     if settings.dead_letter().defers {
         let drop = command(&format!("dlq drop --outbox {} --yes", quoted(&table.to_string())));
-        say!("any deferred rows stay in the DLQ; to discard them, run: {drop}");
+        report!("any deferred rows stay in the DLQ; to discard them, run: {drop}");
     }
     Ok(Exit::Success)
 }
@@ -43,7 +43,7 @@ pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome 
     let entry = Audit::new(&settings, None, &[]).begin("accept gap", &table.to_string()).await;
     records(&sql, &settings).clear_skipped(&table).await?;
     entry.finish(0).await;
-    say!("the skipped rows of {table} are no longer reported");
+    report!("the skipped rows of {table} are no longer reported");
     Ok(Exit::Success)
 }
 

@@ -40,15 +40,15 @@ pub(super) async fn missing(
 ) -> Result<u64, SetupError> {
     let total = missing.values().map(|rows| rows.len() as u64).sum();
     if total == 0 {
-        say!("no event is missing, so there is nothing to publish");
+        report!("no event is missing, so there is nothing to publish");
         return Ok(0);
     }
-    say!(
+    report!(
         "warning: [reconcile_out_of_order] consumers receive the missing events out of order, after any later events \
          with the same key"
     );
     if !is_agreed {
-        say!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
+        report!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
     }
     let subject = format!("{}, missing events since {}", settings.outbox_names(), options.since.to_rfc3339());
@@ -84,7 +84,7 @@ pub(super) async fn missing(
             .hint("to publish the rest, run this command again");
         return Err(CommandError::because(exit, failure).into());
     }
-    say!("published {}", counted(published, "event"));
+    report!("published {}", counted(published, "event"));
     Ok(published)
 }
 
@@ -104,7 +104,7 @@ async fn requeue(polled: Polled<'_>, sql: &sql::Session, missing: &[RowKey]) -> 
     for ids in ids.chunks(REQUEUE_ROWS) {
         count += table.requeue(sql, ids).await?;
     }
-    say!("{} pending again; a running relay publishes them", counted(count, "row"));
+    report!("{} pending again; a running relay publishes them", counted(count, "row"));
     Ok(count)
 }
 

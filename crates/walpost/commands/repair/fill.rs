@@ -37,7 +37,7 @@ pub(super) async fn fill(
     let outcome = options::filling(&diagnosis, &analysis, &request).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
     let is_quiet = lock.is_some() && settings.prints_records();
-    let print = |line: &str| if is_quiet { complain!("{line}") } else { say!("{line}") };
+    let print = |line: &str| if is_quiet { complain!("{line}") } else { report!("{line}") };
     print(&format!("filling the gap {outcome}"));
     for line in show::lines(&analysis) {
         print(&line);
@@ -46,7 +46,7 @@ pub(super) async fn fill(
         print(&format!("note: {note}"));
     }
     let Some(lock) = lock else {
-        say!("dry run, nothing was changed; to apply, add --yes");
+        report!("dry run, nothing was changed; to apply, add --yes");
         return Ok(Exit::Success);
     };
     log::start(settings.log());
