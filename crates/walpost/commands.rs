@@ -28,6 +28,7 @@ mod config_new;
 mod config_sql;
 mod contract;
 mod dlq;
+mod effects;
 mod explain;
 mod history;
 mod import;

@@ -164,7 +164,7 @@ fn row_is_too_large() {
 #[ignore = "slow: runs three commands until a relay has noticed the problem"]
 fn dlq_is_full() {
     let (mut shop, _receiver) = shop_and_receiver("wal");
-    shop.set("dead_letter", "on_bad_row", "'dead-letter'");
+    shop.set("dead_letter", "on_bad_row", "'dead_letter'");
     shop.set("dead_letter", "flood_limit", "1");
     shop.set("http", "stalled_after_ms", "2000");
     shop.write(2, "'bad'");

@@ -180,7 +180,7 @@ fn retry_after_and_a_denial_among_successes_are_retried() {
 #[test]
 fn check_reports_an_absent_receiver_and_rows_that_http_cannot_carry() {
     let (shop, mut receiver) = shop_and_receiver("wal");
-    shop.call("check").assert_said(0, &["[destination_untested]", "[destination_unsafe] … set secret"]);
+    shop.call("check").assert_said(0, &["[destination_untested]", "[destination_unsafe] … set sink.webhook.secret"]);
     shop.rig.sql(r#"SELECT walpost.enqueue('order', 'k', 'E', '1', '{"Host": "elsewhere"}')"#);
     shop.catch_up().assert_success();
     assert!(shop.has_dead_letter("[destination_unfit]") && receiver.take(TOPIC).unwrap().is_empty());

@@ -1,5 +1,7 @@
 //! Unstable: only walpost's own crates may use this module, and any release can change it.
 
+mod macros;
+
 pub use crate::delivery::attempts::{RetryLimit, RetryLimits};
 pub use crate::delivery::resender::Resender;
 pub use crate::diagnostic::Diagnostic;
@@ -42,6 +44,7 @@ pub mod hint {
 /// The conditions that the running relay shows until they end.
 pub mod lasting {
     pub use crate::diagnostic::lasting::*;
+    pub use crate::{internal_log_finding as log_finding, internal_raise as raise};
 }
 
 /// The pairing of rows and records.

@@ -1,11 +1,9 @@
 //! `walpost check`: reports every problem that would stop the relay from running, without changing anything.
 
-use std::cmp::Reverse;
-
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::codes::{self, Code};
 
-use super::{Outcome, counted};
+use super::{Outcome, counted, effects};
 use crate::checks::{self, Context, Server, User};
 use crate::config::Settings;
 use crate::exit::Exit;
@@ -40,9 +38,10 @@ pub async fn check(settings: Settings) -> Outcome {
             }
         }
     }
-    findings.sort_by_key(|finding| Reverse(finding.severity));
-    for finding in &findings {
-        output::report_finding(severity_name(finding.severity), finding);
+    for severity in [Severity::Error, Severity::Warning, Severity::Note] {
+        for problem in effects::laid_out(&Vec::from_iter(&findings), severity, 0, severity_name(severity)) {
+            output::report_problem(&problem);
+        }
     }
     let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
     let name = settings.name();

@@ -23,7 +23,7 @@ use super::Outcome;
 use crate::checks::dlq::DlqStatus;
 use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
-use crate::exit::Exit;
+use crate::exit::{CommandError, Exit};
 use crate::operations::endpoint::{self, Readiness};
 
 /// The output format of `walpost status`.
@@ -68,7 +68,7 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
         }
         Err(error) => {
             let finding = Finding::error(codes::DATABASE_UNAVAILABLE, "", "cannot query the database", "");
-            status.problems.add(finding.because(&chain(&error)));
+            status.problems.add(finding.because(&CommandError::from(error).to_string()));
         }
     }
     status.problems.add_relay(&status.relay);

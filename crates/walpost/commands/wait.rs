@@ -25,6 +25,7 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
         watch: Watch::new(&settings),
         settings,
         is_verified: false,
+        is_connected: false,
         oldest: None,
         cause: "the database has not answered".to_owned(),
     };
@@ -42,12 +43,20 @@ pub(crate) async fn wait(settings: Settings, limit: Duration) -> Outcome {
     }
     if !is_settled {
         let what = format!("some events are not settled after {} s", limit.as_secs_f64());
-        let hint = Hint::new("wait longer with --timeout, or run: ").walpost("status");
-        let mut failure = Finding::error(codes::EVENTS_UNSETTLED, "", what, hint).cause(&waiter.cause);
-        if let Ok(Some(closed)) = timeout(DEAD_LETTER_LIMIT, waiter.closed_route()).await {
-            let cause = format!("{}: {} {}", waiter.cause, closed.code, closed.message_with_cause());
-            failure = Finding { hint: closed.hint.also(failure.hint.clone()), ..failure }.cause(cause);
-        }
+        let unsettled = Finding::error(codes::EVENTS_UNSETTLED, "", what, "");
+        let closed = timeout(DEAD_LETTER_LIMIT, waiter.closed_route()).await.ok().flatten();
+        let failure = if let Some(closed) = closed {
+            let cause = format!("{} {}", closed.code, closed.message_with_cause());
+            let start = if waiter.is_connected {
+                Hint::default()
+            } else {
+                Hint::new("no relay is connected, so also start one")
+            };
+            unsettled.cause(cause).also(closed.hint).also(start)
+        } else {
+            let hint = Hint::new("wait longer with --timeout, or run: ").walpost("status");
+            unsettled.because(&waiter.cause).also(hint)
+        };
         return Err(CommandError::of_findings(Exit::ForcedStop, vec![failure]));
     }
     report!("all earlier events are settled");
@@ -58,6 +67,7 @@ struct Waiter {
     settings: Settings,
     watch: Watch,
     is_verified: bool,
+    is_connected: bool,
     /// Why the command is still waiting.
     cause: String,
     oldest: Option<Unsettled>,
@@ -87,6 +97,7 @@ impl Waiter {
         }
         let (look, open) = self.watch.look_with_marks(None).await?;
         let is_connected = self.watch.is_connected().await?;
+        self.is_connected = is_connected;
         if let Some(oldest) = look.oldest {
             let relay = if is_connected { "a relay is connected" } else { no_relay(&self.settings) };
             self.cause = match &oldest {

@@ -266,7 +266,10 @@ impl TableTrial<'_> {
         match rows::size_limit(self.settings.sink_settings()).filter(|limit| bytes > *limit) {
             None => Ok(record),
             Some(limit) => {
-                let reason = format!("[record_too_large] a record has {bytes} bytes, but message.max.bytes is {limit}");
+                let reason = format!(
+                    "[record_too_large] a record has {bytes} bytes, but message.max.bytes is {limit}; raise \
+                     \"message.max.bytes\" under [sink.kafka], and the topic's max.message.bytes"
+                );
                 Err(RowError::new(reason).into())
             }
         }

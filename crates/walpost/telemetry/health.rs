@@ -209,7 +209,9 @@ fn stall_reasons(snapshot: &Snapshot, stream: &StreamSnapshot, now: Moment, limi
         && (is_delivery_stalled || stalled(*since).is_some())
     {
         let message = format!("the sink has been unavailable for {} s", now.since(*since).as_secs());
-        reasons.push(reason(codes::SINK_UNREACHABLE, message).because(cause));
+        let outage = reason(codes::SINK_UNREACHABLE, message).because(cause);
+        let hint = if outage.hint.is_empty() { "restore it; the relay then resumes on its own" } else { "" };
+        reasons.push(outage.also(hint));
     }
     if let Some(age) = stream.checkpoint_due_since.and_then(stalled) {
         let message = format!("a checkpoint that was due {} s ago has not been written", age.as_secs());

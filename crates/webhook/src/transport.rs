@@ -157,7 +157,7 @@ impl Connection for Pool {
         }
         if !options.is_authenticated() {
             let warning = "the receiver cannot verify who sends a request";
-            findings.push(unsafe_setting("sink.webhook", warning, "set secret"));
+            findings.push(unsafe_setting("sink.webhook", warning, "set sink.webhook.secret"));
         }
         Box::pin(async { Ok(findings) })
     }

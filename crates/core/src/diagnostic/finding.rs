@@ -84,7 +84,8 @@ impl Finding {
     /// Returns the subject and the message.
     #[must_use]
     pub fn summary(&self) -> String {
-        if self.subject.is_empty() { self.message.clone() } else { format!("{}: {}", self.subject, self.message) }
+        let names_subject = self.subject.is_empty() || self.message.starts_with(&format!("{} ", self.subject));
+        if names_subject { self.message.clone() } else { format!("{}: {}", self.subject, self.message) }
     }
 
     /// Returns the message and the cause.

@@ -1,6 +1,6 @@
 //! Reports a lasting condition from any crate.
 //!
-//! [`raise!`] logs a finding, and adds it to those of the running relay. The status page, `walpost status`, the metric
+//! `raise!` logs a finding, and adds it to those of the running relay. The status page, `walpost status`, the metric
 //! `walpost_findings` and its alerts all read that list. A command has no list, so there the finding is only logged.
 
 use std::sync::OnceLock;
@@ -61,41 +61,3 @@ pub fn clear(code: Code, subject: &str) {
         findings.clear(code, subject);
     }
 }
-
-/// Logs a finding at the level of its severity, with any further fields. The calling crate must depend on `tracing`.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! internal_log_finding {
-    (@at $level:ident, $finding:ident $(, $($fields:tt)+)?) => {
-        ::tracing::$level!(
-            code = $finding.code.name(),
-            subject = (!$finding.subject.is_empty()).then_some($finding.subject.as_str()),
-            $($($fields)+,)?
-            reason = $finding.cause.as_deref(),
-            remedy = (!$finding.hint.is_empty()).then(|| $finding.hint.to_string()),
-            "{}",
-            $finding.message
-        )
-    };
-    ($finding:expr $(, $($fields:tt)+)?) => {{
-        let finding: &$crate::internal::Finding = $finding;
-        match finding.severity {
-            $crate::internal::Severity::Error => $crate::internal_log_finding!(@at error, finding $(, $($fields)+)?),
-            $crate::internal::Severity::Warning => $crate::internal_log_finding!(@at warn, finding $(, $($fields)+)?),
-            $crate::internal::Severity::Note => $crate::internal_log_finding!(@at info, finding $(, $($fields)+)?),
-        }
-    }};
-}
-
-/// Logs a finding with any further fields, and shows it for a [`Lifetime`].
-#[doc(hidden)]
-#[macro_export]
-macro_rules! internal_raise {
-    ($finding:expr, $lifetime:expr $(, $($fields:tt)+)?) => {{
-        let finding = $finding;
-        $crate::internal_log_finding!(&finding $(, $($fields)+)?);
-        $crate::internal::lasting::show(finding, $lifetime);
-    }};
-}
-
-pub use {internal_log_finding as log_finding, internal_raise as raise};

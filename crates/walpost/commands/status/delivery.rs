@@ -61,7 +61,8 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
                 reason = format!("{reason}, and {oldest}");
             }
             let message = format!("no relay is reading the slot {}", settings.slot());
-            can_start.then(|| Finding::error(codes::SLOT_INACTIVE, "", message, Hint::run("run")))
+            let hint = Hint::new("if the relay has exited, read its log. To start it, run: ").walpost("run");
+            can_start.then(|| Finding::error(codes::SLOT_INACTIVE, "", message, hint))
         }
         Source::Table(summary) if summary.instances.is_empty() => {
             let message = format!("no relay is polling {}, or none can reach its sink", settings.outbox_names());

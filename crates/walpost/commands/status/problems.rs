@@ -3,24 +3,10 @@
 use walpost_core::internal::codes::{self, Code};
 use walpost_core::internal::{Finding, Severity};
 
+use crate::commands::effects;
 use crate::operations::endpoint::{Readiness, Reported};
 use crate::output::Problem;
 use crate::telemetry::findings::List;
-
-/// Each cause with the findings that follow from it, the most specific cause first.
-const EFFECTS: [(Code, &[Code]); 8] = [
-    (codes::DATABASE_UNAVAILABLE, &[codes::RECONNECTING, codes::POSTGRES_SILENT, codes::CHECKPOINT_OVERDUE]),
-    (codes::STANDBY_LAGGING, &[codes::WAL_NOT_SENT, codes::DELIVERY_STALLED]),
-    (codes::TOPIC_TOO_FEW_REPLICAS, &[codes::SINK_STALLED, codes::PARTITION_STALLED, codes::DELIVERY_STALLED]),
-    (
-        codes::SINK_UNREACHABLE,
-        &[codes::ROWS_HELD, codes::SINK_STALLED, codes::POLL_ROWS_STUCK, codes::POLL_NO_INSTANCE],
-    ),
-    (codes::DLQ_FLOOD_LIMIT, &[codes::ROWS_HELD, codes::SINK_STALLED]),
-    (codes::ROWS_HELD, &[codes::SINK_STALLED, codes::POLL_ROWS_STUCK]),
-    (codes::PARTITION_STALLED, &[codes::SINK_STALLED, codes::DELIVERY_STALLED]),
-    (codes::POLL_ROWS_RETRYING, &[codes::POLL_KEYS_BLOCKED]),
-];
 
 /// This command looks for these itself, and they can end at any moment.
 const RECHECKED: [Code; 5] = [
@@ -98,75 +84,12 @@ impl Problems {
         self.0.iter().filter(|entry| entry.finding.severity == severity).map(message).collect()
     }
 
-    /// Lays out the findings of one severity. An error's effects follow it, instead of being problems of their own.
+    /// Lays out the findings of one severity.
     pub(super) fn laid_out(&self, severity: Severity, column: usize, label: &str) -> Vec<Problem> {
-        let mut problems = Vec::new();
-        for Entry { finding, .. } in &self.0 {
-            if finding.severity != severity || self.cause_of(finding).is_some() {
-                continue;
-            }
-            let mut problem = Problem::aligned(column, label, finding.clone());
-            for Entry { finding: effect, .. } in &self.0 {
-                if self.cause_of(effect).is_some_and(|cause| std::ptr::eq(cause, finding)) {
-                    problem = problem.line("effect", effect_line(effect, finding));
-                }
-            }
-            problems.push(problem);
-        }
-        problems
-    }
-
-    /// Returns the error that explains a finding, and that no other error explains.
-    fn cause_of(&self, effect: &Finding) -> Option<&Finding> {
-        let mut causes = EFFECTS.iter().filter(|(_, effects)| effects.contains(&effect.code));
-        let cause = causes.find_map(|(code, _)| {
-            self.0.iter().map(|entry| &entry.finding).find(|finding| finding.code == *code && finding.is_error())
-        })?;
-        Some(self.cause_of(cause).unwrap_or(cause))
+        effects::laid_out(&Vec::from_iter(self.0.iter().map(|entry| &entry.finding)), severity, column, label)
     }
 }
 
 fn as_error(finding: Finding) -> Finding {
     Finding { severity: Severity::Error, ..finding }
-}
-
-/// Includes the effect's own cause only if that adds a code.
-fn effect_line(effect: &Finding, cause: &Finding) -> String {
-    let is_shown = |code| cause.code == code || cause.codes_of_cause().any(|known| known == code);
-    let message =
-        if effect.codes_of_cause().all(is_shown) { effect.message.clone() } else { effect.message_with_cause() };
-    format!("{} {message}", effect.code)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn problems(codes: &[Code]) -> Problems {
-        let mut problems = Problems::default();
-        for code in codes {
-            problems.add(Finding::error(*code, "", "a", ""));
-        }
-        problems
-    }
-
-    #[test]
-    fn effects_follow_their_first_cause() {
-        let outage =
-            problems(&[codes::ROWS_HELD, codes::SINK_STALLED, codes::SINK_UNREACHABLE, codes::SLOT_NEAR_LIMIT]);
-        let causes = outage.0.iter().map(|entry| outage.cause_of(&entry.finding).map(|cause| cause.code));
-        let unreachable = Some(codes::SINK_UNREACHABLE);
-        assert_eq!(Vec::from_iter(causes), [unreachable, unreachable, None, None]);
-        assert_eq!(outage.laid_out(Severity::Error, 0, "problem").len(), 2);
-        assert_eq!(outage.messages(Severity::Error).len(), 4);
-    }
-
-    #[test]
-    fn every_finding_is_shown_whatever_else_is_found() {
-        let all: Vec<Code> = EFFECTS.iter().flat_map(|(cause, effects)| [&[*cause], *effects].concat()).collect();
-        let text = format!("{:?}", problems(&all).laid_out(Severity::Error, 0, "problem"));
-        for code in all {
-            assert!(text.contains(&code.to_string()), "{code}");
-        }
-    }
 }
