@@ -15,8 +15,10 @@ use crate::support::rig::{LIMIT, Rig, eventually};
 
 const COLUMNS: usize = 80;
 
-/// The test servers have these weak settings, whatever the problem is.
-const UNRELATED: [&str; 8] = [
+/// The test servers and their first rows cause these, whatever the problem is.
+const UNRELATED: [&str; 10] = [
+    "[rows_before_slot]",
+    "[sink_changed]",
     "[fsync_off]",
     "[synchronous_commit_off]",
     "[wal_retention_unlimited]",
