@@ -140,7 +140,7 @@ list! {
     poll::retrying_rows: Poll, Health, [Check, Status, Relay];
     poll::progress: Poll, Health, [Check, Status];
     servers::functions: Database, Setup, [Check, Status, Start];
-    records::tables: Database, Setup, [Check, Status, Start];
+    records::tables: Database, Setup, [Check, Status, Relay];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
     setup::foreign_code: Database, Setup, [Check, Status, Start];
     records::changes: Database, Setup, [Check, Status];
@@ -151,6 +151,7 @@ list! {
     rows::deletes: Wal, Advice, [Check];
     rows::ids: Database, Setup, [Check, Status, Start];
     rows::shared_ids: Wal, Setup, [Check, Status, Start];
+    rows::deferral_order: Wal, Advice, [Check];
     rows::updates: Wal, Setup, [Check, Status, Drain, Relay];
     rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];

@@ -1,6 +1,7 @@
 //! With `on_closed_route = "defer"`, a closed route or an outbox that a file lacks delays only its own events.
 
 mod added_outbox;
+mod newest;
 mod rollback;
 mod topics;
 mod webhook;

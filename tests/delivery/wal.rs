@@ -370,3 +370,15 @@ fn row_deleted_in_its_own_transaction_is_published() {
         ) == "t"
     });
 }
+
+#[test]
+fn relay_without_a_prefix_gets_no_logical_messages() {
+    let mut rig = Rig::ready("no_messages", &["public.outbox"]);
+    let proxy = walpost_testkit::proxy::Proxy::to_port(rig.database.endpoint().port()).unwrap();
+    rig.connect_to_port(proxy.port());
+    rig.sql("SELECT pg_logical_emit_message(true, 'other', repeat('x', 20000000))");
+    rig.insert("key", 0, 1);
+    rig.catch_up().assert_success();
+    rig.assert_delivered(Repeats::Forbidden);
+    assert!(proxy.bytes(walpost_testkit::proxy::Direction::ToClient) < 10_000_000);
+}

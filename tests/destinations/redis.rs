@@ -205,3 +205,24 @@ fn waits_for_the_replica_before_its_fsync_and_check_examines_each_replica() {
     server.query::<()>(1, "CONFIG SET appendonly no").unwrap();
     shop.call("check").assert_said(5, &["0 replicas"]);
 }
+
+#[test]
+#[ignore = "slow: waits for entries to expire"]
+fn full_server_resumes_once_its_entries_are_too_old() {
+    let server = Redis::start(Nodes::One, "").unwrap();
+    let mut shop = Shop::open("wal", &server, server.port());
+    server.run("ACL SETUSER walpost +xtrim +time").unwrap();
+    server.run("CONFIG SET maxmemory 8mb").unwrap();
+    shop.set(SECTION, "max_age_ms", "'4s'");
+    shop.set("retry", "max_ms", "1000");
+    // The second stream cannot make room by itself.
+    for route in ["first", "second"] {
+        shop.rig.sql(&format!(
+            "SELECT count(walpost.enqueue('{route}', n::text, 'E', to_jsonb(repeat('x', 8000)))) FROM \
+             generate_series(1, 1000) AS n"
+        ));
+    }
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_failed] … OOM", LIMIT).unwrap();
+    shop.call("wait --timeout 100s").assert_success();
+}

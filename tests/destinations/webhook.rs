@@ -163,6 +163,18 @@ fn row_that_keeps_getting_500_among_successes_becomes_a_dead_letter() {
 }
 
 #[test]
+fn denial_of_the_only_pending_event_does_not_end_the_relay() {
+    let (mut shop, receiver) = shop_and_receiver("wal");
+    receiver.fail_keys(&[("1", Reply::Status(403))]);
+    shop.write(1, "1");
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_denied] … 403", LIMIT).unwrap();
+    shop.write(1, "2");
+    shop.expect(&receiver, 1);
+    assert!(relay.is_running());
+}
+
+#[test]
 fn retry_after_and_a_denial_among_successes_are_retried() {
     // A poll reads both rows at once.
     let (mut shop, receiver) = shop_and_receiver("poll");

@@ -1,5 +1,6 @@
-//! Tests that start another version of PostgreSQL, a standby or an upgrade.
+//! Tests that start another version of PostgreSQL or Kafka, a standby or an upgrade.
 
+mod kafka_3;
 mod newest;
 mod standby;
 mod timeouts;

@@ -51,7 +51,7 @@ const KEYS: &[Key] = &[
     PARTITIONS_KEY,
     Key {
         name: "max_age_ms",
-        value: ValueType::Number { default: 0, max: 315_360_000_000 },
+        value: ValueType::Millis { default: 0, max: 315_360_000_000 },
         is_required: false,
         samples: ["604800000", "86400000"],
         doc: &["Each append removes the stream's entries that are older than this, even unread ones. 0 keeps all."],

@@ -101,6 +101,8 @@ pub struct Verdict {
     /// First deliveries that came after a later row of the same topic and key, or overtook an older dead letter of that
     /// key.
     pub out_of_order: Cases,
+    /// Keys whose last record is not their newest row. Only a [`Census`] finds them.
+    pub stale: Cases,
     /// Rows that were both delivered and dead-lettered.
     pub double: Cases,
     /// Valid rows that were dead-lettered as failed, not merely parked.
@@ -116,7 +118,8 @@ impl Verdict {
     /// Returns whether every committed row arrived intact and in order, with duplicates only if `repeats` allows them.
     #[must_use]
     pub fn is_clean(&self, repeats: Repeats) -> bool {
-        let problems = [&self.lost, &self.out_of_order, &self.double, &self.blamed, &self.phantom, &self.altered];
+        let problems =
+            [&self.lost, &self.out_of_order, &self.stale, &self.double, &self.blamed, &self.phantom, &self.altered];
         problems.iter().all(|cases| cases.is_empty()) && (repeats == Repeats::Allowed || self.repeated.is_empty())
     }
 
@@ -138,6 +141,7 @@ impl fmt::Display for Verdict {
             ("lost", &self.lost),
             ("duplicates", &self.repeated),
             ("out of order", &self.out_of_order),
+            ("keys that end on an old row", &self.stale),
             ("delivered and dead-lettered", &self.double),
             ("valid rows failed", &self.blamed),
             ("phantom", &self.phantom),

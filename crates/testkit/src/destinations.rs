@@ -130,6 +130,8 @@ pub struct Sequences {
     pub events: BTreeSet<String>,
     /// The number of records that had arrived before.
     pub duplicates: usize,
+    /// The keys whose last record is a duplicate of an older event.
+    pub stale: BTreeSet<String>,
 }
 
 impl Sequences {
@@ -143,8 +145,14 @@ impl Sequences {
             let key = record.key_text();
             if !self.events.insert(format!("{} {key} {}", record.id().unwrap_or_default(), record.value_text())) {
                 self.duplicates += 1;
+                if record.header("sequence") == self.last.get(&key).map(u64::to_string).as_deref() {
+                    self.stale.remove(&key);
+                } else {
+                    self.stale.insert(key);
+                }
                 continue;
             }
+            self.stale.remove(&key);
             let last = self.last.entry(key).or_default();
             *last += 1;
             if record.header("sequence") != Some(&last.to_string()) {
@@ -175,5 +183,11 @@ mod tests {
         assert!(!is_good(&[("1", "a"), ("3", "c")]));
         assert!(!is_good(&[("2", "b"), ("1", "a")]));
         assert!(!is_good(&[("1", "a"), ("1", "b")]));
+
+        let mut sequences = Sequences::default();
+        for (event, is_stale) in [(("1", "a"), false), (("2", "b"), false), (("1", "a"), true), (("2", "b"), false)] {
+            sequences.add(&[record(&event)]).unwrap();
+            assert_eq!(sequences.stale.contains("k"), is_stale);
+        }
     }
 }

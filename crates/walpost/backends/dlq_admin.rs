@@ -2,6 +2,7 @@
 
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection, Unreadable};
+use walpost_core::position::Identity;
 
 #[cfg(feature = "kafka")]
 use walpost_kafka::DlqAdmin as Topic;
@@ -120,6 +121,27 @@ impl AnyDlqAdmin {
         let mut entries = Vec::new();
         self.visit(filter, |entry| entries.push(entry)).await?;
         Ok(entries)
+    }
+
+    /// Returns the identities of the entries that a fill or a backfill has written, in any state.
+    pub(crate) async fn filled_identities(&self) -> Result<Vec<Identity>, Error> {
+        match self {
+            Self::Table(admin) => Ok(admin.filled_identities().await?),
+            #[cfg(feature = "kafka")]
+            Self::Topic(_) => {
+                use walpost_core::position::NO_TIMELINE;
+
+                let mut identities = Vec::new();
+                let keep = |entry: Listed| {
+                    if entry.timeline == i64::from(NO_TIMELINE.0) {
+                        let ordinal = entry.ordinal.cast_unsigned();
+                        identities.push(Identity { timeline: NO_TIMELINE, commit_lsn: entry.commit_lsn, ordinal });
+                    }
+                };
+                self.visit(&Filter::default(), keep).await?;
+                Ok(identities)
+            }
+        }
     }
 
     /// Counts the matching dead letters, ignoring the filter's limit.

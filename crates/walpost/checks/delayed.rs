@@ -25,8 +25,8 @@ fn deferred_finding(waiting: &WaitingRows) -> Option<Finding> {
     let events = counted(waiting.rows, "event");
     let wait = HumanDuration(waiting.age);
     let message = match waiting.rows {
-        1 => format!("{events} deferred for {wait}"),
-        _ => format!("{events} deferred for up to {wait}"),
+        1 => format!("{events} has waited for {wait}"),
+        _ => format!("{events} are waiting, the oldest for {wait}"),
     };
     closed_route::deferred(message, waiting.reason.as_deref()?)
 }

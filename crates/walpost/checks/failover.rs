@@ -201,7 +201,7 @@ async fn without_slot(context: &Context, tracks_commits: bool) -> Result<Diagnos
     }
     Ok(if !risks.is_empty() {
         let risks = risks.join(" and ");
-        Diagnostic::new(codes::FAILOVER_UNSAFE, format!("the slot would be lost, and the fill could {risks}"))
+        Diagnostic::new(codes::FAILOVER_UNSAFE, format!("a failover would lose the slot, and the fill could {risks}"))
             .cause(causes.join(". Also, "))
     } else if facts.is_automatic {
         Diagnostic::new(codes::FAILOVER_NEEDS_FILL, "the relay would recover the events with a fill")

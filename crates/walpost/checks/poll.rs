@@ -148,10 +148,10 @@ async fn unmarked_deletes(
     )))
 }
 
-/// Reports rows that wait for their route. The relay does not count them, because a backlog makes that slow.
+/// Reports rows that wait for a retry. The relay does not count them, because a backlog makes that slow.
 pub(super) async fn retrying_rows(context: &Context) -> Checked {
     let Some(table) = context.table().await? else { return Ok(Vec::new()) };
-    let reason = polled::retry_reason(context.sql().await?, &table).await?;
+    let reason = table.retry_reason(context.sql().await?).await?;
     let summary = if context.user == User::Start { None } else { context.summary().await? };
     let rows = match summary.map(|summary| summary.retrying) {
         Some(0) => return Ok(Vec::new()),
@@ -177,10 +177,12 @@ pub(super) async fn progress(context: &Context) -> Checked {
     let mut findings = Vec::new();
     let failed = summary.dead + summary.retrying;
     if summary.parked > 0 || (failed > 0 && polled::keeps_order(polled.options)) {
-        let message = format!(
-            "dead or retrying rows block the later events of their keys (failed: {failed}, parked: {})",
-            summary.parked
-        );
+        let message = match summary.parked {
+            0 => format!("later events with the key of a dead or retrying row would wait (failed: {failed})"),
+            parked => format!(
+                "dead or retrying rows block the later events of their keys (failed: {failed}, parked: {parked})"
+            ),
+        };
         let severity = if summary.parked > 0 { Severity::Error } else { Severity::Warning };
         findings.push(Finding::new(severity, codes::POLL_KEYS_BLOCKED, subject(polled), message, list_hint()));
     }

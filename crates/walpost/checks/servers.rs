@@ -47,12 +47,14 @@ pub(super) async fn http_address(context: &Context) -> Checked {
 pub(super) async fn refused_events(context: &Context) -> Checked {
     let mut findings: Vec<Finding> = Vec::new();
     for reason in endpoint::query(&context.configured).await.reasons() {
-        let is_refusal = |code: &Code| [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED].contains(code);
+        let is_refusal = |code: &Code| {
+            [codes::DESTINATION_FAILED, codes::DESTINATION_ROUTE_CLOSED, codes::DESTINATION_DENIED].contains(code)
+        };
         let cause = reason.cause.as_deref().unwrap_or_default();
         if let Some(code) = reason.codes_of_cause().find(is_refusal)
             && findings.iter().all(|known| known.code != code)
         {
-            let finding = Finding::error(code, "sink", "the running relay reports a refusal", reason.hint.clone());
+            let finding = Finding::error(code, "sink", "the running relay cannot deliver", reason.hint.clone());
             findings.push(finding.cause(leading_code(cause).1));
         }
     }

@@ -43,7 +43,7 @@ pub async fn check(settings: Settings) -> Outcome {
             output::report_problem(&problem);
         }
     }
-    let count = |severity| findings.iter().filter(|finding| finding.severity == severity).count() as u64;
+    let count = |severity| effects::count(&Vec::from_iter(&findings), severity);
     let name = settings.name();
     match (count(Severity::Error), count(Severity::Warning)) {
         (0, 0) => report!("check passed: relay {name:?} is ready to run"),

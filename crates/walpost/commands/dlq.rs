@@ -164,11 +164,13 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
     }
     let limit = filter.limit.unwrap_or(u32::MAX);
     let (mut remaining, mut after_id, mut table) = (limit, -1, table::EntryTable::new());
+    let mut has_deferred = false;
     while remaining > 0 {
         let page = Filter { limit: Some(remaining.min(PAGE)), ..filter.clone() };
         let listed = admin.list(&page, after_id).await?;
         let Some(last) = listed.last() else { break };
         after_id = last.id;
+        has_deferred |= listed.iter().any(|entry| entry.reason.as_deref().is_some_and(deferral::is_deferred));
         remaining -= u32::try_from(listed.len()).unwrap_or(remaining).min(remaining);
         if is_json {
             listed.iter().for_each(|entry| say!("{}", json::line(&json::Entry::new(entry))));
@@ -177,7 +179,8 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         }
     }
     if !is_json && (remaining < limit || unreadable.is_empty()) {
-        summarize(limit - remaining, if remaining == 0 { admin.count(filter).await? } else { 0 });
+        let total = if remaining == 0 { admin.count(filter).await? } else { 0 };
+        summarize((limit - remaining).into(), total.unsigned_abs(), if has_deferred { "row" } else { "dead letter" });
     }
     Ok(Exit::Success)
 }
@@ -199,14 +202,13 @@ fn describe_unreadable(Unreadable { id, key, reason }: &Unreadable) -> String {
 }
 
 /// Prints how many dead letters were listed, and the total if `--limit` cut the list short.
-fn summarize(listed: u32, total: i64) {
-    let listed = i64::from(listed);
+fn summarize(listed: u64, total: u64, noun: &str) {
     if listed == 0 {
         report!("no dead letters match");
     } else if listed < total {
-        report!("showing the first {listed} of {}; raise --limit to see more", counted(total));
+        report!("showing the first {listed} of {}; raise --limit to see more", super::counted(total, noun));
     } else {
-        say!("{}", counted(listed));
+        say!("{}", super::counted(listed, noun));
     }
 }
 
@@ -251,6 +253,10 @@ async fn show(
             }
         }
         DlqFormat::Json => say!("{}", json::line(&json::FullEntry::new(&listed, &entry))),
+        DlqFormat::Payload if show::is_cleared(&listed, &entry) => {
+            let message = format!("[dlq_entry_cleared] entry {id} has been sent, and its payload was removed then");
+            return Err(CommandError::usage(message));
+        }
         DlqFormat::Payload => {
             let Some(record) = &entry.record else {
                 let message = format!(

@@ -6,8 +6,17 @@ use walpost_core::internal::{Finding, Severity};
 use crate::output::Problem;
 
 /// Each cause with the findings that follow from it, the most specific cause first.
-const EFFECTS: [(Code, &[Code]); 11] = [
-    (codes::DATABASE_UNAVAILABLE, &[codes::RECONNECTING, codes::POSTGRES_SILENT, codes::CHECKPOINT_OVERDUE]),
+const EFFECTS: [(Code, &[Code]); 14] = [
+    (
+        codes::DATABASE_UNAVAILABLE,
+        &[
+            codes::RECONNECTING,
+            codes::POSTGRES_SILENT,
+            codes::CHECKPOINT_OVERDUE,
+            codes::PRUNE_FAILED,
+            codes::SLOT_METRICS_FAILED,
+        ],
+    ),
     (codes::STANDBY_LAGGING, &[codes::WAL_NOT_SENT, codes::DELIVERY_STALLED]),
     (codes::TOPIC_TOO_FEW_REPLICAS, &[codes::SINK_STALLED, codes::PARTITION_STALLED, codes::DELIVERY_STALLED]),
     (
@@ -18,6 +27,9 @@ const EFFECTS: [(Code, &[Code]); 11] = [
     (codes::ROWS_HELD, &[codes::SINK_STALLED, codes::POLL_ROWS_STUCK]),
     (codes::PARTITION_STALLED, &[codes::SINK_STALLED, codes::DELIVERY_STALLED]),
     (codes::POLL_ROWS_RETRYING, &[codes::POLL_KEYS_BLOCKED]),
+    (codes::POLL_NEWEST_ROWS_DEAD, &[codes::POLL_KEYS_BLOCKED]),
+    (codes::OUTBOX_DELETE_DENIED, &[codes::PRUNE_FAILED]),
+    (codes::DLQ_TABLE_DENIED, &[codes::ROWS_HELD, codes::SINK_STALLED]),
     // The relay exits with these.
     (codes::COLUMN_MISSING, &[codes::SLOT_INACTIVE]),
     (codes::OUTBOX_TABLE_MISSING, &[codes::SLOT_INACTIVE]),
@@ -40,6 +52,12 @@ pub(super) fn laid_out(findings: &[&Finding], severity: Severity, column: usize,
         problems.push(problem);
     }
     problems
+}
+
+/// Counts the findings of one severity that are no effects.
+pub(super) fn count(findings: &[&Finding], severity: Severity) -> u64 {
+    let is_problem = |finding: &&&Finding| finding.severity == severity && first_cause(findings, finding).is_none();
+    findings.iter().filter(is_problem).count() as u64
 }
 
 /// Returns the finding that explains another one, and that nothing else explains.

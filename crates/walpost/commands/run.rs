@@ -166,7 +166,7 @@ async fn relay(settings: Settings, end: End, status: SharedStatus, stopper: Send
     let (sink, outcome) = supervisor.supervise(on_first_stream).await;
     close(sink, exporter).await;
     if outcome.is_ok() {
-        tracing::info!(code = "stopped", "stopped; all received rows are published or dead-lettered, and checkpointed");
+        tracing::info!(code = "stopped", "stopped; all received rows are published or in the DLQ, and checkpointed");
     }
     outcome
 }
@@ -226,8 +226,8 @@ fn cannot_listen(listen: SocketAddr, error: &std::io::Error) -> String {
         std::io::ErrorKind::AddrInUse => {
             let other = SocketAddr::new(listen.ip(), listen.port().checked_add(1).unwrap_or(9464));
             format!(
-                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use \
-                 by another process; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
+                "[http_address_in_use] cannot listen on {listen} (http.listen): the address is in use by another \
+                 process; set [http] listen = \"{other}\" or \"off\", or find the process with: fuser -n tcp {}",
                 listen.port()
             )
         }

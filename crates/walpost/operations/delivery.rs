@@ -18,7 +18,7 @@ use walpost_postgres::internal::retention::has_live_pollers;
 use walpost_postgres::poll::PolledTable;
 use walpost_postgres::poll::internal::Committed;
 
-use super::polled::{self, Polled};
+use super::polled::Polled;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
@@ -171,7 +171,7 @@ impl Watch {
     pub(crate) async fn retry_reason(&mut self) -> Result<Option<String>, SetupError> {
         let sql = self.take_session().await?;
         let Some(Source::Table { table, .. }) = &self.source else { return Ok(None) };
-        Ok(polled::retry_reason(&sql, table).await?)
+        Ok(table.retry_reason(&sql).await?)
     }
 
     /// Waits until the next look is due. The first ones come sooner, so that they prolong a short wait by only a tenth.

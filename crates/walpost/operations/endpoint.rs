@@ -82,6 +82,10 @@ impl Readiness {
     /// Says how many events wait, and for how long.
     pub(crate) fn backlog(&self) -> Option<String> {
         let Self::Responded { response, .. } = self else { return None };
+        // A relay without a connection does not know what is waiting.
+        if self.reasons().iter().any(|reason| reason.code == codes::RECONNECTING) {
+            return None;
+        }
         let count = response["pending_events"].as_f64()?;
         let seconds = response["oldest_pending_seconds"].as_f64()?;
         Some(match count < 1.0 {

@@ -1,7 +1,6 @@
 //! Inspects and opens the outbox table of poll mode.
 
 use walpost_core::dlq::OnBadRow;
-use walpost_core::dlq::admin::{CauseKind, Filter};
 use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use walpost_core::router::outbox::Outbox;
@@ -201,10 +200,4 @@ pub(crate) fn require_wal(settings: &Settings, what: &str) -> Result<(), Command
 /// Returns whether the later rows of a key wait behind a failed row.
 pub(crate) fn keeps_order(options: &Options) -> bool {
     options.settings.is_ordered && options.settings.on_bad_row != OnBadRow::DeadLetter
-}
-
-/// Returns why the first row that waits for a retry has failed.
-pub(crate) async fn retry_reason(sql: &sql::Session, table: &PolledTable) -> Result<Option<String>, PostgresError> {
-    let filter = Filter { causes: vec![CauseKind::Route], limit: Some(1), ..Filter::default() };
-    Ok(table.blocking(sql, &filter).await?.pop().and_then(|row| row.reason))
 }

@@ -8,6 +8,7 @@ use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::{Hint, RouteError, unique_id};
 use walpost_core::protocol::pgoutput::ParseError;
 use walpost_core::record::Record;
+use walpost_core::router::Input;
 use walpost_core::wal::preview::Preview;
 use walpost_events::internal::without_streaks;
 use walpost_postgres::Error as PostgresError;
@@ -90,5 +91,6 @@ pub(crate) async fn new_slot(
     }
     let _spinner = progress::wait("creating a temporary slot, after the running transactions have ended");
     let source = settings.source();
-    Ok(TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), None).await?)
+    let slot = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), None).await?;
+    Ok(slot.with_messages(settings.reads(Input::Messages)))
 }

@@ -114,7 +114,9 @@ pub(crate) async fn separately_numbered<'a>(
 fn may_share_topics(first: &Outbox, second: &Outbox) -> bool {
     let topic = &first.router.options().route_topic_replacement;
     let differs_by_schema = uses_schema(first.router.options()) && first.table.schema != second.table.schema;
-    *topic == second.router.options().route_topic_replacement && !differs_by_schema
+    let has_fixed_topic = |outbox: &Outbox| outbox.router.only_topic().is_some();
+    let is_same_template = *topic == second.router.options().route_topic_replacement;
+    (is_same_template && !differs_by_schema) || has_fixed_topic(first) != has_fixed_topic(second)
 }
 
 impl NumberedPair<'_> {
@@ -125,12 +127,13 @@ impl NumberedPair<'_> {
     /// Returns whether the tables have a fixed topic, or are tenants of one pattern. Otherwise their rows decide.
     pub(crate) fn always_shares_topics(&self, settings: &Settings) -> bool {
         let is_pattern_of_both = |outbox: &Outbox| self.tables().iter().all(|table| covers(&outbox.table, table));
-        self.first.router.only_topic().is_some() || settings.all_outboxes().iter().any(is_pattern_of_both)
+        let is_fixed = self.first.router.only_topic().is_some() && self.second.router.only_topic().is_some();
+        is_fixed || settings.all_outboxes().iter().any(is_pattern_of_both)
     }
 
     pub(crate) fn warning(&self) -> Finding {
         let message = format!(
-            "its event IDs come from another sequence than those of {}, and both go to the same topics, so a consumer \
+            "its event IDs come from another sequence than those of {}, and both can go to one topic, where a consumer \
              that deduplicates discards events",
             self.first.table
         );

@@ -3,6 +3,7 @@
 use walpost_core::internal::recovery::Recovery;
 use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::position::Checkpoint;
+use walpost_core::router::Input;
 
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
 use walpost_postgres::admin::inspect;
@@ -80,7 +81,7 @@ pub(super) async fn copy(sql: &sql::Session, settings: &Settings) -> Result<Temp
     let source = settings.source();
     let original = Some(source.slot());
     let copy = TemporarySlot::create(source.connection(), sql.endpoint(), source.publications(), original).await?;
-    Ok(copy)
+    Ok(copy.with_messages(settings.reads(Input::Messages)))
 }
 
 /// Compares the slot with the checkpoint, and fails if the relay could not start.

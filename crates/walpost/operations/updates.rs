@@ -1,4 +1,4 @@
-//! Warns when an application usually updates the rows that it inserts, because the stream has only the inserts.
+//! Warns when an application often updates the rows that it inserts, because the stream has only the inserts.
 //!
 //! JPA inserts a placeholder to get the row's ID, and sets the payload before the commit. The statistics only count
 //! updates, so they cannot distinguish that from an earlier poller that marks rows. Both give about one update for
@@ -21,6 +21,10 @@ use crate::config::Settings;
 
 /// A window ends after at least this many inserts.
 const MIN_INSERTS: i64 = 10;
+
+/// Fewer updates in a window are corrections. One writer among several is enough for this share of the inserts.
+const MIN_UPDATES: i64 = 5;
+const INSERTS_PER_UPDATE: i64 = 10;
 
 /// The first tables stand for the other tenants.
 const MAX_TABLES: usize = 20;
@@ -46,7 +50,9 @@ impl Window {
         if inserts < MIN_INSERTS {
             return start;
         }
-        Self { inserts: now.inserts, updates: now.updates, is_updated: 2 * (now.updates - start.updates) >= inserts }
+        let updates = now.updates - start.updates;
+        let is_updated = updates >= MIN_UPDATES && updates * INSERTS_PER_UPDATE >= inserts;
+        Self { inserts: now.inserts, updates: now.updates, is_updated }
     }
 }
 
@@ -61,8 +67,8 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
     let mut findings = Vec::new();
     for table in settings.outboxes().iter().map(|outbox| outbox.table.to_string()) {
         if windows.get(&table).is_some_and(|window| window.is_updated) {
-            let message = "most new rows are updated, but WAL mode publishes each row as it was inserted, and a prune \
-                           removes the later values";
+            let message = "rows are updated after their insert, but WAL mode publishes each row as it was inserted, \
+                           and a prune removes the later values";
             let hint = "insert each row with its final values, or use poll mode. If only an earlier relay marks the \
                         rows, this ends when you stop it";
             findings.push(Finding::warning(codes::OUTBOX_UPDATED, format!("outbox {table}"), message, hint));
@@ -111,7 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn warns_only_while_most_new_rows_are_updated() {
+    fn warns_only_while_many_new_rows_are_updated() {
+        assert!(after(&[(130, 45)]));
         assert!(after(&[(30, 30)]));
         assert!(!after(&[(30, 1)]));
         assert!(!after(&[(3, 3)]));

@@ -73,7 +73,9 @@ fn wrapped(line: &str, width: usize) -> String {
         return line.replace(GLUE, " ");
     }
     let text = line.trim_start().split_once(' ').filter(|(label, _)| label.ends_with(':'));
-    let indent = " ".repeat(text.map_or(2, |(_, text)| line.len() - text.trim_start().len()).min(12));
+    let margin = line.len() - line.trim_start().len();
+    let after_label = text.map_or(2, |(_, text)| line.len() - text.trim_start().len()).min(12);
+    let indent = " ".repeat(after_label.max(margin.min(16)));
     let options = Options::new(width).subsequent_indent(&indent).break_words(false);
     textwrap::fill(line, options.word_splitter(WordSplitter::NoHyphenation)).replace(GLUE, " ")
 }

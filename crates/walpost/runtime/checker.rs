@@ -22,7 +22,10 @@ use crate::telemetry::upkeep::Upkeep;
 
 /// Keeps the first round from slowing down the first events.
 const FIRST_DELAY: Duration = Duration::from_millis(200);
-const INTERVAL: Duration = Duration::from_mins(1);
+
+/// A round takes place after this many pauses. Between them, only the checks of health that have a finding run again.
+const PAUSES_PER_ROUND: u32 = 6;
+const PAUSE: Duration = Duration::from_secs(10);
 
 /// The name under which the findings about standbys are kept.
 const STANDBYS: &str = "standbys";
@@ -48,7 +51,11 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
     }
     loop {
         upkeep.record(outcome.map_err(|error| chain(&error)));
-        sleep(INTERVAL).await;
+        for _ in 1..PAUSES_PER_ROUND {
+            sleep(PAUSE).await;
+            checker.recheck_health(&settings).await;
+        }
+        sleep(PAUSE).await;
         outcome = checker.round(&settings).await;
     }
 }
@@ -87,6 +94,20 @@ impl Checker {
             observed::store_delete_limit(sql, settings, &table, true).await?;
         }
         Ok(())
+    }
+
+    /// Lets the end of such a problem show soon. The next round reports a failed query.
+    async fn recheck_health(&mut self, settings: &Settings) {
+        let context = Context::new(settings, User::Start);
+        for check in checks::LIST.iter().filter(|check| check.kind == Kind::Health) {
+            let ends_by_itself =
+                |finding: &Finding| [codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&finding.code);
+            if self.results.get(check.name).is_some_and(|findings| findings.iter().any(ends_by_itself))
+                && let Ok(findings) = check.findings(&context).await
+            {
+                self.record(check, findings);
+            }
+        }
     }
 
     async fn watch_standbys(&mut self, context: &Context) -> Result<(), PostgresError> {

@@ -37,7 +37,7 @@ pub(crate) fn deferred(message: String, reason: &str) -> Option<Finding> {
         true => finding.cause(cause).also("deploy a file that does, or see \"Removing an outbox\" in docs/outboxes.md"),
         false => explain(finding, cause),
     };
-    Some(finding.also("the events then go out automatically"))
+    Some(finding.also("deferred events go out by themselves once it is open"))
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use walpost_core::internal::codes::{self, Code};
 use walpost_core::time::Moment;
 
 use super::closed_route;
-use super::recorder::class_label;
 use super::status::{Phase, Snapshot, StreamSnapshot, TableWork};
 use crate::config::Settings;
 
@@ -167,7 +166,7 @@ fn phase_reason(snapshot: &Snapshot, work: Option<TableWork>, now: Moment) -> Op
 fn held(stream: &StreamSnapshot, now: Moment) -> Option<Finding> {
     let failure = stream.view.trouble.as_ref()?;
     let since = now.since(stream.held_since?).as_secs();
-    let held = reason(codes::ROWS_HELD, format!("rows have been held for {since} s ({})", class_label(failure.class)));
+    let held = reason(codes::ROWS_HELD, format!("rows have been held for {since} s"));
     if !is_held_by_route(stream) {
         return Some(held.because(&failure.reason));
     }

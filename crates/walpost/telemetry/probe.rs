@@ -1,5 +1,5 @@
 //! Polls the server for slot metrics, and reports the relay's progress to it. It uses its own session, because the metrics
-//! matter most while the stream is down, and a report replaces the session's name.
+//! matter most while the stream is down.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use walpost_core::internal::{Finding, codes};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::report::{Report, Walsender};
+use walpost_postgres::internal::report::{Report, Reporter, Walsender};
 use walpost_postgres::{ConnectionSettings, SlotName};
 
 use super::status::SharedStatus;
@@ -71,24 +71,23 @@ impl Probe {
         }
     }
 
-    async fn measure(&self, kept: &mut Option<sql::Session>) -> Result<Usage, Error> {
-        let session = self.take(kept).await?;
-        let usage = usage(&session, &self.slot).await?;
-        *kept = Some(session);
+    async fn measure(&self, kept: &mut Option<Reporter>) -> Result<Usage, Error> {
+        let reporter = self.take(kept).await?;
+        let usage = usage(&reporter.session, &self.slot).await?;
+        *kept = Some(reporter);
         Ok(usage)
     }
 
     /// Keeps the session only if it shows the report.
-    async fn report(&self, kept: &mut Option<sql::Session>, progress: Progress) -> Result<(), Error> {
-        let session = self.take(kept).await?;
-        *kept = progress.report.write(&session, progress.walsender).await?.then_some(session);
+    async fn report(&self, kept: &mut Option<Reporter>, progress: Progress) -> Result<(), Error> {
+        *kept = self.take(kept).await?.write(progress.report, progress.walsender).await?;
         Ok(())
     }
 
-    async fn take(&self, kept: &mut Option<sql::Session>) -> Result<sql::Session, Error> {
+    async fn take(&self, kept: &mut Option<Reporter>) -> Result<Reporter, Error> {
         match kept.take() {
-            Some(session) => Ok(session),
-            None => sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await,
+            Some(reporter) => Ok(reporter),
+            None => sql::Session::connect(&self.connection, STATEMENT_TIMEOUT).await.map(Reporter::new),
         }
     }
 }

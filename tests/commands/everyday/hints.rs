@@ -145,8 +145,9 @@ fn suggested_commands_name_the_callers_file() {
     let folder = rig.walpost.folder();
     std::fs::copy(folder.join("walpost.toml"), folder.join("b.toml")).unwrap();
     for command in ["repair", "status", "check", "wait --timeout 1s", "checkpoint show", "run"] {
-        let ended = rig.call(&Vec::from_iter(command.split(' ').chain(["-c", "b.toml"])));
-        let text = format!("{}\n{}", ended.output, ended.log);
+        let mut walpost = std::process::Command::new(rig.walpost.program());
+        let ended = walpost.args(command.split(' ')).args(["-c", "b.toml"]).current_dir(folder).output().unwrap();
+        let text = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
         let suggested = Vec::from_iter(text.split("walpost repair").skip(1));
         assert!(!suggested.is_empty(), "{command}: {text}");
         for rest in suggested {

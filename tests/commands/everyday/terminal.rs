@@ -42,7 +42,9 @@ fn previews_fit_the_terminal() {
         let output =
             shell.run(&format!("NO_COLOR=1 script -qc 'stty cols 80 rows 24; walpost {command}' /dev/null")).output;
         assert!(!output.contains("Usage:") && !output.trim().is_empty(), "{output}");
-        let mut prose = output.lines().filter(|line| !line.trim_start().starts_with("walpost "));
+        // The spinner erases its line before the text begins.
+        let shown = output.lines().map(|line| line.rsplit("\x1b[2K").next().unwrap());
+        let mut prose = shown.filter(|line| !line.trim_start().starts_with("walpost "));
         assert!(prose.all(|line| line.chars().count() <= 80), "{output}");
     }
 }

@@ -119,3 +119,12 @@ fn short_drain_logs_the_findings_of_the_start() {
         assert_eq!(drained.log.count_lines("[enqueue_broken]"), 1, "{}", drained.log);
     }
 }
+
+#[test]
+fn poll_mode_names_any_reason_for_a_retry() {
+    let (shop, receiver) = shop_and_receiver("poll");
+    receiver.fail_keys(&[("1", Reply::Status(403))]);
+    shop.write(1, "1");
+    let _relay = shop.rig.start();
+    eventually("the cause", || shop.call("status").output.says("[poll_rows_retrying] … [destination_denied] … 403"));
+}

@@ -8,8 +8,8 @@ use super::{shop_and_receiver, start};
 use crate::support::rig::{LIMIT, eventually, while_locked};
 use crate::support::shop::Shop;
 
-const REPORTS: &str =
-    "FROM pg_stat_activity WHERE datname = current_database() AND application_name LIKE 'walpost:1 %'";
+const REPORTS: &str = "FROM pg_stat_activity WHERE datname = current_database()
+    AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND classid::int8 / 32 = x'77616c00'::int8 / 32)";
 
 /// Starts a relay whose role, like that of the commands, cannot copy the slot.
 fn start_without_copies(shop: &mut Shop) -> Relay {
@@ -73,15 +73,51 @@ fn only_a_fresh_report_of_the_slots_own_reader_counts() {
         (&role, own, 0, 20, 9),
         (&role, own, 0, 0, 0),
     ] {
-        let report = format!(
+        let in_locks = format!(
+            "SELECT pg_advisory_unlock_all();
+             SELECT count(pg_advisory_lock_shared(x'77616c00'::int4 + number::int4 - 1, word))
+             FROM pg_replication_slots, unnest(ARRAY[active_pid + {pid_offset}, 0, 65535, 0, 0, 0,
+                 extract(epoch FROM now() - '2000-01-01Z')::int4 - {age}]) WITH ORDINALITY AS words (word, number)
+             WHERE database = '{own}' AND NOT temporary;
+             SELECT pg_sleep(0.5);"
+        );
+        let of_version_1 = format!(
             "SELECT set_config('application_name', format('walpost:1 %s ffffffffffff 0 0 %s', to_hex(active_pid + {pid_offset}),
                  to_hex(extract(epoch FROM now() - '2000-01-01Z')::int8 - {age})), false), pg_sleep(0.5)
              FROM pg_replication_slots WHERE database = '{own}' AND NOT temporary;"
         );
         let client = walpost_testkit::servers::PostgresEndpoint::at(&server.url_for(user, None, database)).unwrap();
-        std::thread::scope(|scope| {
-            scope.spawn(|| client.psql(database, &report.repeat(10)).unwrap());
-            assert_eq!(shop.call("wait --timeout 4s").code(), Some(code), "{user} {database} {pid_offset} {age}");
-        });
+        for report in [in_locks, of_version_1] {
+            std::thread::scope(|scope| {
+                scope.spawn(|| client.psql(database, &report.repeat(10)).unwrap());
+                assert_eq!(shop.call("wait --timeout 4s").code(), Some(code), "{user} {database} {report}");
+            });
+        }
     }
+}
+
+#[test]
+fn sessions_keep_their_names_and_a_bounded_number_of_locks() {
+    let (mut shop, receiver) = shop_and_receiver("wal");
+    let _relay = start_without_copies(&mut shop);
+    for count in 1..=5 {
+        shop.write(1, "n");
+        shop.expect(&receiver, count);
+        shop.call("wait").assert_success();
+    }
+    let names = "SELECT count(DISTINCT application_name) FROM pg_stat_activity
+                 WHERE datname = current_database() AND usename <> 'postgres'";
+    assert_eq!(shop.rig.value(names), "1");
+    let locks = format!("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid IN (SELECT pid {REPORTS})");
+    eventually("the locks of two reports", || shop.rig.value(&locks) == "14");
+}
+
+#[test]
+fn wait_works_without_pg_locks() {
+    let (mut shop, _receiver) = shop_and_receiver("wal");
+    use_own_role(&mut shop);
+    let _relay = start(&shop);
+    shop.rig.sql("REVOKE ALL ON pg_locks FROM PUBLIC");
+    shop.write(1, "n");
+    shop.call("wait").assert_success();
 }

@@ -118,7 +118,8 @@ fn fill_defers_its_rows_behind_those_of_the_stream() {
     team.expect(ROUTE, 10);
     team.0.start_instances().unwrap();
     team.write("outbox", "late", 401..=500, 150);
-    team.await_open(500);
+    // The fill has queued the first 20 rows again.
+    team.await_open(520);
     team.0.create_topic("late").unwrap();
     team.expect("late", 500);
 }

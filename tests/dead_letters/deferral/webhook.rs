@@ -1,6 +1,7 @@
 //! Addresses that answer 404, and what an operator can do beside deferred rows.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use walpost_testkit::destinations::{HttpServer, Reply, Server as _, Webhook};
 
@@ -134,4 +135,49 @@ fn parked_row_that_keeps_failing_delays_no_other_route() {
     relay.wait_for_log("answered 502", LIMIT).unwrap();
     IS_OPEN[1].store(true, Ordering::Relaxed);
     await_open(&shop, 1);
+}
+
+#[test]
+fn poller_delays_only_the_type_or_key_that_nobody_takes() {
+    let receiver = Webhook::start().unwrap();
+    let mut shop = Shop::open("poll", &receiver, receiver.port());
+    shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/outbox.event.{{type}}'", receiver.port()));
+    receiver.fail_keys(&[("gone", Reply::Status(404))]);
+    let _relay = shop.rig.start();
+    shop.write_typed("gone", "order");
+    for number in 1..=30 {
+        shop.write_typed(&format!("viewed {number}"), "late");
+        shop.write_typed(&format!("placed {number}"), "order");
+        shop.expect(&receiver, number);
+    }
+    assert_eq!(shop.rig.value("SELECT count(last_error) FROM outbox WHERE aggregate_id LIKE 'placed%'"), "0");
+}
+
+#[test]
+#[ignore = "slow: releases thousands of rows"]
+fn busy_key_does_not_starve_the_others() {
+    let is_open = Arc::new(AtomicBool::new(false));
+    let keys = Arc::new(Mutex::new(Vec::new()));
+    let answers = Arc::clone(&is_open);
+    let accepted = Arc::clone(&keys);
+    let server = HttpServer::start(move |request| {
+        if !answers.load(Ordering::Relaxed) {
+            return Reply::Status(404);
+        }
+        accepted.lock().unwrap().push(request.headers()["walpost-key"].to_str().unwrap().to_owned());
+        Reply::Status(200)
+    })
+    .unwrap();
+    let (mut shop, _receiver) = open();
+    shop.set("sink.webhook", "url", &format!("'http://127.0.0.1:{}/'", server.port()));
+    let _relay = shop.rig.start();
+    shop.write(1200, "'busy'");
+    shop.write(1500, "n");
+    await_open(&shop, 2700);
+    is_open.store(true, Ordering::Relaxed);
+    await_open(&shop, 0);
+    let keys = keys.lock().unwrap();
+    let last_other = keys.iter().rposition(|key| key != "busy").unwrap();
+    let busy_before = keys[..last_other].iter().filter(|key| *key == "busy").count();
+    assert!(busy_before < 450, "{busy_before} events of the busy key went first");
 }

@@ -66,3 +66,23 @@ fn a_plan_from_a_small_table_uses_no_index_of_the_application() {
     let row = shop.postgres.psql("postgres", costliest).unwrap().remove(0);
     assert!(row[0].parse::<u32>().unwrap() < 400, "{row:?}");
 }
+
+#[test]
+fn a_poller_sends_no_execute_through_a_pooler() {
+    let receiver = Webhook::start().unwrap();
+    let mut shop = Shop::open("poll", &receiver, receiver.port());
+    let name = shop.rig.database.name().to_owned();
+    let pooler = PgBouncer::start(shop.rig.database.endpoint()).unwrap();
+    shop.set("source", "url", &toml_string(&pooler.url(&name)));
+    // The trigger sees the whole query that marks a row.
+    shop.rig.sql(
+        "CREATE TABLE queries (query text);
+         CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN INSERT INTO public.queries VALUES (current_query()); RETURN NULL; END';
+         CREATE TRIGGER record AFTER UPDATE ON outbox EXECUTE FUNCTION record()",
+    );
+    shop.write(20, "n");
+    shop.call("run --drain").assert_success();
+    shop.expect(&receiver, 20);
+    assert_eq!(shop.rig.value("SELECT bool_or(query ~ 'EXECUTE|PREPARE') FROM queries"), "f");
+}

@@ -80,6 +80,13 @@ section! {
         "The key has dead letters in several outboxes or routes. Narrow the erasure with `--route` or `--outbox`.";
     DLQ_ROW_IN_FLIGHT = "dlq_row_in_flight":
         "A polling relay can still send a retrying row that it has read before a drop or an erasure.";
+    DLQ_ROW_LARGE = "dlq_row_large" (Passing):
+        "The relay is about to store or send a very large row. If it then runs out of memory, raise its limit.";
+    DLQ_ROWS_FILTERED = "dlq_rows_filtered" (Passing): "The relay dropped deferred rows that its filters now exclude.";
+    DLQ_ENTRY_CLEARED = "dlq_entry_cleared": "A deferred row has been sent, so its entry no longer has the payload.";
+    DEFERRAL_REORDERS = "deferral_reorders":
+        "Two outboxes share a topic, and a deferred row of one does not delay the same key in the other. If they share \
+         keys, set `dead_letter.on_closed_route = \"hold\"`.";
     DLQ_ROUTING_CHANGED = "dlq_routing_changed" (Lasting):
         "Parked rows were stored with other routing, so new rows may overtake them. Restore it, or replay or drop \
          them.";

@@ -58,7 +58,7 @@ section! {
         "The broker rejects the compression codec. Set `\"compression.type\" = \"none\"`.";
     SINK_REFUSED = "sink_refused" (Passing): "The sink rejects the relay's settings or ACLs. Run `walpost check`.";
     SINK_STALLED = "sink_stalled" (Lasting): "The sink has acknowledged nothing for too long.",
-        Advice::reason(Severity::Error, "Delivery is stalled", "kafka-is-down",
+        Advice::reason(Severity::Error, "Delivery is stalled", "events-are-late",
             "Check that the sink responds. If it is Kafka, each partition needs a leader and enough in-sync replicas.");
     SINK_UNREACHABLE = "sink_unreachable" (Lasting): "The sink is unreachable; the cause follows.",
         Advice::reason(Severity::Error, "Kafka is unreachable", "kafka-is-down",

@@ -30,6 +30,9 @@ pub struct Deferral {
     pub is_active: bool,
     /// The tables whose adopted rows must be sent before any newer row.
     pub adopted: BTreeSet<TableName>,
+    /// The tables whose open entries come from this cluster's WAL, and have the keys that the router gives them now. An
+    /// older row of such a key was settled before the key's first entry was written.
+    pub in_wal_order: BTreeSet<TableName>,
 }
 
 /// An unlisted table, and the columns that identify its rows.

@@ -2,6 +2,7 @@
 //!
 //! A closed route gets a few probes each second. They rotate through its rows, because an address can depend on the
 //! key. Each success widens the route's window and each failure narrows it, so an open route drains at full speed.
+//! After its first success, it starts again at its oldest row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -38,6 +39,8 @@ struct Route {
     /// How many rows to send at once. It is zero while the route is closed.
     window: usize,
     probed_at: Option<Moment>,
+    /// Only the first success restarts the rotation, because the oldest rows may have keys that stay closed.
+    has_opened: bool,
 }
 
 impl Probes {
@@ -108,6 +111,9 @@ impl Probes {
             Conclusion::Sent => {
                 if let Some(route) = name.and_then(|name| self.routes.get_mut(name)) {
                     route.window = MAX_WINDOW.min(route.window + WINDOW_PER_SUCCESS);
+                    if !std::mem::replace(&mut route.has_opened, true) {
+                        route.last_failed = None;
+                    }
                 }
                 self.forget(id);
             }
@@ -163,6 +169,19 @@ mod tests {
             assert_eq!(probes.due(500, at(second)), []);
         }
         assert_eq!(tried.len(), 600);
+    }
+
+    #[test]
+    fn rows_leave_oldest_first_once_a_probe_has_succeeded() {
+        let mut probes = deferred(20, 1);
+        for id in probes.due(500, at(0)) {
+            probes.concluded(id, &Conclusion::Returned(reason(id, 1)));
+        }
+        for id in probes.due(500, at(1)) {
+            probes.concluded(id, &Conclusion::Sent);
+        }
+        let rest = Vec::from_iter((0..3).chain(6..20).map(DeadLetterId));
+        assert_eq!(probes.due(500, at(1)), rest);
     }
 
     #[test]

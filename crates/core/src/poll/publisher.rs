@@ -11,11 +11,14 @@
 //! - Any other failure is an outage. It delays the next attempt, and counts against no row.
 //!
 //! A sink that isolates keys needs neither a reset nor a bisection, and delays a retry itself. A row that keeps failing
-//! there waits in the table, so that the later rows of its key are parked instead of filling every read.
+//! there waits in the table, so that the later rows of its key are parked instead of filling every read. Its address
+//! may depend on an event's type and key. So each type is closed on its own, and each row gets its first attempt.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::batch::{Batch, State};
 use super::failures::Failures;
@@ -25,6 +28,7 @@ use crate::diagnostics::failure::{Class, Failure};
 use crate::dlq::{OnBadRow, OnClosedRoute};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::record::Record;
+use crate::router::internal::TYPE_HEADER;
 use crate::time::Moment;
 use crate::util::backoff::Backoff;
 
@@ -61,6 +65,42 @@ enum Flow {
     Collecting,
 }
 
+/// A topic, and the event type if the destination's address depends on it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    topic: Arc<str>,
+    event_type: Option<Bytes>,
+}
+
+impl Route {
+    fn of(record: &Record) -> Self {
+        let header = record.headers.iter().find(|header| *header.name == *TYPE_HEADER);
+        // A slice would keep the whole row in memory.
+        let event_type = header.and_then(|header| header.value.as_deref()).map(Bytes::copy_from_slice);
+        Self { topic: Arc::clone(&record.topic), event_type }
+    }
+}
+
+#[derive(Debug, Default)]
+struct ClosedRoutes(BTreeMap<Route, ClosedTopic>);
+
+impl ClosedRoutes {
+    fn of(&mut self, record: &Record) -> Option<&mut ClosedTopic> {
+        if self.0.is_empty() { None } else { self.0.get_mut(&Route::of(record)) }
+    }
+
+    fn open(&mut self, record: &Record) {
+        if !self.0.is_empty() {
+            self.0.remove(&Route::of(record));
+        }
+    }
+
+    fn close(&mut self, route: Route, reason: String, is_confirmed: bool, now: Moment) {
+        self.0.retain(|_, topic| topic.until.is_none_or(|until| now.since(until) < FORGET_AFTER));
+        self.0.insert(route, ClosedTopic { reason, until: None, probe: None, is_confirmed });
+    }
+}
+
 #[derive(Debug)]
 struct ClosedTopic {
     reason: String,
@@ -88,7 +128,7 @@ pub(super) struct Publisher {
     new_suspects: Vec<Ticket>,
     /// Whether a row or a topic explains the current reset, so that no backoff is needed.
     is_explained: bool,
-    closed: BTreeMap<Arc<str>, ClosedTopic>,
+    closed: ClosedRoutes,
     backoff: Backoff,
     seed: u64,
     pub(super) failures: Failures,
@@ -108,7 +148,7 @@ impl Publisher {
             group: (0, 0),
             new_suspects: Vec::new(),
             is_explained: false,
-            closed: BTreeMap::new(),
+            closed: ClosedRoutes::default(),
             backoff: Backoff::new(settings.retry_initial, settings.retry_ceiling, seed),
             seed,
             failures: Failures::default(),
@@ -190,7 +230,9 @@ impl Publisher {
             match sink(ticket, record) {
                 Ok(()) => {
                     self.throttle.charge(record);
-                    self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = Some(ticket));
+                    if let Some(topic) = self.closed.of(record) {
+                        topic.probe = Some(ticket);
+                    }
                     entry.state = State::InFlight;
                     self.in_flight += 1;
                     self.group.0 += 1;
@@ -207,7 +249,8 @@ impl Publisher {
     fn fails_unsent(&mut self, position @ (batch, index): Position, now: Moment) -> bool {
         let row = &self.batches[batch].entries[index].row;
         let topic = match &row.record {
-            Some(Ok(record)) => self.closed.get_mut(&record.topic),
+            Some(Ok(_)) if self.settings.isolates_keys && row.attempts == 0 => None,
+            Some(Ok(record)) => self.closed.of(record),
             Some(Err(error)) => {
                 self.reject(position, error.reason.clone());
                 return true;
@@ -263,6 +306,10 @@ impl Publisher {
                 self.batches[batch].entries[index].part_size = 1;
                 self.group.1 = usize::MAX;
             }
+            Class::Route if self.settings.isolates_keys => {
+                self.close_topic(position, failure.reason.clone(), now);
+                self.fail(position, failure.reason, false);
+            }
             Class::Route => self.close_topic(position, failure.reason, now),
             Class::Sink | Class::Withdrawn | Class::Configuration => {
                 self.sink_failed(failure);
@@ -277,10 +324,12 @@ impl Publisher {
         let entry = &self.batches[batch].entries[index];
         let record = entry.record().filter(|_| entry.state == State::InFlight)?;
         self.in_flight -= 1;
-        self.closed.get_mut(&record.topic).into_iter().for_each(|topic| topic.probe = None);
+        if let Some(topic) = self.closed.of(record) {
+            topic.probe = None;
+        }
         let acknowledged = match outcome {
             Ok(()) => {
-                self.closed.remove(&record.topic);
+                self.closed.open(record);
                 self.outage = None;
                 self.batches[batch].sent(index)
             }
@@ -317,7 +366,10 @@ impl Publisher {
                 let is_final = is_last_attempt(&entry.row, &self.settings);
                 self.fail(position, failure.reason, is_final);
             }
-            Class::Route => self.close_topic(position, failure.reason, now),
+            Class::Route => {
+                self.close_topic(position, failure.reason.clone(), now);
+                self.fail(position, failure.reason, false);
+            }
             Class::Withdrawn => {
                 if let Some(record) = entry.record() {
                     self.throttle.refund(record);
@@ -351,16 +403,15 @@ impl Publisher {
 
     fn close_topic(&mut self, (batch, index): Position, reason: String, now: Moment) {
         let Some(record) = self.batches[batch].entries[index].record() else { return };
-        self.close(Arc::clone(&record.topic), reason, true, now);
+        self.closed.close(Route::of(record), reason, true, now);
     }
 
     pub(super) fn close(&mut self, name: Arc<str>, reason: String, is_confirmed: bool, now: Moment) {
-        self.closed.retain(|_, topic| topic.until.is_none_or(|until| now.since(until) < FORGET_AFTER));
-        self.closed.insert(name, ClosedTopic { reason, until: None, probe: None, is_confirmed });
+        self.closed.close(Route { topic: name, event_type: None }, reason, is_confirmed, now);
     }
 
     pub(super) fn open(&mut self, name: &str) {
-        self.closed.remove(name);
+        self.closed.0.remove(&Route { topic: name.into(), event_type: None });
     }
 
     fn sink_failed(&mut self, failure: Failure) {

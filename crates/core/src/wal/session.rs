@@ -232,7 +232,7 @@ impl Session {
         let applied = match frame {
             Frame::XLogData(data) => self.decoder.apply(data, &mut self.dispatcher.ledger).map(|item| {
                 if let Some(item) = item {
-                    self.dispatcher.admit(item);
+                    self.admit(item);
                 }
             }),
             Frame::Keepalive(keepalive) => {
@@ -316,7 +316,7 @@ impl Session {
     fn apply_deferred(&mut self) {
         let Some(frame) = self.decoder.take_deferred().filter(|_| self.is_reading()) else { return };
         match self.decoder.apply(&frame, &mut self.dispatcher.ledger) {
-            Ok(Some(item)) => self.dispatcher.admit(item),
+            Ok(Some(item)) => self.admit(item),
             Ok(None) => {}
             Err(error) => self.end(Cause::Broken(error), self.polled_at),
         }

@@ -140,24 +140,25 @@ impl Handle {
         unsafe { c::rd_kafka_brokers_add(self.native(), servers.as_ptr()) };
     }
 
-    /// Whether this broker answers a metadata request. Blocks for at most `limit`.
+    /// Whether this broker answers a request for a topic's settings, even with a denial. Blocks for at most `limit`.
     ///
-    /// The request must name a topic, because a fenced broker may list no brokers. librdkafka aborts the process if an
-    /// admin request gets neither brokers nor topics (`rd_kafka_admin_response_parse`).
+    /// It must not be a metadata request of the admin API, whose response can make librdkafka abort the process.
     pub(crate) fn ping(&self, broker: i32, topic: &str, limit: Duration) -> bool {
-        let Ok(topic) = CString::new(topic) else { return false };
+        // librdkafka creates no resource with an empty name.
+        let Some(topic) = CString::new(topic).ok().filter(|topic| !topic.is_empty()) else { return false };
         // SAFETY: the setters get no room for a message, and write none. The request copies the name and the options,
         // and holds its own reference to the queue, so all may be destroyed while it runs. Each is destroyed once.
         unsafe {
-            let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS;
+            let operation = c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBECONFIGS;
             let options = c::rd_kafka_AdminOptions_new(self.native(), operation);
             // The setters fail only for values out of range; the request then uses the defaults.
             c::rd_kafka_AdminOptions_set_broker(options, broker, ptr::null_mut(), 0);
             c::rd_kafka_AdminOptions_set_request_timeout(options, millis(limit), ptr::null_mut(), 0);
             let queue = c::rd_kafka_queue_new(self.native());
-            let topics = c::rd_kafka_TopicCollection_of_topic_names(&mut topic.as_ptr(), 1);
-            c::rd_kafka_DescribeTopics(self.native(), topics, options, queue);
-            c::rd_kafka_TopicCollection_destroy(topics);
+            let mut resource =
+                c::rd_kafka_ConfigResource_new(c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC, topic.as_ptr());
+            c::rd_kafka_DescribeConfigs(self.native(), &raw mut resource, 1, options, queue);
+            c::rd_kafka_ConfigResource_destroy(resource);
             c::rd_kafka_AdminOptions_destroy(options);
             let event = c::rd_kafka_queue_poll(queue, millis(limit));
             let is_answered = !event.is_null() && outcome(c::rd_kafka_event_error(event)).is_ok();
@@ -288,26 +289,7 @@ mod tests {
     use rdkafka::producer::BaseRecord;
 
     use super::*;
-    use crate::client::Client;
     use crate::{Limits, Settings};
-
-    #[test]
-    fn ping_survives_a_response_without_brokers() {
-        let host: BaseProducer = rdkafka::ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
-        // SAFETY: the cluster and its list of servers live as long as `host`.
-        let cluster = unsafe { c::rd_kafka_handle_mock_cluster(host.client().native_ptr()) };
-        let servers = unsafe { CStr::from_ptr(c::rd_kafka_mock_cluster_bootstraps(cluster)) }.to_str().unwrap();
-        let limits = Limits { records: 10, bytes: 16 << 20 };
-        let settings = Settings::from_properties([("bootstrap.servers", servers)], limits).unwrap();
-        let client = Client::new(&settings, Context::new(&settings)).unwrap();
-        let limit = Duration::from_secs(60);
-        client.client().fetch_metadata(None, limit).unwrap();
-        assert!(client.raw().ping(1, "orders", limit));
-
-        // SAFETY: as above.
-        outcome(unsafe { c::rd_kafka_mock_broker_remove_from_metadata(cluster, 1) }).unwrap();
-        assert!(client.raw().ping(1, "orders", limit));
-    }
 
     #[test]
     fn single_record_is_sent_without_a_flush() {

@@ -4,8 +4,12 @@
 //! that drops everything. librdkafka's connection errors are not enough, because a healthy broker closes idle
 //! connections too.
 //!
-//! An idle producer pings one broker about one topic. It lists all topics only while it lacks either. A producer with
-//! pending records names the topic of a recent one, which librdkafka requests anyway.
+//! A producer with pending records names the topic of a recent one, which librdkafka requests anyway. An idle producer
+//! names a topic that it could describe before, because any other name would fill the broker's log with denials. It
+//! lists all topics if it knows none, or if it may create topics, because librdkafka would then recreate a deleted one.
+//!
+//! The admin API's metadata requests are no alternative. librdkafka aborts the process if their response has an error
+//! such as `REBOOTSTRAP_REQUIRED`, or lists nothing (`rd_kafka_admin_response_parse`).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,6 +17,7 @@ use std::time::Duration;
 
 use rdkafka::error::KafkaError;
 use rdkafka::producer::Producer as _;
+use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
@@ -26,17 +31,17 @@ const QUIET: Duration = Duration::from_secs(2);
 /// How long brokers may take to answer. The request itself stays in the client for up to `socket.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the chosen broker may take before the probe tries any other.
-const CHOSEN_BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for a second attempt to list all topics.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after a list of all topics, if the next probe must list them again.
+const LISTING_PAUSE: Duration = Duration::from_secs(10);
 
 /// The delay after a failed probe.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A broker's id, and a topic that the client may describe. Any other topic would fill the broker's log with denials.
-type Target = (i32, String);
-
-/// What to probe next, if the response lists a broker and a topic.
-type Answer = Result<Option<Target>, KafkaError>;
+/// A topic that the response describes without an error, if there is one.
+type Answer = Result<Option<Arc<str>>, KafkaError>;
 
 /// The probe's schedule and its last result.
 #[derive(Debug)]
@@ -46,7 +51,8 @@ pub(crate) struct Probe {
     request: Option<JoinHandle<Answer>>,
     /// The topic of a recent record of the current client.
     topic: Option<Arc<str>>,
-    target: Option<Target>,
+    /// The topic that an idle producer names.
+    idle_topic: Option<Arc<str>>,
     creates_topics: bool,
     outage: Option<String>,
     bootstrap: Bootstrap,
@@ -59,7 +65,7 @@ impl Probe {
             next_at: Instant::now() + QUIET,
             request: None,
             topic: None,
-            target: None,
+            idle_topic: None,
             creates_topics: settings.creates_topics(),
             outage: None,
             bootstrap: Bootstrap::new(settings.servers()),
@@ -80,6 +86,7 @@ impl Probe {
 
     /// Notes that the producer has started to wait for a response after being idle.
     pub(crate) fn on_wait_start(&mut self) {
+        self.next_at = self.next_at.min(Instant::now() + QUIET);
         if self.outage.is_none() {
             self.bootstrap.postpone();
         }
@@ -110,19 +117,21 @@ impl Probe {
             let Some(request) = &mut self.request else {
                 sleep_until(self.next_at).await;
                 let client = client.clone();
-                let target = self.target.clone();
-                let creates_topics = self.creates_topics;
-                let topic = self.topic.clone().filter(|_| awaits_answer);
-                let probe = move || send_probe(&client, topic.as_deref(), target, creates_topics);
+                let topic = self.topic.clone().filter(|_| awaits_answer).or_else(|| self.idle_topic.clone());
+                let probe = move || send_probe(&client, topic.as_deref());
                 self.request = Some(tokio::task::spawn_blocking(probe));
                 continue;
             };
             let answer = request.await;
             self.request = None;
             match answer {
-                Ok(Ok(target)) => {
-                    self.target = target;
+                Ok(Ok(described)) => {
                     self.on_answer();
+                    if !self.creates_topics {
+                        self.idle_topic = described;
+                    } else if described.is_some() && !awaits_answer {
+                        self.next_at = Instant::now() + LISTING_PAUSE;
+                    }
                     if !awaits_answer {
                         client.context().on_answer();
                     }
@@ -143,7 +152,6 @@ impl Probe {
     /// Records a failed probe and returns its cause.
     fn on_failure(&mut self, error: &KafkaError, client: &Client) -> String {
         self.next_at = Instant::now() + RETRY_DELAY;
-        self.target = None;
         let timed_out = || format!("no broker has answered within {} s ({error})", TIMEOUT.as_secs());
         let cause = client.context().last_error().unwrap_or_else(timed_out);
         let unreachable = || format!("[kafka_unreachable] Kafka at {} is unreachable: {cause}", self.servers);
@@ -153,19 +161,14 @@ impl Probe {
     }
 }
 
-fn send_probe(client: &Client, pending_topic: Option<&str>, target: Option<Target>, creates_topics: bool) -> Answer {
-    if pending_topic.is_none()
-        && let Some((broker, topic)) = &target
-        && client.raw().ping(*broker, topic, CHOSEN_BROKER_TIMEOUT)
-    {
-        return Ok(target);
-    }
-    let metadata = client.client().fetch_metadata(pending_topic, TIMEOUT)?;
-    // The response may come from a bootstrap connection, which has no broker id.
-    let ids = || metadata.brokers().iter().map(|broker| broker.id());
-    let broker = ids().find(|id| *id == metadata.orig_broker_id()).or_else(|| ids().next());
-    let topic = metadata.topics().iter().find(|topic| topic.error().is_none());
-    // librdkafka would recreate a topic that a ping finds deleted, but it cannot create an invalid name.
-    let suffix = if creates_topics { "?" } else { "" };
-    Ok(broker.zip(topic.map(|topic| format!("{}{suffix}", topic.name()))))
+fn send_probe(client: &Client, topic: Option<&str>) -> Answer {
+    let metadata = match client.client().fetch_metadata(topic, TIMEOUT) {
+        // A connected broker may need longer for the topics of a large cluster.
+        Err(KafkaError::MetadataFetch(Code::OperationTimedOut)) if topic.is_none() => {
+            client.client().fetch_metadata(None, LISTING_TIMEOUT)?
+        }
+        answer => answer?,
+    };
+    let described = metadata.topics().iter().find(|topic| topic.error().is_none());
+    Ok(described.map(|topic| topic.name().into()))
 }

@@ -71,3 +71,24 @@ async fn slow_delivery_is_not_reported_as_unreachable() {
     }
     assert_eq!(harness.done, []);
 }
+
+#[tokio::test]
+async fn idle_producer_survives_a_request_to_bootstrap_again() {
+    let cluster = cluster(&["orders"]);
+    let mut harness = producer(&cluster, &[]);
+    harness.publish("orders", 0..1).await;
+    harness.deliveries(1).await;
+    // The first probe finds a topic, and the second one names it.
+    for errors in [0, 2] {
+        cluster.request_errors(
+            RDKafkaApiKey::Metadata,
+            &vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_REBOOTSTRAP_REQUIRED; errors],
+        );
+        let until = Instant::now() + Duration::from_secs(3);
+        while Instant::now() < until {
+            drive_briefly(&mut harness).await;
+        }
+    }
+    harness.publish("orders", 1..2).await;
+    assert_eq!(delivered(&harness.deliveries(1).await), [1]);
+}

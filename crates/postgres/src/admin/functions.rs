@@ -24,9 +24,9 @@ const OTHER: &str = "pg_advisory_lock_shared pg_advisory_unlock pg_advisory_unlo
     pg_advisory_xact_lock_shared pg_stat_get_live_tuples pg_stat_get_tuples_deleted pg_total_relation_size \
     pg_describe_object pg_get_functiondef";
 const WAL_OTHER: &str = "pg_advisory_xact_lock pg_control_checkpoint pg_copy_logical_replication_slot \
-    pg_create_logical_replication_slot pg_drop_replication_slot pg_logical_slot_get_binary_changes \
-    pg_logical_slot_peek_binary_changes pg_relation_filenode pg_sleep_for pg_stat_get_tuples_inserted \
-    pg_postmaster_start_time";
+                         pg_create_logical_replication_slot pg_drop_replication_slot \
+                         pg_logical_slot_get_binary_changes pg_logical_slot_peek_binary_changes pg_relation_filenode \
+                         pg_sleep_for pg_stat_get_tuples_inserted pg_postmaster_start_time pg_try_advisory_lock_shared";
 
 const DENIED: &str = "
 SELECT proname::text AS name, oid::regprocedure::text AS signature, quote_ident(current_user) AS role FROM pg_proc

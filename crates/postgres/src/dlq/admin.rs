@@ -15,6 +15,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{PgLsn, ToSql};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Listed, Mark, Selection};
+use walpost_core::position::Identity;
 use walpost_core::protocol::lsn::Lsn;
 
 use super::row::{COLUMNS, field, outbox};
@@ -141,6 +142,22 @@ impl DlqAdmin {
         field(&self.session.query_one(&sql(COUNT), &parameters.of_filter()).await?, "count")
     }
 
+    /// Unstable. Returns the identities of the entries that a fill or a backfill has written, in any state.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    #[doc(hidden)]
+    pub async fn filled_identities(&self) -> Result<Vec<Identity>, Error> {
+        let query = "SELECT id, timeline, commit_lsn, ordinal FROM walpost.dead_letter
+                     WHERE relay = $1 AND timeline = 0 AND ordinal >= 0";
+        let mut rows = self.session.stream(query, &[&self.relay]).await?;
+        let mut identities = Vec::new();
+        while let Some(row) = rows.next().await? {
+            identities.push(row::identity(&row)?);
+        }
+        Ok(identities)
+    }
+
     /// Returns the full entry with this id, if it exists.
     ///
     /// # Errors
@@ -205,7 +222,8 @@ fn sql(statement: &str) -> String {
     sql = sql.replace("{listed}", LISTED).replace("{columns}", COLUMNS).replace("{is_deferred}", IS_DEFERRED);
     for column in ["commit_time", "first_at", "last_at", "marked_at", "ended_at"] {
         let text = format!(
-            "coalesce(to_char(entry.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), entry.{column}::text) AS {column}_text"
+            "coalesce(to_char(entry.{column} AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS.US\"Z\"'), \
+             entry.{column}::text) AS {column}_text"
         );
         sql = sql.replace(&format!("{{utc({column})}}"), &text);
     }

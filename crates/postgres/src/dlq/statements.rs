@@ -19,6 +19,11 @@ pub(super) const IS_DEFERRED: &str = "(cause = 'route' AND starts_with(reason, '
 pub(super) const HAS_FAILED: &str =
     "(cause = 'row' OR (cause = 'route' AND NOT starts_with(reason, '[row_deferred] ')))";
 
+/// The cluster's identifier. It is unsigned, but PostgreSQL returns it as signed.
+pub(super) const SYSTEM_IDENTIFIER: &str = "
+(SELECT system_identifier::numeric + CASE WHEN system_identifier < 0 THEN 18446744073709551616 ELSE 0 END
+ FROM pg_control_system())";
+
 /// The most queues among which one poll chooses, so that its cost does not grow with the DLQ.
 const MAX_MARKED_HEADS: u32 = 1000;
 
@@ -72,9 +77,7 @@ pub(super) fn insert_entries(blocking: Blocking) -> String {
 WITH batch AS (
     SELECT entry.*,
            sha256(queue_text) AS queue,
-           -- The identifier is unsigned, but PostgreSQL returns it as signed.
-           (SELECT system_identifier::numeric + CASE WHEN system_identifier < 0 THEN 18446744073709551616 ELSE 0 END
-            FROM pg_control_system()) AS system_identifier
+           {SYSTEM_IDENTIFIER} AS system_identifier
     FROM unnest($3::bigint[], $4::pg_lsn[], $5::bigint[], $6::timestamptz[],
                 $7::text[], $8::text[], $9::text[], $10::text[], $11::text[], $12::bytea[],
                 $13::text[], $14::text[],
@@ -134,6 +137,34 @@ RETURNING id, timeline, commit_lsn, ordinal, reason, attempts = 1 AS is_new,
     )
 }
 
+/// Deletes the sent entries of the rows in the arrays `$2` to `$4`, so that those rows can be queued again.
+///
+/// After a restart, an older row of their key may have been sent again, and must not stay the last record. That cannot
+/// have happened while a newer row of the key is open.
+pub(super) fn forget_sent(blocking: Blocking) -> String {
+    let is_queued = blocking.is_queued();
+    format!(
+        "DELETE FROM walpost.dead_letter
+         WHERE id = ANY (ARRAY(
+             SELECT sent.id
+             FROM unnest($2::bigint[], $3::pg_lsn[], $4::bigint[]) AS batch (timeline, commit_lsn, ordinal)
+             CROSS JOIN LATERAL (
+                 SELECT id, queue, state FROM walpost.dead_letter AS entry
+                 WHERE (relay, system_identifier, entry.timeline, entry.commit_lsn, entry.ordinal)
+                     = ($1, {SYSTEM_IDENTIFIER}, batch.timeline, batch.commit_lsn, batch.ordinal)
+                 OFFSET 0
+             ) AS sent
+             LEFT JOIN LATERAL (
+                 SELECT queue, timeline, commit_lsn, ordinal FROM walpost.dead_letter
+                 WHERE relay = $1 AND {is_queued} AND (queue, id) <= (sent.queue, 9223372036854775807)
+                 ORDER BY queue DESC, id DESC LIMIT 1
+             ) AS last_entry ON last_entry.queue = sent.queue AND last_entry.timeline > 0
+             WHERE sent.state = 'sent' AND sent.queue IS NOT NULL
+               AND ((last_entry.commit_lsn, last_entry.ordinal) >= (batch.commit_lsn, batch.ordinal)) IS NOT TRUE
+         ))"
+    )
+}
+
 /// Summarizes the open entries of each key.
 ///
 /// The earliest commit time and the earliest LSN of a key are computed separately, because LSNs of different clusters
@@ -164,11 +195,13 @@ pub(super) fn any_head(blocking: Blocking) -> String {
     format!("SELECT FROM unnest($2::bytea[]) AS queue_text CROSS JOIN LATERAL {head} AS head LIMIT 1")
 }
 
-/// Counts the open entries.
+/// Counts the open entries, and finds one of at least `$2` bytes that the relay is about to read.
 pub(super) fn totals() -> String {
     format!(
         "SELECT count(*) AS entries,
                 count(*) FILTER (WHERE {HAS_FAILED}) AS failed_entries,
+                min(id) FILTER (WHERE octet_length(insert_message) >= $2 AND (state = 'replay' OR {IS_DEFERRED}))
+                    AS large_id,
                 coalesce(sum(octet_length(insert_message)) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes
          FROM walpost.dead_letter
          WHERE relay = $1 AND {IS_OPEN}"
@@ -176,11 +209,12 @@ pub(super) fn totals() -> String {
 }
 
 /// Returns the query for the marked entries that are ready to be processed: at most `$2` entries, and about `$3` bytes.
-/// It also returns the deferred entries in `$4`, as far as there is room.
+/// It also returns the deferred entries in `$4`. If there is no room for all, the oldest go first.
 ///
 /// The query skips through the index from one queue with a mark to the next, so a long queue costs no more than a short
 /// one, and a queue without marks costs nothing. From each queue whose head is marked, it takes the entries up to the
-/// first unmarked one. The queues share the limit equally. A drop need not wait for a deferred head.
+/// first unmarked one. The queues and the deferred entries share the limit equally, because the next poll waits for
+/// the slowest queue. A drop need not wait for a deferred head.
 pub(super) fn marked(blocking: Blocking) -> String {
     let is_queued = blocking.is_queued();
     let head = blocking.head_of("marked_queues.queue");
@@ -210,7 +244,8 @@ pub(super) fn marked(blocking: Blocking) -> String {
                        WHERE relay = $1 AND {is_queued}
                          AND entry.queue BETWEEN marked_heads.queue AND marked_heads.queue
                        ORDER BY queue, id
-                       LIMIT greatest(1, $2::bigint / (SELECT count(*) FROM marked_heads))) AS first_entries
+                       LIMIT greatest(1, $2::bigint / (SELECT count(*) + cardinality($4::bigint[]) FROM marked_heads))
+                 ) AS first_entries
              ) AS front
              WHERE is_unblocked
              UNION ALL
@@ -230,7 +265,7 @@ pub(super) fn marked(blocking: Blocking) -> String {
              WHERE state = 'waiting' AND {IS_DEFERRED}
              UNION ALL
              SELECT unnest($4::bigint[])
-             LIMIT $2::bigint
+             ORDER BY id LIMIT $2::bigint
          ) {entries}"
     )
 }
@@ -258,7 +293,14 @@ pub(super) fn entries_within(ids: &str) -> String {
 /// A parked or deferred entry whose replay fails becomes a failed entry, unless the new reason defers it. Repeating the
 /// call after a lost response changes nothing, and neither does a probe that fails as before. A failed replay clears
 /// only the mark that the relay acted on, so a newer request from an operator stays pending.
+///
+/// A sent entry loses its payload and its row if it was deferred, or parked behind a deferred one. `$7` says whether
+/// any can be, and `$8` has the queues whose parked entries follow a failed one instead.
 pub(super) fn conclude() -> String {
+    let is_cleared = format!(
+        "outcome.state = 'sent'
+         AND ({IS_DEFERRED} OR ($7 AND cause = 'parked' AND (queue = ANY ($8::bytea[])) IS NOT TRUE))"
+    );
     format!(
         "
 UPDATE walpost.dead_letter AS entry
@@ -270,6 +312,9 @@ SET last_at = now(),
     attempts = attempts + CASE WHEN outcome.state = 'dropped' THEN 0 ELSE 1 END,
     ended_at = CASE WHEN outcome.state <> 'waiting' THEN now() END,
     reason = coalesce(new_reason, reason),
+    payload = CASE WHEN {is_cleared} THEN NULL ELSE payload END,
+    payload_column = CASE WHEN {is_cleared} THEN NULL ELSE payload_column END,
+    insert_message = CASE WHEN {is_cleared} THEN ''::bytea ELSE insert_message END,
     marked_by = CASE WHEN outcome.state <> 'waiting' OR entry.marked_at IS NOT NULL THEN marked_by END,
     cause = CASE WHEN outcome.state <> 'waiting' OR {HAS_FAILED} THEN cause
                  WHEN starts_with(new_reason, '[row_deferred] ') THEN 'route'

@@ -4,7 +4,9 @@
 //! is lost, a statement times out or a call is canceled, the next call reconnects.
 
 mod adoption;
+mod clearing;
 mod probing;
+mod restart;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,11 +18,12 @@ use walpost_core::dlq::TableNames;
 use walpost_core::dlq::admin::FOLLOWS;
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, ParkingKey, Request};
 use walpost_core::internal::deferral::{Deferral, Probes};
-use walpost_core::internal::lasting::{self, Lifetime, raise};
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding, raise};
+use walpost_core::internal::{Finding, Hint, codes, counted};
 use walpost_core::port::DeadLetters;
 use walpost_core::table::TableName;
 
+use self::clearing::FailedQueues;
 use super::parked::{self, KeyEntries};
 use super::row::{Batch, field};
 use super::statements::{self, Blocking, PURGE};
@@ -48,6 +51,9 @@ const MAX_MARKED_BYTES: i64 = 16 << 20;
 const PURGE_INTERVAL: Duration = Duration::from_secs(60);
 const PURGE_BATCH: i64 = 500;
 
+/// The size from which a row is named before it is read or written.
+const HUGE_ROW: i32 = 16 << 20;
+
 const SERVER_ENCODING: &str = "SELECT current_setting('server_encoding') AS server_encoding";
 
 /// How many parked entries are marked for automatic replay at once, across all queues. More are marked when these have
@@ -67,8 +73,10 @@ pub struct DlqTable {
     charset: Option<Charset>,
     purged: Option<Instant>,
     has_purge_failed: bool,
-    /// The `marked_at` of each entry that [`DeadLetters::marked`] has returned and that is not concluded yet.
-    mark_times: BTreeMap<DeadLetterId, Option<ServerTime>>,
+    /// The entries that [`DeadLetters::marked`] has returned and that are not concluded yet.
+    polled: BTreeMap<DeadLetterId, Polled>,
+    failed_queues: FailedQueues,
+    first_wal_end: Option<PgLsn>,
     table_names: TableNames,
     deferral: Deferral,
     /// Whether the policy lets rows overtake a failed one.
@@ -76,6 +84,14 @@ pub struct DlqTable {
     probes: Probes,
     /// The time of the first inventory, from which the probes' clock runs.
     opened_at: Option<Instant>,
+}
+
+/// What a poll has returned about an entry.
+#[derive(Debug, Clone, Copy)]
+struct Polled {
+    marked_at: Option<ServerTime>,
+    /// Whether it had passed the filters when it was stored, and is to be sent.
+    is_expected: bool,
 }
 
 /// A statement and its parameters.
@@ -96,7 +112,9 @@ impl DlqTable {
             charset: None,
             purged: None,
             has_purge_failed: false,
-            mark_times: BTreeMap::new(),
+            polled: BTreeMap::new(),
+            failed_queues: FailedQueues::new(),
+            first_wal_end: None,
             table_names: TableNames::new(),
             deferral: Deferral::default(),
             is_overtaking: false,
@@ -234,17 +252,27 @@ impl DeadLetters for DlqTable {
     async fn inventory(&mut self) -> Result<Inventory, Error> {
         let relay = self.relay.clone();
         let mut inventory = Inventory::default();
+        let is_first = self.opened_at.is_none();
         self.load_deferred().await?;
+        if is_first {
+            self.load_failed_queues().await?;
+        }
         let rows = self.execute(&[(&statements::parked_keys(self.blocking()), vec![&relay])]).await?;
         self.table_names = table_names(&rows)?;
         // Each row is freed once it is read, because there can be tens of thousands.
         inventory.parked = parked::keys(rows.into_iter().map(|row| key_entries(&row)).collect::<Result<_, _>>()?)?;
         // Release parked entries only after every entry's key has been validated.
         self.execute(&[(&statements::release_all(self.blocking()), vec![&relay, &FOLLOWS, &RELEASE_BATCH])]).await?;
-        if let Some(row) = self.execute(&[(&statements::totals(), vec![&relay])]).await?.first() {
+        if let Some(row) = self.execute(&[(&statements::totals(), vec![&relay, &HUGE_ROW])]).await?.first() {
             inventory.letters = count(row, "entries")?;
             inventory.roots = count(row, "failed_entries")?;
             inventory.parked_bytes = count(row, "parked_bytes")?;
+            if let Some(id) = field::<Option<i64>>(row, "large_id")?.filter(|_| is_first) {
+                warn_about_memory(
+                    &format!("DLQ entry {id}"),
+                    Hint::new("drop it: ").walpost(format!("dlq drop --id {id}")),
+                );
+            }
         }
         self.purge().await;
         Ok(inventory)
@@ -261,6 +289,14 @@ impl DeadLetters for DlqTable {
             return Ok(Vec::new());
         }
         let relay = self.relay.clone();
+        for entry in
+            entries.iter().filter(|entry| i32::try_from(entry.row.insert.len()).unwrap_or(i32::MAX) >= HUGE_ROW)
+        {
+            let id = entry.event_id.as_deref().unwrap_or_default();
+            let row = format!("the row {id:?} of {}, committed at {},", entry.table, entry.identity.commit_lsn);
+            warn_about_memory(&row, Hint::new("set dead_letter.keep = \"reference\""));
+        }
+        self.forget_sent(entries).await?;
         let batches = Batch::split(entries, self.charset().await?)?;
         let insert = statements::insert_entries(self.blocking());
         let mut statements: Vec<Statement<'_>> = Vec::new();
@@ -303,7 +339,11 @@ impl DeadLetters for DlqTable {
         self.release_buffers(marked.iter().map(|marked| &marked.letter));
         for row in &rows {
             let id = DeadLetterId(field(row, "id")?);
-            self.mark_times.insert(id, field(row, "marked_at")?);
+            let is_expected = field::<&str>(row, "state")? != "drop" && field::<Option<&str>>(row, "topic")?.is_some();
+            self.polled.insert(id, Polled { marked_at: field(row, "marked_at")?, is_expected });
+            if let Ok(index) = marked.binary_search_by_key(&id, |marked| marked.id) {
+                self.note_leaving(row, &marked[index].letter.cause)?;
+            }
             self.probes.marked(id, &reason(row)?);
         }
         Ok(marked)
@@ -328,25 +368,34 @@ impl DeadLetters for DlqTable {
                 Conclusion::Returned(reason) => Some(text::write(reason.as_bytes(), charset)),
                 Conclusion::Sent | Conclusion::Dropped => None,
             });
-            let mark_time = self.mark_times.get(id);
-            clears_any_mark.push(mark_time.is_none());
-            marked_at.push(mark_time.copied().flatten());
+            let polled = self.polled.get(id);
+            clears_any_mark.push(polled.is_none());
+            marked_at.push(polled.and_then(|polled| polled.marked_at));
             if outcome.is_final() || self.blocking() == Blocking::ExceptFailed {
                 ended_ids.push(id.0);
             }
         }
         let conclude = statements::conclude();
         let release = statements::release_after_concluded(self.blocking());
-        let mut transaction: Vec<Statement<'_>> =
-            vec![(&conclude, vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at])];
+        let may_defer = self.deferral.is_active;
+        let failed_queues = Vec::from_iter(self.failed_queues.iter().cloned());
+        let mut transaction: Vec<Statement<'_>> = vec![(
+            &conclude,
+            vec![&relay, &ids, &states, &reasons, &clears_any_mark, &marked_at, &may_defer, &failed_queues],
+        )];
         // This must be a separate statement, so that it sees the new states.
         if !ended_ids.is_empty() {
             transaction.push((&release, vec![&relay, &FOLLOWS, &RELEASE_BATCH, &ended_ids]));
         }
         self.execute(&transaction).await?;
+        let mut filtered = 0;
         for (id, outcome) in outcomes {
             self.probes.concluded(*id, outcome);
-            self.mark_times.remove(id);
+            let was_expected = self.polled.remove(id).is_some_and(|polled| polled.is_expected);
+            filtered += u64::from(was_expected && *outcome == Conclusion::Dropped);
+        }
+        if filtered > 0 {
+            warn_about_filter(filtered);
         }
         self.purge().await;
         Ok(())
@@ -355,6 +404,19 @@ impl DeadLetters for DlqTable {
     async fn tidy(&mut self) {
         self.purge().await;
     }
+}
+
+/// Names a row before the relay reads or writes it, because a lack of memory ends the process without a message.
+fn warn_about_memory(row: &str, other_way: Hint) {
+    let message = format!("{row} has over {} MiB, and the DLQ needs several times that in memory", HUGE_ROW >> 20);
+    let hint = Hint::new("if the relay now runs out of memory, raise its limit, or ").append(other_way);
+    log_finding!(&Finding::warning(codes::DLQ_ROW_LARGE, "", message, hint));
+}
+
+fn warn_about_filter(rows: u64) {
+    let message = format!("dropped {} from the DLQ that the filters now exclude", counted(rows, "row"));
+    let hint = Hint::new("to list them, run: ").walpost("dlq list --state dropped");
+    log_finding!(&Finding::warning(codes::DLQ_ROWS_FILTERED, "", message, hint));
 }
 
 fn state_of(outcome: &Conclusion) -> &'static str {

@@ -291,6 +291,20 @@ impl PolledTable {
     }
 
     /// Returns the clauses that select the rows of a filter.
+    /// Unstable. Returns the error of the first row that waits for a retry.
+    ///
+    /// # Errors
+    /// The table cannot be read.
+    #[doc(hidden)]
+    pub async fn retry_reason(&self, session: &Session) -> Result<Option<String>, Error> {
+        let Sql { table, may_block, is_timed, columns: Columns { id, last_error, .. }, .. } = &self.sql;
+        let statement = format!(
+            "SELECT {last_error} FROM {table} WHERE ({may_block}) AND {is_timed} AND {last_error} IS NOT NULL ORDER BY \
+             {id} + 0 LIMIT 1"
+        );
+        Ok(session.text_rows(&statement).await?.first().and_then(|row| row.text(0)).map(str::to_owned))
+    }
+
     fn selected(&self, filter: &Filter) -> String {
         let Sql { table, columns: Columns { id, .. }, .. } = &self.sql;
         let limit = filter.limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();

@@ -1,12 +1,21 @@
-//! Shows a streaming relay's progress in the `application_name` of one of its sessions.
+//! Shows a streaming relay's progress in the keys of shared advisory locks, which one of its sessions holds.
 //!
-//! Every role can read that name, setting it writes no WAL, and it ends with the session. Version 1 of the format is
-//! `walpost:1 WALSENDER POSITION ROW OLDEST TIME`. The numbers are hexadecimal, and the times are seconds since 2000.
+//! Every role can read those in `pg_locks`, taking them writes no WAL, and they end with the session. Monitoring makes
+//! no time series of them, as it does of each `application_name`.
 //!
-//! The report changes at most twice a second. It counts for five seconds, and only if it names
-//! the slot's `active_pid`, and comes from that process's role and database. If that session alone reconnects as a new
-//! user, the reports pause until the stream reconnects too. When an open transaction has left a WAL record half
-//! flushed, the commands commit an empty transaction, so that the relay can pass it.
+//! In version 2 of the format, a report is seven locks with two keys each. The first key is `FIRST_CLASS`, plus eight
+//! times the report's turn, plus the number of the word. The second key is the word: the walsender's PID, the report's
+//! number, the two halves of the position, the row, and two times in seconds since 2000. Locks cannot be taken
+//! together, so the reports take three turns, and the previous one stays complete while the next is written.
+//!
+//! The report changes at most twice a second. It counts for five seconds, and only if it names the slot's `active_pid`,
+//! and comes from that process's role and database. If that session alone reconnects as a new user, the reports pause
+//! until the stream reconnects too. When an open transaction has left a WAL record half flushed, the commands commit an
+//! empty transaction, so that the relay can pass it.
+
+mod version_1;
+
+use std::collections::VecDeque;
 
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -16,24 +25,38 @@ use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field};
 
-const PREFIX: &str = "walpost:1";
+/// "wal" in ASCII, and a zero byte.
+const FIRST_CLASS: i32 = 0x7761_6c00;
+const CLASSES_PER_TURN: i32 = 8;
+const TURNS: i32 = 3;
 
 /// An older report is that of a frozen relay.
 const MAX_AGE_SECONDS: u64 = 5;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+// It never waits for a lock. It appends the server's time to the words.
 const WRITE: &str = "
-SELECT set_config('application_name', $1 || to_hex(extract(epoch FROM now() - '2000-01-01Z')::int8), false)
-FROM pg_stat_activity WHERE pid = $2 AND pg_postmaster_start_time() = $3 AND usename = session_user";
+SELECT words,
+       (SELECT count(pg_try_advisory_lock_shared($1 + number::int4 - 1, word))
+        FROM unnest(words) WITH ORDINALITY AS new (word, number)),
+       (SELECT count(pg_advisory_unlock_shared($3 + number::int4 - 1, word))
+        FROM unnest($4::int4[]) WITH ORDINALITY AS old (word, number))
+FROM (SELECT $2::int4[] || extract(epoch FROM now() - '2000-01-01Z')::int8::bit(32)::int4 AS words
+      FROM pg_stat_activity WHERE pid = $5 AND pg_postmaster_start_time() = $6 AND usename = session_user) AS report";
 
 const READ: &str = "
-SELECT reporter.application_name AS report, extract(epoch FROM now() - '2000-01-01Z')::int8 AS now
+SELECT array_agg(objid::int8 ORDER BY classid) AS words, slot.active_pid,
+       extract(epoch FROM now() - '2000-01-01Z')::int8 AS now
 FROM pg_replication_slots AS slot
 JOIN pg_stat_activity AS walsender ON walsender.pid = slot.active_pid
 JOIN pg_stat_activity AS reporter ON reporter.usesysid = walsender.usesysid AND reporter.datid = slot.datoid
+JOIN pg_locks AS lock ON lock.pid = reporter.pid AND lock.locktype = 'advisory' AND lock.objsubid = 2
 WHERE slot.slot_name = $1 AND slot.database = current_database()
-  AND starts_with(reporter.application_name, format('%s %s ', $2::text, to_hex(slot.active_pid)))";
+  AND lock.classid::int8 - $2::int4 BETWEEN 0 AND $3::int4 * $4::int4 - 1
+GROUP BY slot.active_pid, reporter.pid, (lock.classid::int8 - $2) / $3";
 
 /// The process that serves a relay's stream. The server's start distinguishes it from the same PID elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +76,43 @@ impl Walsender {
     }
 }
 
+/// A session that shows reports.
+#[derive(Debug)]
+pub struct Reporter {
+    /// The session, which may run other queries too.
+    pub session: Session,
+    /// The number of the next report.
+    number: i32,
+    /// The first class and the words of the last two reports.
+    held: VecDeque<(i32, Vec<i32>)>,
+}
+
+impl Reporter {
+    /// Takes a session that holds no report.
+    #[must_use]
+    pub fn new(session: Session) -> Self {
+        Self { session, number: 0, held: VecDeque::new() }
+    }
+
+    /// Returns `None` if the session has another server or role than the walsender, or has used all numbers.
+    ///
+    /// # Errors
+    /// The statement failed.
+    pub async fn write(mut self, report: Report, walsender: Walsender) -> Result<Option<Self>, Error> {
+        let Walsender { pid, server_start } = walsender;
+        let class = FIRST_CLASS + CLASSES_PER_TURN * (self.number % TURNS);
+        let words = report.words(pid, self.number);
+        let oldest = if self.held.len() > 1 { self.held.pop_front() } else { None };
+        let (old_class, old_words) = oldest.unwrap_or_default();
+        let server_start = ServerTime(server_start);
+        let mut rows =
+            self.session.query_prepared(WRITE, &[&class, &words, &old_class, &old_words, &pid, &server_start]).await?;
+        let Some(row) = rows.pop() else { return Ok(None) };
+        self.held.push_back((class, field(&row, "words")?));
+        Ok(self.number.checked_add(1).map(|number| Self { number, ..self }))
+    }
+}
+
 /// How far a relay has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Report {
@@ -65,44 +125,52 @@ pub struct Report {
 }
 
 impl Report {
-    /// Returns `false` if the session has another server or role than the walsender.
-    ///
-    /// # Errors
-    /// The statement failed.
-    pub async fn write(self, session: &Session, walsender: Walsender) -> Result<bool, Error> {
-        let Walsender { pid, server_start } = walsender;
-        Ok(!session.query_prepared(WRITE, &[&self.text(pid), &pid, &ServerTime(server_start)]).await?.is_empty())
-    }
-
     /// Returns the report of the relay that reads the slot now, if it has a fresh one.
     ///
     /// # Errors
     /// The session has ended.
     pub async fn read(session: &Session, slot: &SlotName) -> Result<Option<Self>, Error> {
-        for row in session.query_prepared(READ, &[&slot.as_str(), &PREFIX]).await? {
-            if let Some(report) = Self::parse(field(&row, "report")?, field(&row, "now")?) {
-                return Ok(Some(report));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the report without its time, which the server appends.
-    fn text(self, pid: i32) -> String {
-        let oldest = self.oldest.map_or(0, |time| time.postgres_micros() / MICROS_PER_SECOND);
-        format!("{PREFIX} {pid:x} {:x} {:x} {oldest:x} ", self.settled.get(), self.row)
-    }
-
-    fn parse(text: &str, now: i64) -> Option<Self> {
-        let [_prefix, _walsender, settled, row, oldest, time] = Vec::from_iter(text.split(' '))[..] else {
-            return None;
+        let rows = match session.query_prepared(READ, &[&slot.as_str(), &FIRST_CLASS, &CLASSES_PER_TURN, &TURNS]).await
+        {
+            // A hardened server may deny `pg_locks`.
+            Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => Vec::new(),
+            rows => rows?,
         };
-        let settled = Lsn::new(u64::from_str_radix(settled, 16).ok()?);
-        let oldest = i64::from_str_radix(oldest, 16).ok()?.checked_mul(MICROS_PER_SECOND)?;
-        let oldest = (oldest > 0).then_some(Timestamp::from_postgres_micros(oldest));
-        let is_fresh = i64::from_str_radix(time, 16).ok()?.abs_diff(now) <= MAX_AGE_SECONDS;
-        is_fresh.then_some(Self { settled, row: u32::from_str_radix(row, 16).ok()?, oldest })
+        let mut reports = Vec::new();
+        for row in rows {
+            let words: Vec<i64> = field(&row, "words")?;
+            reports.extend(Self::parse(&words, field(&row, "active_pid")?, field(&row, "now")?));
+        }
+        match reports.into_iter().max_by_key(|(number, _)| *number) {
+            Some((_, report)) => Ok(Some(report)),
+            None => version_1::read(session, slot).await,
+        }
     }
+
+    /// Returns the words without the time, which the server appends.
+    fn words(self, pid: i32, number: i32) -> Vec<i32> {
+        let oldest = self.oldest.map_or(0, |time| time.postgres_micros() / MICROS_PER_SECOND);
+        let [high, low] = [self.settled.get() >> 32, self.settled.get() & 0xffff_ffff];
+        let unsigned = [high, low, self.row.into(), oldest.cast_unsigned()];
+        let words = unsigned.map(|word| u32::try_from(word).unwrap_or_default().cast_signed());
+        [&[pid, number][..], &words].concat()
+    }
+
+    /// Returns a report and its number. `pg_locks` shows the words as unsigned.
+    fn parse(words: &[i64], active_pid: i32, now: i64) -> Option<(i64, Self)> {
+        let [pid, number, high, low, row, oldest, time] = *words else { return None };
+        let settled = Lsn::new(high.cast_unsigned() << 32 | low.cast_unsigned());
+        let report = Self { settled, row: u32::try_from(row).ok()?, oldest: commit_time(oldest) };
+        (pid == i64::from(active_pid) && is_fresh(time, now)).then_some((number, report))
+    }
+}
+
+fn commit_time(seconds: i64) -> Option<Timestamp> {
+    seconds.checked_mul(MICROS_PER_SECOND).filter(|micros| *micros > 0).map(Timestamp::from_postgres_micros)
+}
+
+fn is_fresh(time: i64, now: i64) -> bool {
+    time.abs_diff(now) <= MAX_AGE_SECONDS
 }
 
 #[cfg(test)]
@@ -110,18 +178,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_1_fits_a_name_and_expires() {
-        let fixture = "walpost:1 7fffffff ffffffffffffffff ffffffff 32c8a000 32c8a010";
-        let oldest = Some(Timestamp::from_postgres_micros(0x32c8_a000 * MICROS_PER_SECOND));
-        let report = Report { settled: Lsn::new(u64::MAX), row: u32::MAX, oldest };
-        assert_eq!(report.text(i32::MAX) + "32c8a010", fixture);
-        assert!(fixture.len() <= 63);
-        assert_eq!(Report::parse(fixture, 0x32c8_a015), Some(report));
-        for now in [0x32c8_a016, 0x32c8_a000] {
-            assert_eq!(Report::parse(fixture, now), None);
-        }
-        for malformed in ["walpost:1 1 1 0", "walpost:1 1 x 0 0 0", "walpost:1 1 1 0 7fffffffffffffff 0"] {
-            assert_eq!(Report::parse(malformed, 0), None);
-        }
+    fn version_2_is_complete_fresh_and_of_the_walsender() {
+        let fixture = [42, 7, 0xffff_ffff, 0x8000_0001, 0xffff_fffe, 0x32c8_a000, 0x32c8_a010];
+        let report =
+            Report { settled: Lsn::new(0xffff_ffff_8000_0001), row: 0xffff_fffe, oldest: commit_time(0x32c8_a000) };
+        let written = report.words(42, 7).into_iter().map(|word| i64::from(word.cast_unsigned()));
+        assert_eq!(Vec::from_iter(written), fixture[..6]);
+        assert_eq!(Report::parse(&fixture, 42, 0x32c8_a015), Some((7, report)));
+        assert_eq!(Report::parse(&fixture, 42, 0x32c8_a016), None);
+        assert_eq!(Report::parse(&fixture, 43, 0x32c8_a010), None);
+        assert_eq!(Report::parse(&fixture[1..], 7, 0x32c8_a010), None);
     }
 }

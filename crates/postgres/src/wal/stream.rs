@@ -41,6 +41,8 @@ pub struct StreamSettings {
     has_transaction_timeout: bool,
     /// Whether the native engine asks for large transactions before they commit.
     pub(super) is_streaming: bool,
+    /// Whether the native engine asks for logical messages.
+    wants_messages: bool,
 }
 
 impl StreamSettings {
@@ -61,6 +63,7 @@ impl StreamSettings {
             engine: Engine::Native,
             has_transaction_timeout: false,
             is_streaming: false,
+            wants_messages: true,
         }
     }
 
@@ -83,6 +86,14 @@ impl StreamSettings {
     #[must_use]
     pub fn with_server_version(mut self, version: i32) -> Self {
         self.has_transaction_timeout = version >= 170_000;
+        self
+    }
+
+    /// Unstable. Sets whether the server sends logical messages, which any role can emit in any size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_messages(mut self, wants_messages: bool) -> Self {
+        self.wants_messages = wants_messages;
         self
     }
 

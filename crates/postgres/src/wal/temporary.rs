@@ -12,8 +12,6 @@ use crate::client::sql::{BULK_TIMEOUT, Results, Session, field};
 
 const NAME: &str = "'walpost_temporary_' || pg_backend_pid()";
 
-const PLUGIN_OPTIONS: &str = " 'proto_version', '1', 'messages', 'true', 'publication_names', $1::text";
-
 // An asynchronous commit is visible before it is flushed, and decoding stops at the flushed position. The WAL writer
 // flushes it within three of its cycles ("Asynchronous Commit" in the PostgreSQL manual).
 const AWAIT_FLUSH: &str = "
@@ -25,6 +23,7 @@ WHERE pg_current_wal_flush_lsn() < pg_current_wal_insert_lsn()";
 pub struct TemporarySlot {
     session: Session,
     publications: String,
+    wants_messages: bool,
 }
 
 /// The pgoutput messages of one read.
@@ -51,7 +50,19 @@ impl TemporarySlot {
         };
         session.query(&create, &[]).await?;
         let publications = publications.iter().map(|name| quote_identifier(name)).collect::<Vec<_>>().join(",");
-        Ok(Self { session, publications })
+        Ok(Self { session, publications, wants_messages: true })
+    }
+
+    /// Unstable. Sets whether reads return logical messages, which any role can emit in any size.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_messages(self, wants_messages: bool) -> Self {
+        Self { wants_messages, ..self }
+    }
+
+    /// Returns the last arguments of a read. `$1` is the list of publications.
+    fn plugin_options(&self) -> String {
+        format!("'proto_version', '1', 'messages', '{}', 'publication_names', $1::text", self.wants_messages)
     }
 
     /// Returns the messages of all transactions that have committed so far, and advances the slot past them.
@@ -60,7 +71,8 @@ impl TemporarySlot {
     /// The server cannot decode the WAL.
     pub async fn read(&mut self) -> Result<Changes, Error> {
         self.session.query(AWAIT_FLUSH, &[]).await?;
-        let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS})");
+        let options = self.plugin_options();
+        let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {options})");
         self.session.stream(&read, &[&self.publications]).await.map(Changes)
     }
 
@@ -81,11 +93,12 @@ impl TemporarySlot {
     pub async fn oldest_waiting_xid(&self, limit: i64) -> Result<u32, Error> {
         let limit = limit % crate::xid::EPOCH;
         self.session.query(AWAIT_FLUSH, &[]).await?;
+        let options = self.plugin_options();
         // A Begin message ('B') has the ID of the top-level transaction, which is older than its subtransactions.
         let oldest = format!(
-            "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS}) \
-                 WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{limit}'::xid) AS pending \
-             ORDER BY age(xid) DESC LIMIT 1"
+            "SELECT xid::text::int8 FROM (SELECT xid FROM pg_logical_slot_peek_binary_changes({NAME}, NULL, NULL, \
+             {options}) WHERE get_byte(data, 0) = 66 UNION ALL SELECT '{limit}'::xid) AS pending ORDER BY age(xid) \
+             DESC LIMIT 1"
         );
         crate::xid::read(&self.session.query_one(&oldest, &[&self.publications]).await?, 0)
     }

@@ -1,6 +1,7 @@
 //! Appends the waiting entries of one server in batches, and waits until each is durable.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
 
 use redis::{Cmd, Value};
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -13,6 +14,10 @@ use super::link::Link;
 use super::options::Options;
 
 const SCRIPT: &str = include_str!("append.lua");
+const TRIM_SCRIPT: &str = include_str!("trim.lua");
+
+/// How many streams a connection remembers for a trim. Rows choose their names, so the number needs a bound.
+const MAX_STREAMS: usize = 10_000;
 
 /// A script blocks the server, so only a single run may exceed these.
 pub(super) const SCRIPT_ENTRIES: usize = 500;
@@ -57,7 +62,9 @@ impl Writer {
         let link = Arc::new(link);
         let (queue, jobs) = mpsc::unbounded_channel();
         let jobs = Arc::new(Mutex::new(jobs));
-        let tasks = (0..OPEN_BATCHES).map(|_| write_all(Arc::clone(&link), Arc::clone(&jobs))).collect();
+        let streams = Arc::new(Streams::default());
+        let tasks = (0..OPEN_BATCHES).map(|_| write_all(Arc::clone(&link), Arc::clone(&jobs), Arc::clone(&streams)));
+        let tasks = tasks.collect();
         Ok(Self { _tasks: tasks, link, queue })
     }
 
@@ -97,13 +104,35 @@ impl Job {
     }
 }
 
-async fn write_all(link: Arc<Link>, queue: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>) {
+/// The streams to which a connection has appended with `max_age_ms`.
+#[derive(Default)]
+struct Streams(std::sync::Mutex<BTreeSet<String>>);
+
+impl Streams {
+    fn add(&self, name: &str) {
+        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if names.len() < MAX_STREAMS && !names.contains(name) {
+            names.insert(name.to_owned());
+        }
+    }
+
+    /// Trims all of them, because one that gets no new entries may hold the memory. The next append shows the result.
+    async fn trim(&self, link: &Link) -> Result<(), SendError> {
+        let mut commands = redis::pipe();
+        for name in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            commands.cmd("EVAL").arg(TRIM_SCRIPT).arg(1).arg(name).arg(link.options.max_age_ms);
+        }
+        link.exchange(&commands).await.map(drop)
+    }
+}
+
+async fn write_all(link: Arc<Link>, queue: Arc<Mutex<mpsc::UnboundedReceiver<Job>>>, streams: Arc<Streams>) {
     let mut broken: Option<SendError> = None;
     while let Some(jobs) = next_batch(&queue).await {
         let scripts = into_scripts(jobs);
         let written = match &broken {
             Some(error) => Err(error.clone()),
-            None => write(&link, &scripts).await,
+            None => write(&link, &scripts, &streams).await,
         };
         let outcomes = written.unwrap_or_else(|error| vec![Err(broken.insert(error).clone().into()); scripts.len()]);
         for (jobs, outcome) in scripts.into_iter().zip(outcomes) {
@@ -153,15 +182,19 @@ fn into_scripts(mut jobs: Vec<Job>) -> Vec<Vec<Job>> {
 }
 
 /// Returns the outcome of each script. After an error, the connection must be replaced.
-async fn write(link: &Link, scripts: &[Vec<Job>]) -> Result<Vec<Result<(), Failure>>, SendError> {
+async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<Vec<Result<(), Failure>>, SendError> {
     if scripts.is_empty() {
         return Ok(Vec::new());
     }
     let options = &*link.options;
     let mut commands = redis::pipe();
     for jobs in scripts {
+        let stream = jobs[0].stream_name(options);
+        if options.max_age_ms > 0 {
+            streams.add(&stream);
+        }
         let mut script = redis::cmd("EVAL");
-        script.arg(SCRIPT).arg(1).arg(jobs[0].stream_name(options)).arg(&*jobs[0].run[0].relay).arg(options.max_age_ms);
+        script.arg(SCRIPT).arg(1).arg(stream).arg(&*jobs[0].run[0].relay).arg(options.max_age_ms);
         for message in jobs.iter().flat_map(|job| &*job.run) {
             entry::write(message, link.deduplicates, &mut script);
         }
@@ -177,12 +210,20 @@ async fn write(link: &Link, scripts: &[Vec<Job>]) -> Result<Vec<Result<(), Failu
     if let Some(wait) = wait_command(options, timeout.as_millis().max(1)) {
         commands.add_command(wait);
     }
-    let mut replies = link.exchange(&commands).await?.into_iter();
+    let replies = link.exchange(&commands).await?;
+    if options.max_age_ms > 0 && replies.iter().any(is_out_of_memory) {
+        streams.trim(link).await?;
+    }
+    let mut replies = replies.into_iter();
     let outcomes: Vec<_> = scripts.iter().zip(&mut replies).map(|(jobs, value)| outcome(link, jobs, value)).collect();
     if let Some(waited) = replies.next_back().filter(|_| outcomes.iter().any(Result::is_ok)) {
         require_durable(link, waited).map_err(|error| SendError { kind: ErrorKind::Unreachable, ..error })?;
     }
     Ok(outcomes)
+}
+
+fn is_out_of_memory(reply: &Value) -> bool {
+    matches!(reply, Value::ServerError(error) if error.code() == "OOM")
 }
 
 fn outcome(link: &Link, jobs: &[Job], value: Value) -> Result<(), Failure> {

@@ -70,6 +70,10 @@ pub fn run(
         run.inject(step)?;
         for shop in &mut run.shops {
             shop.await_backlog(&*run.server)?;
+            // After the other faults, a request that timed out can still arrive.
+            if matches!(step.fault, Fault::RelayKill | Fault::RelayStop | Fault::Rejection) {
+                shop.await_newest(&*run.server)?;
+            }
         }
     }
     for shop in &mut run.shops {

@@ -10,7 +10,8 @@
 //! order. A row without a sequence number may arrive at any offset. Dead letters are checked against both the rows and
 //! the records (see [`Letters`]).
 //!
-//! **Duplicates** are not errors in themselves. Each one must fall within a [`Window`].
+//! **Duplicates** are not errors in themselves, but the last record of a key must be its newest row. Each one must fall
+//! within a [`Window`].
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -18,7 +19,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use super::dead_letters::{Letter, LetterState, Letters, contradiction};
 use super::row_id::parse_uuid;
 use super::{Cases, Expected, Repeat, Verdict, Window, partition_of};
-use crate::consumer::{Header, Received};
+use crate::consumer::{Header, Received, text};
 
 /// A compact summary of the records that have arrived.
 #[derive(Debug, Default)]
@@ -47,6 +48,8 @@ pub struct Census {
 struct Seen {
     digest: u64,
     offset: i64,
+    /// The offset of the row's last record.
+    last_offset: i64,
     read_ms: i64,
     /// The index of the record's topic and partition in the census.
     place: u16,
@@ -64,13 +67,21 @@ impl Census {
         let committed_ms = record.timestamp_ms.unwrap_or(0);
         self.latest_ms = self.latest_ms.max(committed_ms);
         let digest = digest_of(record);
-        let Some(first) = self.seen.get(&id) else {
-            let seen = Seen { digest, offset: record.offset, read_ms: now_ms, place, is_expected: false };
+        let Some(first) = self.seen.get_mut(&id) else {
+            let seen = Seen {
+                digest,
+                offset: record.offset,
+                last_offset: record.offset,
+                read_ms: now_ms,
+                place,
+                is_expected: false,
+            };
             self.seen.insert(id, seen);
             self.since.1 += usize::from(committed_ms > self.since.0);
             self.replayed += usize::from(self.dead_lettered.remove(&id));
             return;
         };
+        first.last_offset = record.offset;
         if (first.digest, first.place) != (digest, place) {
             let offset = first.offset;
             self.altered.add(|| format!("{record} differs from its first record at offset {offset}"));
@@ -143,7 +154,15 @@ impl Census {
     #[must_use]
     pub fn audit(self, partitions: i32) -> Audit {
         let (dead_letters, windows) = (Letters::default(), Vec::new());
-        Audit { census: self, partitions, verdict: Verdict::default(), previous: None, dead_letters, windows }
+        Audit {
+            census: self,
+            partitions,
+            verdict: Verdict::default(),
+            previous: None,
+            dead_letters,
+            windows,
+            allows_late_duplicates: false,
+        }
     }
 
     fn advance(&mut self, record: &Received) -> u16 {
@@ -176,6 +195,7 @@ pub struct Audit {
     previous: Option<Previous>,
     dead_letters: Letters,
     windows: Vec<Window>,
+    allows_late_duplicates: bool,
 }
 
 /// The progress of the key that the previous row belongs to.
@@ -186,6 +206,9 @@ struct Previous {
     sequence: Option<i64>,
     /// The highest offset among the key's first records so far.
     offset: i64,
+    /// The highest offset among all of its records, and whether that record is of an earlier row than the newest.
+    last_offset: i64,
+    is_stale: bool,
     /// The sequence number of the key's first open dead letter.
     open_sequence: Option<i64>,
 }
@@ -197,6 +220,12 @@ impl Audit {
         self.verdict.letters = dead_letters.counts();
         (self.dead_letters, self.windows) = (dead_letters, windows.to_vec());
         self
+    }
+
+    /// Allows a key to end on a duplicate of an older row, as a deposed poller can send it.
+    #[must_use]
+    pub fn with_late_duplicates(self) -> Self {
+        Self { allows_late_duplicates: true, ..self }
     }
 
     /// Checks one committed row.
@@ -255,6 +284,8 @@ impl Audit {
         let previous = self.previous_of(row, seen.offset);
         let (earlier, is_early) = (previous.sequence.unwrap_or(0), seen.offset < previous.offset);
         let open_sequence = previous.open_sequence;
+        previous.is_stale = seen.last_offset < previous.last_offset;
+        previous.last_offset = previous.last_offset.max(seen.last_offset);
         if !is_early {
             (previous.offset, previous.sequence) = (seen.offset, row.sequence);
         }
@@ -274,21 +305,32 @@ impl Audit {
     fn previous_of(&mut self, row: &Expected, offset: i64) -> &mut Previous {
         let is_same = |previous: &Previous| previous.topic == row.topic && previous.key == row.key;
         if !self.previous.as_ref().is_some_and(is_same) {
-            self.previous = None;
+            self.end_key();
         }
         self.previous.get_or_insert_with(|| Previous {
             topic: row.topic.clone(),
             key: row.key.clone(),
             sequence: row.sequence,
             offset,
+            last_offset: -1,
+            is_stale: false,
             open_sequence: None,
         })
+    }
+
+    fn end_key(&mut self) {
+        let Some(previous) = self.previous.take().filter(|previous| previous.is_stale) else { return };
+        if !self.allows_late_duplicates {
+            let key = text(previous.key.as_deref());
+            self.verdict.stale.add(|| format!("key {key} of {}, at offset {}", previous.topic, previous.last_offset));
+        }
     }
 
     /// Finishes the comparison and returns its result. Duplicates are checked separately, with
     /// [`excuse`](super::excuse).
     #[must_use]
     pub fn finish(mut self) -> Verdict {
+        self.end_key();
         let Census { without_id, altered, .. } = &self.census;
         self.verdict.phantom.append(without_id);
         self.verdict.phantom.append(&std::mem::take(&mut self.dead_letters).invalid());

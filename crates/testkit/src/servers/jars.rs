@@ -25,6 +25,14 @@ pub(super) const KAFKA: Jars = Jars {
     ],
 };
 
+/// An older Kafka, which many teams still run.
+pub(super) const KAFKA_3: Jars = Jars {
+    name: "kafka",
+    version: "3.5.2",
+    size: "45 MB",
+    artifacts: &["org.apache.kafka:kafka_2.13:3.5.2", "org.slf4j:slf4j-simple:1.7.36"],
+};
+
 /// Kafka Connect and the connector. slf4j is pinned because the version that the Kafka client selects would log
 /// nothing.
 pub(super) const DEBEZIUM: Jars = Jars {
@@ -183,7 +191,7 @@ impl Jars {
         class_path_of(&self.jars())
     }
 
-    fn installed_class_path(&self) -> Result<String> {
+    pub(super) fn installed_class_path(&self) -> Result<String> {
         super::install(&[super::Need::Java])?;
         self.download()?;
         self.class_path()

@@ -85,6 +85,7 @@ struct Layout {
     java: Vec<String>,
     /// Heap, garbage collector and JIT options.
     jvm: &'static [&'static str],
+    is_kafka_3: bool,
 }
 
 impl Layout {
@@ -96,6 +97,7 @@ impl Layout {
             data: dir.join("data"),
             java: vec!["java".to_owned()],
             jvm: SMALL_JVM,
+            is_kafka_3: false,
         }
     }
 
@@ -104,6 +106,15 @@ impl Layout {
         self.data = disk.path().join("data");
         self.java = disk.nsenter_prefix().into_iter().chain(self.java).collect();
         self
+    }
+
+    /// Returns the arguments of `java` that run one of Kafka's classes.
+    fn java_arguments(&self, jvm: &[&str], class: &str) -> Result<Vec<String>> {
+        if !self.is_kafka_3 {
+            return java_arguments(jvm, class);
+        }
+        let class_path = super::jars::KAFKA_3.installed_class_path()?;
+        Ok([jvm, &["-cp", &class_path, class]].concat().into_iter().map(str::to_owned).collect())
     }
 
     fn log_text(&self) -> String {
@@ -245,7 +256,7 @@ fn spawn(layout: &Layout, lifetime: Lifetime, options: &[String]) -> Result<Proc
     command.args(&layout.java).arg(format!("-Dlog4j2.configurationFile={}", layout.logging.display()));
     // The JVM unpacks native libraries here, so they are deleted with the broker's directory.
     command.arg(format!("-Djava.io.tmpdir={}", layout.log.parent().unwrap_or(&layout.log).display()));
-    command.args(options).args(java_arguments(layout.jvm, "kafka.Kafka")?).arg(&layout.properties);
+    command.args(options).args(layout.java_arguments(layout.jvm, "kafka.Kafka")?).arg(&layout.properties);
     daemon::log_into(&mut command, &layout.log, SERVER)?;
     Process::spawn(command, SERVER)
 }

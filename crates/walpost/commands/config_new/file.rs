@@ -142,7 +142,11 @@ fn unique_id(draft: &mut Draft, request: &Request<'_>) {
 
 fn dead_letter(draft: &mut Draft, request: &Request<'_>) {
     if !request.is_polling {
-        draft.section("[dead_letter]", "The events of a missing topic wait in the database, and the others flow.");
+        draft.section(
+            "[dead_letter]",
+            "The events of a missing topic wait in the database, and the others flow. They keep their order only \
+             within each key. If consumers need the order across keys, use \"hold\".",
+        );
         draft.key("on_closed_route", "defer");
     }
 }

@@ -126,7 +126,7 @@ pub(super) struct FullEntry<'a> {
     /// The Kafka record. Null if the row could not be converted to one.
     record: Option<KafkaRecord<'a>>,
     /// `[column, value]` pairs, because two columns can share a name in an unusual catalog. Null if the stored row
-    /// cannot be decoded.
+    /// cannot be decoded, or was deferred and has been sent.
     row: Option<Vec<(&'a str, Option<Data<'a>>)>>,
     /// `row` if `row` has every column, or `reference` if it has only the key columns.
     keeps: &'static str,

@@ -113,7 +113,7 @@ impl Admin<'_> {
         }
         self.print(&rows);
         let (failed, parked) = self.table.count_blocking(&self.sql, &Filter { limit: None, ..filter.clone() }).await?;
-        summarize(u32::try_from(rows.len()).unwrap_or(u32::MAX), (failed + parked).cast_signed());
+        summarize(rows.len() as u64, failed + parked, "row");
         Ok(())
     }
 

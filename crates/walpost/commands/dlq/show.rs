@@ -1,7 +1,7 @@
 //! Formats one dead letter as text for `walpost dlq show`.
 
 use walpost_core::dlq::DeadLetter;
-use walpost_core::dlq::admin::Listed;
+use walpost_core::dlq::admin::{Listed, State};
 use walpost_core::internal::{Hint, TYPE_HEADER};
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
@@ -19,7 +19,11 @@ const VALUE_BYTES: usize = 200;
 pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<String> {
     let mut lines = metadata_lines(listed);
     if let Some(record) = &entry.record {
-        lines.extend(record_lines(record, entry.row.reference.is_some(), listed.id));
+        lines.extend(record_lines(record, entry.row.reference.is_some() || is_cleared(listed, entry), listed.id));
+    }
+    if is_cleared(listed, entry) {
+        lines.push("row:        removed when it was sent".to_owned());
+        return lines;
     }
     lines.extend(row_lines(entry));
     if entry.row.reference.is_some() {
@@ -30,6 +34,11 @@ pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// Returns whether this is a deferred row, or one behind it, whose content was removed when it was sent.
+pub(super) fn is_cleared(listed: &Listed, entry: &DeadLetter) -> bool {
+    listed.state == State::Sent.word() && entry.row.insert.is_empty()
 }
 
 fn metadata_lines(listed: &Listed) -> Vec<String> {
@@ -73,7 +82,7 @@ fn times(count: i32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-fn record_lines(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
+fn record_lines(record: &Record, lacks_payload: bool, id: i64) -> Vec<String> {
     let partition = record.partition.map_or_else(|| "chosen by key".to_owned(), |partition| partition.to_string());
     let mut lines = vec![
         "record:".to_owned(),
@@ -87,7 +96,7 @@ fn record_lines(record: &Record, is_reference: bool, id: i64) -> Vec<String> {
         lines.push(format!("  header:     {} = {}", printable(&header.name), value(header.value.as_deref())));
     }
     match record.value.as_deref() {
-        None if is_reference => lines.push("  payload:    not kept".to_owned()),
+        None if lacks_payload => lines.push("  payload:    not kept".to_owned()),
         None => lines.push("  payload:    none (tombstone)".to_owned()),
         Some(payload) => lines.extend(payload_lines(payload, id)),
     }

@@ -64,11 +64,15 @@ impl Problems {
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        self.count(Severity::Error) == 0
+        !self.0.iter().any(|entry| entry.finding.is_error())
     }
 
-    pub(super) fn count(&self, severity: Severity) -> usize {
-        self.0.iter().filter(|entry| entry.finding.severity == severity).count()
+    pub(super) fn count(&self, severity: Severity) -> u64 {
+        effects::count(&self.findings(), severity)
+    }
+
+    fn findings(&self) -> Vec<&Finding> {
+        self.0.iter().map(|entry| &entry.finding).collect()
     }
 
     pub(super) fn has_error(&self, code: Code) -> bool {
@@ -86,7 +90,7 @@ impl Problems {
 
     /// Lays out the findings of one severity.
     pub(super) fn laid_out(&self, severity: Severity, column: usize, label: &str) -> Vec<Problem> {
-        effects::laid_out(&Vec::from_iter(self.0.iter().map(|entry| &entry.finding)), severity, column, label)
+        effects::laid_out(&self.findings(), severity, column, label)
     }
 }
 

@@ -61,7 +61,7 @@ fn conclusion(status: &Status<'_>) -> String {
     let mut remarks = Vec::new();
     let warnings = status.problems.count(Severity::Warning);
     if warnings > 0 && status.problems.is_healthy() {
-        remarks.push(format!("it has {}", counted(warnings as u64, "warning")));
+        remarks.push(format!("it has {}", counted(warnings, "warning")));
     }
     let list = command("dlq list");
     match status.source {

@@ -68,9 +68,10 @@ section! {
         ///
         /// - `hold`: pause all delivery until the topic accepts records. In poll mode, only that topic's rows wait.
         /// - `defer`: keep the topic's rows in the DLQ table, and send them automatically once it accepts records.
-        ///   The rows of an added outbox that this file lacks wait there too. Poll mode treats it as `hold`. It cannot
-        ///   be combined with the `kafka` store, `keep = "reference"`, `on_bad_row = "stop"` or limits for routes
-        ///   under `[retry]`.
+        ///   `defer` keeps the order of each key, but different keys can overtake each other, even in one partition.
+        ///   Use `hold` if consumers need that order. The rows of an added outbox that this file lacks wait there too.
+        ///   Poll mode treats it as `hold`. It cannot be combined with the `kafka` store, `keep = "reference"`,
+        ///   `on_bad_row = "stop"` or limits for routes under `[retry]`.
         /// - `dead_letter`: dead-letter the topic's rows like bad rows, which you must then replay.
         on_closed_route: OnClosedRoute = OnClosedRoute::Hold, "\"dead_letter\"" | "\"hold\"";
         /// How much of its row a dead letter stores.
@@ -93,6 +94,8 @@ section! {
         flood_limit: u64 = 100, "1000" | "100";
         /// The maximum total size of the parked and deferred rows. At the limit, the relay holds the stream. Raise it to
         /// get more time to open a route, or to fix a dead letter on a busy key.
+        ///
+        /// On disk, each row takes DISK more.
         parked_bytes: Size = Size::mib(256), "\"1GiB\"" | "\"256MiB\"";
         /// The number of days (1 to 3653) for which a replayed or dropped dead letter is kept. Raise it for a longer
         /// audit trail.

@@ -102,7 +102,7 @@ impl OpenDeadLetters {
         let what = match self.count {
             0 => return None,
             1 => format!("the dead letter {} is open", names.join("")),
-            count => format!("{count} dead letters are open, starting with {}", names.join(", ")),
+            count => format!("{count} dead letters are open, and the first have the IDs {}", names.join(", ")),
         };
         Some(Diagnostic::new(codes::DEAD_LETTERS_OPEN, what))
     }

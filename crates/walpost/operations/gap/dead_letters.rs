@@ -1,37 +1,40 @@
 //! Finds the rows that a fill must skip because they are dead letters. An operator either handles those with
 //! `walpost dlq` or has already dropped them.
+//!
+//! The fill does not skip a row that leaves the DLQ by itself. It also sends older rows of the same key, and one of
+//! those would then be the key's last record.
+
+use std::collections::BTreeSet;
 
 use walpost_core::dlq::DeadLetteredRows;
-use walpost_core::dlq::admin::{Filter, State};
+use walpost_core::dlq::admin::{Filter, Listed, State};
 use walpost_core::internal::rows::Reason;
-use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_postgres::client::sql;
 
-use crate::backends::dlq::drop_owner;
+use crate::backends::dlq::{self, drop_owner};
 use crate::backends::dlq_admin::AnyDlqAdmin;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::error::SetupError;
-use crate::operations::rows::dead_letters::reason_of;
+use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
 
 /// Returns the note about skipped dead letters.
 pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<String>, CommandError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
-    let states = State::OPEN.into_iter().chain([State::Dropped]).collect();
-    let count = AnyDlqAdmin::open(settings).await?.count(&Filter { states, ..Filter::default() }).await?;
+    let count = skipped(&AnyDlqAdmin::open(settings).await?).await?.len();
     Ok((count > 0).then(|| {
         format!(
             "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped dead letters \
              ({count}); to list them, run: {}",
-            command("dlq list")
+            command("dlq list --state waiting,dropped")
         )
     }))
 }
 
-/// Returns the rows of the open dead letters, and of the dropped ones that have no record.
+/// Returns the rows to skip, apart from the dropped ones that have a record.
 pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<DeadLetteredRows, SetupError> {
     let mut rows = DeadLetteredRows::default();
     if !settings.dead_letter().is_used() {
@@ -48,19 +51,16 @@ pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<Dead
         );
         return Err(CommandError::with_message(Exit::CheckpointRefused, message).into());
     }
+    for identity in admin.filled_identities().await? {
+        rows.reserve(identity);
+    }
     let recorded = drop_owner(settings).recorded(sql).await?;
-    for entry in admin.all(&Filter::default()).await? {
-        if entry.timeline == i64::from(NO_TIMELINE.0) {
-            let ordinal = entry.ordinal.cast_unsigned();
-            rows.reserve(Identity { timeline: NO_TIMELINE, commit_lsn: entry.commit_lsn, ordinal });
+    for Skipped { id, event_id, is_open } in skipped(&admin).await? {
+        if !is_open && event_id.is_some_and(|id| recorded.contains(&id)) {
+            continue;
         }
-        let is_open = match reason_of(&entry) {
-            Reason::Settled => continue,
-            Reason::Dropped if entry.event_id.as_ref().is_some_and(|id| recorded.contains(id)) => continue,
-            reason => reason != Reason::Dropped,
-        };
         // An entry that has disappeared since the listing was sent or dropped long ago.
-        if let Some((_, body)) = admin.show(entry.id).await? {
+        if let Some((_, body)) = admin.show(id).await? {
             rows.add(&body);
             if is_open {
                 rows.note_open(&body);
@@ -68,4 +68,37 @@ pub(crate) async fn rows(sql: &sql::Session, settings: &Settings) -> Result<Dead
         }
     }
     Ok(rows)
+}
+
+/// An entry whose row a fill skips.
+struct Skipped {
+    id: i64,
+    event_id: Option<String>,
+    is_open: bool,
+}
+
+/// Returns the entries that are dropped, are about to be, or wait for an operator.
+async fn skipped(admin: &AnyDlqAdmin) -> Result<Vec<Skipped>, dlq::Error> {
+    let mut skipped = Vec::new();
+    let mut deferred = DeferredKeys::default();
+    let mut failed_keys = BTreeSet::new();
+    let classify = |mut entry: Listed| {
+        deferred.pass_on_reason(&mut entry);
+        let reason = reason_of(&entry);
+        let Listed { id, event_id, outbox, route, key, state, .. } = entry;
+        let is_skipped = match reason {
+            Reason::Failed => {
+                failed_keys.insert((outbox, route, key));
+                true
+            }
+            Reason::BehindFailedRow if failed_keys.contains(&(outbox, route, key)) => true,
+            _ => reason == Reason::Dropped || state == State::Drop.word(),
+        };
+        if is_skipped {
+            skipped.push(Skipped { id, event_id, is_open: reason != Reason::Dropped });
+        }
+    };
+    let states = State::OPEN.into_iter().chain([State::Dropped]).collect();
+    admin.visit(&Filter { states, ..Filter::default() }, classify).await?;
+    Ok(skipped)
 }

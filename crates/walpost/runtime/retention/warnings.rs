@@ -55,10 +55,16 @@ impl Warnings {
     pub(super) fn failed(&mut self, subject: &str, error: &CommandError) {
         self.has_failed = true;
         for Diagnostic { code, what, cause, hint } in error.diagnostics() {
-            let reason = Diagnostic { code, what, cause, hint: Hint::default() };
+            let logged = Diagnostic { code, what, cause, hint: hint.clone() };
+            let reason = Diagnostic { hint: Hint::default(), ..logged.clone() };
             let finding =
                 Finding::warning(codes::PRUNE_FAILED, subject, "cannot prune; retrying in the next round", hint);
-            log_finding!(&finding.clone().cause(reason.without_code()), cause = code.name());
+            let is_same =
+                |known: &Finding| known.is_same_problem(&finding) && known.codes_of_cause().next() == Some(code);
+            if !self.previous.iter().any(is_same) {
+                let entry = Finding { hint: Hint::default(), ..finding.clone() };
+                log_finding!(&entry.cause(logged.without_code()), cause = code.name());
+            }
             let may_pass = error.exit == Exit::Unreachable || code == codes::POSTGRES_REFUSED;
             if !may_pass || self.failed_rounds + 1 >= LASTING_FAILURES {
                 self.current.push(finding.cause(reason.to_string()));

@@ -17,6 +17,7 @@ use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_core::wal::internal::Reassembler;
 use walpost_core::wal::session;
@@ -366,6 +367,7 @@ impl Supervisor {
         let version = inspect::version(sql).await?;
         let settings =
             source.stream(observed.retraces_from().unwrap_or(*position), *acknowledged).with_server_version(version);
+        let settings = settings.with_messages(self.configured.reads(Input::Messages));
         // A backfill reads the stream without a reassembler, and the relay reconnects after it.
         let needs_protocol_1 = backfill::may_be_pending(sql, &self.settings).await?;
         let reassembler = self.reassembler(version).filter(|_| !needs_protocol_1);

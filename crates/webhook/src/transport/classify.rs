@@ -28,14 +28,20 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
         _ => (ErrorKind::Ambiguous, "see the receiver's log"),
     };
     let what = format!("{} answered {} for the topic {topic}", options.url.origin(), response.status);
-    let error = SendError::new(kind, what);
+    let mut error = SendError::new(kind, what);
+    // A denial before the first delivery ends the relay, but a firewall may deny only this event.
+    if status == 403 && kind == ErrorKind::Denied {
+        error.kind = ErrorKind::Temporary;
+    }
     let may_concern_one_event = kind == ErrorKind::Ambiguous || matches!(status, 403 | 404 | 410);
     if !may_concern_one_event || kind == ErrorKind::Rejected {
         return error.hint(hint);
     }
     let statuses = [&options.reject_statuses[..], &[status]].concat();
-    error
-        .hint(format!("{hint}. If this status concerns single events, set sink.webhook.reject_statuses = {statuses:?}"))
+    error.hint(format!(
+        "{hint}. If the receiver gives this answer only for bad events, make those dead letters with \
+         sink.webhook.reject_statuses = {statuses:?}"
+    ))
 }
 
 /// Returns the outage for plain HTTP on a TLS port.

@@ -53,8 +53,9 @@ impl<P: Copy + Ord> Dispatcher<P> {
                     self.dlq.unrouted.extend(std::iter::once(marked).chain(waiting));
                     return Some(pending.reason);
                 }
-                // The instance that deferred an unlisted table's row could not apply its filters.
-                Err(RouteError::Filtered) if dead_letter.record.is_none() && self.dlq.may_defer(id) => {
+                // A filter ends the wait for a route that nobody needs. Also, the instance that deferred an unlisted
+                // table's row could not apply its filters.
+                Err(RouteError::Filtered) if self.dlq.may_defer(id) => {
                     self.dlq.queue_conclusion(id, Conclusion::Dropped);
                 }
                 Err(RouteError::Rejected(error))

@@ -12,6 +12,7 @@ use super::open_entries::KeyEntries;
 use crate::delivery::ledger::{Ledger, Origin};
 use crate::dlq::{Keep, KeyTexts, ParkingKey, WalRow};
 use crate::port::Ticket;
+use crate::position::{Identity, Place};
 use crate::table::TableName;
 
 impl DlqTracker {
@@ -19,6 +20,19 @@ impl DlqTracker {
     pub(super) fn key_entries(&self, row: &WalRow) -> Option<&KeyEntries> {
         let (_, _, entries) = self.open_key(row)?;
         Some(entries)
+    }
+
+    /// Returns whether an earlier session has settled a row, because it has stored a later row with the same key.
+    ///
+    /// A duplicate of that row could be sent or queued after the later one, and would then be its key's last record.
+    pub(crate) fn is_settled(&self, identity: Identity, row: &WalRow) -> bool {
+        let table = &row.head.table;
+        if !self.deferral.in_wal_order.contains(table) || !self.is_parking() || self.is_transactional {
+            return false;
+        }
+        let place = Place::of(identity, row.commit_time);
+        let entries = self.fields.key_texts(row).and_then(|texts| self.open.keys.get(table)?.get(&texts));
+        !place.is_filled && entries.and_then(|entries| entries.first).is_some_and(|first| place.is_before(&first))
     }
 
     /// Returns the key for a row's dead letter.

@@ -225,6 +225,12 @@ impl Decoder {
         self.delay
     }
 
+    /// Corrects the counters for an event that turns out to be settled.
+    pub(super) fn count_as_skipped(&mut self) {
+        self.counters.events -= 1;
+        self.counters.skipped_rows += 1;
+    }
+
     pub(super) fn counters(&self) -> Counters {
         self.counters
     }

@@ -1,11 +1,25 @@
 //! Passes the state of [deferred](crate::dlq::deferral) rows between the driver and the session's parts.
 
 use super::Session;
-use crate::delivery::ledger::Item;
+use crate::delivery::ledger::{Item, Origin};
 use crate::dlq::ParkingKey;
 use crate::dlq::deferral::{Deferral, UnlistedTable};
 use crate::port::Ticket;
 use crate::wal::internal::DeferRows;
+
+impl Session {
+    /// Passes a row to the dispatcher, unless the DLQ shows that an earlier session has settled it.
+    #[inline]
+    pub(super) fn admit(&mut self, item: Item) {
+        if !self.dispatcher.dlq.deferral.in_wal_order.is_empty()
+            && let Origin::Log(row) = &item.origin
+            && self.dispatcher.dlq.is_settled(item.identity, row)
+        {
+            return self.decoder.count_as_skipped();
+        }
+        self.dispatcher.admit(item);
+    }
+}
 
 impl DeferRows for Session {
     fn set_deferral(&mut self, deferral: Deferral) {

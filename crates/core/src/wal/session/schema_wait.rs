@@ -69,7 +69,7 @@ impl Session {
         let is_due = |wait: &mut Box<SchemaWait>| is_reading && wait.retry_at().is_none_or(|at| now >= at);
         let Some(wait) = self.decoder.schema_wait.take_if(is_due) else { return };
         match self.decoder.apply(&wait.frame, &mut self.dispatcher.ledger) {
-            Ok(Some(item)) => self.dispatcher.admit(item),
+            Ok(Some(item)) => self.admit(item),
             Ok(None) => {}
             Err(error) => self.end(Cause::Broken(error), now),
         }

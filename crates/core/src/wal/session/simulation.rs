@@ -46,6 +46,8 @@ const STEPS: u64 = 250;
 const SEEDS: u64 = 3000;
 /// From this seed on, the sink isolates keys.
 const ISOLATING_SEEDS: u64 = 1_000_000_000;
+/// From this seed on, and likewise among the isolating ones, the relay defers the rows of a closed route.
+const DEFERRING_SEEDS: u64 = 500_000_000;
 const DAY: Duration = Duration::from_secs(86_400);
 /// The number of transactions that a busy writer commits at a time.
 const BUSY_COMMITS: u64 = 4;
@@ -72,6 +74,10 @@ impl World {
                 && world.server.confirmed >= end
         });
         self.oracle.check_nothing_is_missing();
+        // A topic cannot show which rows are settled, and neither can commit times after the clock was set back.
+        if self.dlq.is_table && self.coverage.clock_back == 0 {
+            self.oracle.check_newest_is_last();
+        }
         self.until("the session counts no parked key and no dead letter", |world| {
             world.session.parked_keys() == 0 && world.session.open_dead_letters() == 0
         });
@@ -374,7 +380,10 @@ fn invariants_hold_for_every_seed() {
     let count = number_from_environment("WALPOST_SEEDS").unwrap_or(SEEDS);
     let seeds: Vec<u64> = match number_from_environment("WALPOST_SEED") {
         Some(seed) => vec![seed],
-        None => (0..count).chain(ISOLATING_SEEDS..ISOLATING_SEEDS + count / 2).collect(),
+        None => {
+            let others = [ISOLATING_SEEDS, DEFERRING_SEEDS, ISOLATING_SEEDS + DEFERRING_SEEDS];
+            (0..count).chain(others.into_iter().flat_map(|first| first..first + count / 2)).collect()
+        }
     };
     let mut total = Coverage::default();
     let runs = seeds.len();

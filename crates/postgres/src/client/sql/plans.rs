@@ -1,8 +1,7 @@
 //! Lets the server keep the plans of a poller's repeated statements, which cost more to plan than to run.
 //!
-//! They are prepared in SQL, so that a transaction remains one simple query. A statement is named after its text, and
-//! pollers can therefore share a pooler's server connection. Behind a pooler, each transaction first prepares the
-//! statements that its connection lacks.
+//! They are prepared in SQL, so that a transaction remains one simple query. Behind a pooler, the poller keeps no
+//! plans, because some poolers end a session that sends `EXECUTE`.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
@@ -28,7 +27,6 @@ SELECT pg_backend_pid() AS pid, EXISTS (SELECT FROM pg_prepared_statements),
 pub(super) enum Plans {
     #[default]
     Off,
-    Pooled,
     /// The session has one backend, which keeps its settings too. The map says whether each name is prepared yet.
     Direct(BTreeMap<String, bool>),
 }
@@ -61,8 +59,6 @@ impl Session {
         if transport::announced_pid(&self.client).await == Some(field(&backend, "pid")?) {
             self.execute_batch(&pooled::lasting_settings(self.statement_timeout)).await?;
             *self.plans() = Plans::Direct(BTreeMap::new());
-        } else {
-            *self.plans() = Plans::Pooled;
         }
         Ok(())
     }
@@ -102,8 +98,7 @@ impl Session {
     }
 }
 
-/// Gives all statements names that no poller has used. The server refuses a prepared statement whose result type a
-/// migration has changed, and no client can deallocate it on all connections of a pooler.
+/// Gives all statements new names. The server refuses a prepared statement whose result type a migration has changed.
 pub(crate) fn abandon_plans() {
     GENERATION.store(RandomState::new().hash_one(()), Ordering::Relaxed);
 }

@@ -51,7 +51,7 @@ impl DlqTable {
             self.deferral.is_active = true;
             self.deferral.adopted.insert(table);
         }
-        Ok(())
+        self.find_tables_in_wal_order(outboxes).await
     }
 
     /// Reads the queues that the table's other entries have, because the adopted rows must join them.

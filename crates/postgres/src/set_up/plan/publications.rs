@@ -110,7 +110,7 @@ impl Planner<'_> {
         let name = &publication.name;
         if publication.all_tables && !wal.needs_all_tables {
             let sql = publication_sql::recreate(name, &Vec::from_iter(&wal.outboxes));
-            self.differ(publication_sql::ALL_TABLES_COST.to_owned(), Some(sql));
+            self.differ(format!("{} {}", codes::PUBLICATION_ALL_TABLES, publication_sql::ALL_TABLES_COST), Some(sql));
         }
         if !publication.inserts {
             let message = format!("the publication \"{name}\" does not publish inserts");

@@ -180,7 +180,7 @@ fn command(settings: &StreamSettings) -> String {
     let StreamSettings { slot, start, .. } = settings;
     let publications = settings.quoted_publications().collect::<Vec<_>>().join(",").replace('\'', "''");
     let protocol = if settings.is_streaming { "proto_version '2', streaming 'on'" } else { "proto_version '1'" };
-    let options = format!("{protocol}, publication_names '{publications}', messages 'true'");
+    let options = format!("{protocol}, publication_names '{publications}', messages '{}'", settings.wants_messages);
     format!("START_REPLICATION SLOT \"{slot}\" LOGICAL {start} ({options})")
 }
 

@@ -6,12 +6,13 @@
 use bytes::Bytes;
 use walpost_core::protocol::lsn::Lsn;
 
-use super::{NAME, PLUGIN_OPTIONS, TemporarySlot};
+use super::{NAME, TemporarySlot};
 use crate::client::error::Error;
 use crate::client::sql::{field, lsn};
 use crate::xid;
 
-const TIMEOUTS: &str = "SET idle_session_timeout = '1min'; SET idle_in_transaction_session_timeout = '1min'; SET tcp_user_timeout = '1min'";
+const TIMEOUTS: &str = "SET idle_session_timeout = '1min'; SET idle_in_transaction_session_timeout = '1min'; SET \
+                        tcp_user_timeout = '1min'";
 
 const BATCH_MESSAGES: usize = 100;
 
@@ -39,14 +40,14 @@ impl Follower {
     /// # Errors
     /// The server cannot decode the WAL, or has ended the session.
     pub async fn next(&mut self) -> Result<Vec<Bytes>, Error> {
-        let TemporarySlot { session, publications } = &self.slot;
+        let TemporarySlot { session, publications, .. } = &self.slot;
         if !self.has_cursor {
             let flushed = lsn(&session.query_one("SELECT pg_current_wal_flush_lsn() AS lsn", &[]).await?, "lsn")?;
             if std::mem::replace(&mut self.flushed, flushed) == flushed {
                 return Ok(Vec::new());
             }
-            let read =
-                format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {PLUGIN_OPTIONS})");
+            let options = self.slot.plugin_options();
+            let read = format!("SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, NULL, NULL, {options})");
             session.execute_batch("BEGIN").await?;
             session.query(&format!("DECLARE changes NO SCROLL CURSOR FOR {read}"), &[publications]).await?;
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use walpost_core::protocol::lsn::Lsn;
 
-use super::{NAME, PLUGIN_OPTIONS, TemporarySlot};
+use super::{NAME, TemporarySlot};
 use crate::client::error::Error;
 use crate::client::sql::{Session, field, lsn};
 
@@ -98,12 +98,13 @@ impl Scan {
     }
 
     async fn declare(&self) -> Result<(), Error> {
-        let Self { slot: TemporarySlot { session, publications }, end, requested, .. } = self;
+        let Self { slot: TemporarySlot { session, publications, .. }, end, requested, .. } = self;
         let time_left = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(100);
         session.execute_batch(&format!("SET LOCAL statement_timeout = {time_left}")).await?;
+        let options = self.slot.plugin_options();
         let declare = format!(
             "DECLARE changes NO SCROLL CURSOR FOR
-             SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, '{end}', {requested}, {PLUGIN_OPTIONS})"
+             SELECT data FROM pg_logical_slot_get_binary_changes({NAME}, '{end}', {requested}, {options})"
         );
         session.query(&declare, &[publications]).await.map(drop)
     }

@@ -120,6 +120,20 @@ impl Shop {
         Err(Error::Undone(format!("{} mode: {problem}; the logs:\n{}", self.mode, logs.join("\n\n"))))
     }
 
+    /// Waits until each key of the last burst ends on its newest event.
+    pub(super) fn await_newest(&mut self, server: &dyn Server) -> Result<(), Error> {
+        let mut checked = Ok(());
+        let waited = wait_until("the newest event of each key", LIMIT, || {
+            checked = server.take(&self.topic).and_then(|records| self.arrived.add(&records));
+            checked.is_err() || !self.arrived.stale.iter().any(|key| key.starts_with("burst"))
+        });
+        checked?;
+        match waited {
+            Ok(_) => Ok(()),
+            Err(_) => Err(Error::Undone(format!("{} mode: {:?} end on an old event", self.mode, self.arrived.stale))),
+        }
+    }
+
     /// Stops the writers, compares what has arrived with the table, and returns a summary.
     pub(super) fn finish(&mut self, server: &dyn Server) -> Result<String, Error> {
         self.writers = None;

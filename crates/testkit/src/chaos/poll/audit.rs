@@ -59,7 +59,7 @@ impl fmt::Display for Findings {
 
 /// Checks the records in `census` against the database.
 pub(super) fn audit(server: &PostgresEndpoint, database: &str, census: Census) -> Result<Findings, Error> {
-    let mut audit = census.audit(PARTITIONS);
+    let mut audit = census.audit(PARTITIONS).with_late_duplicates();
     for_each_row(&server.url(database), &expected_records(), |row| audit.take(row))?;
     let lines = |query: &str| server.psql(database, query).map(|rows| rows.concat());
     let cases = |query: &str| lines(query).map(Cases::from_iter);

@@ -6,7 +6,7 @@ use std::{fmt, fs};
 
 use super::{Kafka, KafkaEndpoint, Layout, SERVER, archive, spawn, wait_until_ready};
 use crate::servers::daemon::{self, Daemon};
-use crate::servers::install::{SMALL_JVM, install_dependencies, java_arguments};
+use crate::servers::install::{SMALL_JVM, install_dependencies};
 use crate::servers::jars::LOGGING_TO_CONSOLE;
 use crate::servers::process::{Lifetime, run};
 use crate::servers::scratch::{ServerDir, write_file};
@@ -58,6 +58,7 @@ pub struct KafkaBuilder {
     /// The controller's port, if another broker is the controller.
     controller: Option<u16>,
     is_controller_only: bool,
+    is_kafka_3: bool,
 }
 
 #[derive(Clone)]
@@ -78,6 +79,7 @@ impl fmt::Debug for KafkaBuilder {
             .field("kept", &self.kept)
             .field("controller", &self.controller)
             .field("is_controller_only", &self.is_controller_only)
+            .field("is_kafka_3", &self.is_kafka_3)
             .finish()
     }
 }
@@ -128,6 +130,13 @@ impl KafkaBuilder {
         self
     }
 
+    /// Selects Kafka 3.5.2, which is downloaded on first use.
+    #[must_use]
+    pub fn kafka_3(mut self) -> Self {
+        self.is_kafka_3 = true;
+        self
+    }
+
     /// Joins the cluster of `first`, which is the controller. The default node id is 2.
     #[must_use]
     pub fn beside(mut self, first: &Kafka) -> Self {
@@ -173,7 +182,7 @@ impl KafkaBuilder {
     }
 
     fn start_at(self, dir: ServerDir, layout: Layout, options: &[String]) -> Result<Kafka> {
-        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), ..layout };
+        let layout = Layout { jvm: self.jvm.unwrap_or(layout.jvm), is_kafka_3: self.is_kafka_3, ..layout };
         write_file(&layout.logging, &[LOGGING_TO_CONSOLE, LOGGING].concat())?;
         let certificates = self.make_certificates(dir.path())?;
         let (daemon, ports) = self.first_start(&layout, certificates.as_ref(), dir.lifetime(), options)?;
@@ -246,7 +255,8 @@ impl KafkaBuilder {
                 ["listeners", "advertised.listeners"].map(|name| format!("{name}=CONTROLLER://127.0.0.1:{controller}")),
             );
         }
-        lines.push(format!("controller.quorum.bootstrap.servers=127.0.0.1:{controller}"));
+        let quorum = if self.is_kafka_3 { "voters=1@" } else { "bootstrap.servers=" };
+        lines.push(format!("controller.quorum.{quorum}127.0.0.1:{controller}"));
         lines.push(format!("log.dirs={}", layout.data.display()));
         if let Some(certificates) = certificates {
             lines.extend(sasl_properties(certificates));
@@ -257,9 +267,9 @@ impl KafkaBuilder {
 
     fn format(&self, layout: &Layout) -> Result<()> {
         let mut format = Command::new("env");
-        format.args(&layout.java).args(java_arguments(SMALL_JVM, "kafka.tools.StorageTool")?);
+        format.args(&layout.java).args(layout.java_arguments(SMALL_JVM, "kafka.tools.StorageTool")?);
         format.args(["format", "--cluster-id", CLUSTER_ID, "--config"]).arg(&layout.properties);
-        if self.controller.is_none() {
+        if self.controller.is_none() && !self.is_kafka_3 {
             format.arg("--standalone");
         }
         if let Some(Credentials { user, password }) = &self.scram {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::oracle::{Defect, Event, Oracle};
 use super::server::TABLES;
+use crate::dlq::deferral::{self, Deferral};
 use crate::dlq::{
     Cause, Conclusion, DeadLetter, DeadLetterId, Inventory, Marked, OnBadRow, OnClosedRoute, Parked, ParkingKey,
     Policy, Request,
@@ -20,6 +21,10 @@ pub(super) struct DlqStore {
     /// The commands that are not answered yet.
     pub(super) commands: VecDeque<StoreCommand>,
     pub(super) is_down: bool,
+    /// Whether it acts like the table, as opposed to the topic.
+    pub(super) is_table: bool,
+    /// Whether the relay defers the rows of a closed route.
+    pub(super) defers: bool,
 }
 
 /// A command from the session to the store.
@@ -51,6 +56,8 @@ struct Entry {
     /// limit.
     became_root: bool,
     is_open: bool,
+    /// Whether it was sent, and then deleted because its row was queued again.
+    is_deleted: bool,
     /// The number of simulated events at the time when the session first received an inventory in which this
     /// dead letter was closed. Until that time, the session may still park new rows behind it.
     seen_closed_at: Option<usize>,
@@ -100,6 +107,19 @@ impl DlqStore {
         }
     }
 
+    /// Returns what the table reports to a new session.
+    pub(super) fn deferral(&self, oracle: &Oracle) -> Deferral {
+        // A failover rolls a real table back together with the outbox.
+        let is_of_this_history = self.open().all(|entry| !oracle.events[entry.event].is_lost);
+        let tables = self.open().map(|entry| entry.dead_letter.table.clone());
+        Deferral {
+            is_configured: self.defers,
+            is_active: self.defers,
+            in_wal_order: tables.filter(|_| self.is_table && is_of_this_history).collect(),
+            ..Deferral::default()
+        }
+    }
+
     /// Notes that the session received an inventory, and so knows which dead letters are closed.
     pub(super) fn inventoried(&mut self, oracle: &Oracle) {
         for entry in self.entries.iter_mut().filter(|entry| !entry.is_open) {
@@ -127,12 +147,16 @@ impl DlqStore {
     /// parked dead letter is replayed automatically if all earlier open dead letters of its key are being replayed.
     fn requests(&self) -> impl Iterator<Item = (usize, &Entry, Option<Request>)> {
         let mut waiting = BTreeSet::new();
+        let mut open_keys = BTreeSet::new();
         let open = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_open);
         open.map(move |(index, entry)| {
             let key = entry.dead_letter.parking_key.as_ref();
             let is_automatic = entry.replays_automatically() && !waiting.contains(&key);
-            let request = entry.mark.or(is_automatic.then_some(Request::Replay));
-            if matches!(request, None | Some(Request::Drop)) && key.is_some() {
+            let is_probe = entry.dead_letter.cause.is_deferred() && !open_keys.contains(&key);
+            let request = entry.mark.or((is_automatic || is_probe).then_some(Request::Replay));
+            open_keys.extend(key.map(Some));
+            let blocks = matches!(request, None | Some(Request::Drop)) || entry.dead_letter.cause.is_deferred();
+            if blocks && key.is_some() {
                 waiting.insert(key);
             }
             (index, entry, request)
@@ -166,7 +190,8 @@ impl DlqStore {
         for entry in self.entries.iter_mut().filter(|entry| entry.is_open) {
             oracle.events[entry.event].is_bad = false;
         }
-        for entry in self.entries.iter_mut().filter(|entry| entry.is_open && !entry.replays_automatically()) {
+        let needs_operator = |entry: &Entry| !entry.replays_automatically() && !entry.dead_letter.cause.is_deferred();
+        for entry in self.entries.iter_mut().filter(|entry| entry.is_open && needs_operator(entry)) {
             let is_unroutable = oracle.events[entry.event].defect == Some(Defect::Route);
             entry.mark.get_or_insert(if is_unroutable { Request::Drop } else { Request::Replay });
             entry.was_drop_requested |= is_unroutable;
@@ -180,7 +205,7 @@ impl DlqStore {
     pub(super) fn check(&self, policy: &Policy) {
         assert!(policy.needs_store() || self.entries.is_empty(), "the policy forbids dead letters");
         let has_route_cause = |entry: &Entry| matches!(entry.dead_letter.cause, Cause::Route(_));
-        let dead_letters_routes = policy.on_closed_route == OnClosedRoute::DeadLetter;
+        let dead_letters_routes = policy.on_closed_route == OnClosedRoute::DeadLetter || self.defers;
         assert!(dead_letters_routes || !self.open().any(has_route_cause), "the policy was to wait for the route");
         let roots = self.open().filter(|entry| entry.dead_letter.cause.is_root() && !entry.became_root).count() as u64;
         assert!(roots <= policy.flood_limit, "{roots} root dead letters exceed the flood limit");
@@ -227,7 +252,9 @@ impl DlqStore {
     }
 
     pub(super) fn dead_letter(&mut self, dead_letter: DeadLetter, oracle: &mut Oracle) -> bool {
-        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.dead_letter.identity == dead_letter.identity) {
+        self.forget_sent(&dead_letter, oracle);
+        let is_same = |entry: &&mut Entry| entry.dead_letter.identity == dead_letter.identity && !entry.is_deleted;
+        if let Some(entry) = self.entries.iter_mut().find(is_same) {
             // The session that wrote it again keeps its key parked until a new inventory shows it as closed.
             entry.seen_closed_at = None;
             return false;
@@ -246,9 +273,24 @@ impl DlqStore {
             was_drop_requested: false,
             became_root: false,
             is_open: true,
+            is_deleted: false,
             seen_closed_at: None,
         });
         true
+    }
+
+    /// The table queues a sent row again, unless a newer row of its key is open.
+    fn forget_sent(&mut self, dead_letter: &DeadLetter, oracle: &Oracle) {
+        let event = event_of(dead_letter);
+        let last = self.open().filter(|entry| entry.dead_letter.parking_key == dead_letter.parking_key).last();
+        let is_queued_again = self.is_table
+            && !dead_letter.cause.is_root()
+            && dead_letter.parking_key.is_some()
+            && !oracle.events[event].is_dropped
+            && last.is_none_or(|last| last.event < event);
+        for entry in self.entries.iter_mut().filter(|entry| entry.dead_letter.identity == dead_letter.identity) {
+            entry.is_deleted |= is_queued_again && !entry.is_open;
+        }
     }
 
     /// Checks that a row is parked only behind an older row, never behind a newer one. Otherwise a row that was
@@ -290,9 +332,13 @@ impl DlqStore {
                 entry.is_open = false;
             }
             Conclusion::Returned(reason) => {
-                assert!(!is_good(entry.event, oracle), "the replay of good event {} was returned", entry.event);
                 entry.mark = None;
-                if entry.dead_letter.cause == Cause::Parked {
+                if deferral::is_deferred(reason) && !entry.dead_letter.cause.is_root() {
+                    entry.dead_letter.cause = Cause::Route(reason.clone());
+                    return;
+                }
+                assert!(!is_good(entry.event, oracle), "the replay of good event {} was returned", entry.event);
+                if !entry.dead_letter.cause.is_root() {
                     entry.dead_letter.cause = Cause::Row(reason.clone());
                     entry.became_root = true;
                 }

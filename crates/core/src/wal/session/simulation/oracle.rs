@@ -237,8 +237,7 @@ impl Oracle {
     /// Checks that a consumer that keeps the last record of each key ends up with the newest event. If an event is
     /// duplicated after later events of its key, those must be duplicated too.
     ///
-    /// Dead-lettered events are exempt. A session may replay one before it has read the WAL up to that row again, so
-    /// earlier rows can arrive after it.
+    /// [`Self::check_newest_is_last`] covers the dead-lettered events.
     fn check_last_record_per_key(&self) {
         let is_from_wal = |number: &&usize| {
             let event = &self.events[**number];
@@ -248,6 +247,25 @@ impl Oracle {
             let read: Vec<usize> = of_key.iter().filter(is_from_wal).copied().collect();
             let reordered = read.windows(2).find(|pair| self.events[pair[0]].last > self.events[pair[1]].last);
             assert_eq!(reordered, None, "an event was last delivered after a later event of its key");
+        }
+    }
+}
+
+impl Oracle {
+    /// Checks that the last record of each key is its newest event, also if events went through the DLQ.
+    pub(super) fn check_newest_is_last(&self) {
+        // The simulated DLQ outlives a failover that loses its rows.
+        if !self.is_parking || self.events.iter().any(|event| event.is_lost && event.is_dead_lettered) {
+            return;
+        }
+        let counts = |number: &&usize| {
+            let event = &self.events[**number];
+            event.first.is_some() && !event.is_lost && !event.is_dropped
+        };
+        for of_key in self.of_key.values() {
+            let newest = of_key.iter().rfind(counts);
+            let last = of_key.iter().filter(counts).max_by_key(|number| self.events[**number].last);
+            assert_eq!(last, newest, "the last record of a key is not its newest event");
         }
     }
 }

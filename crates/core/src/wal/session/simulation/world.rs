@@ -10,8 +10,9 @@ use super::model::SessionModel;
 use super::oracle::{Defect, Oracle};
 use super::scenario::{Coverage, Rates, next_session, random_settings};
 use super::server::{Server, Stream, TABLES};
+use super::{DEFERRING_SEEDS, ISOLATING_SEEDS};
 use crate::diagnostics::failure::Class;
-use crate::dlq::{Inventory, Marked, OnBadRow, Request};
+use crate::dlq::{Inventory, Marked, OnBadRow, OnClosedRoute, Request};
 use crate::port::Delivery;
 use crate::position::{Identity, Progress, Timeline};
 use crate::protocol::frame::{Frame, Keepalive};
@@ -23,6 +24,7 @@ use crate::table::TableName;
 use crate::table::description::Description;
 use crate::time::{Moment, Timestamp};
 use crate::util::random::Random;
+use crate::wal::internal::DeferRows as _;
 use crate::wal::session::{Action, Cause, End, Session, SessionError, Settings, Start};
 
 /// A session and all the simulated components around it.
@@ -83,9 +85,18 @@ pub(super) use note;
 impl World {
     pub(super) fn new(seed: u64, trace: Option<Vec<String>>) -> Self {
         let mut random = Random::new(seed);
-        let settings = random_settings(&mut random);
+        let mut settings = random_settings(&mut random);
         let rates = Rates::new(&mut random);
-        Self::of(random, settings, rates, trace)
+        let defers = seed % ISOLATING_SEEDS >= DEFERRING_SEEDS;
+        if defers {
+            settings.poison.on_bad_row = OnBadRow::Park;
+            settings.poison.on_closed_route = OnClosedRoute::Hold;
+        }
+        let mut world = Self::of(random, settings, rates, trace);
+        world.dlq.defers = defers;
+        world.dlq.is_table = defers || seed.is_multiple_of(2);
+        world.session.set_deferral(world.dlq.deferral(&world.oracle));
+        world
     }
 
     pub(super) fn of(mut random: Random, settings: Settings, rates: Rates, trace: Option<Vec<String>>) -> Self {
@@ -549,7 +560,11 @@ impl World {
         let start = Start { timeline, inventory, retraces_from, seed: self.random.next(), ..start.clone() };
         note!(self, "connected: {start:?}");
         self.session = next_session(&self.settings, configured(self.is_config_fixed), start.clone(), self.now);
+        if self.dlq.defers {
+            self.session.set_retry_limits(crate::internal::RetryLimits::default());
+        }
         self.session.set_isolates_keys(self.broker.isolates_keys);
+        self.session.set_deferral(self.dlq.deferral(&self.oracle));
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
         let requested_start = self.random.pick(&[start.position, start.checkpointed]);

@@ -67,6 +67,8 @@ pub(super) struct Ledger {
     events: Vec<Event>,
     /// The place of each record among the first deliveries.
     arrivals: BTreeMap<Record, usize>,
+    /// The payload of the last record of each key.
+    last: BTreeMap<(Stream, String), String>,
     /// Earlier events of the recreated topic may have been deleted with it.
     pub(super) topic_deleted_at: Duration,
 }
@@ -81,6 +83,7 @@ impl Ledger {
     }
 
     pub(super) fn add_record(&mut self, record: Record) {
+        self.last.insert((record.stream, record.key.clone()), record.payload.clone());
         let place = self.arrivals.len();
         self.arrivals.entry(record).or_insert(place);
     }
@@ -105,6 +108,16 @@ impl Ledger {
             let previous = previous_places.insert((event.stream, &event.key), place);
             if previous > Some(place) {
                 findings.add(Rule::OrderKept, format!("{event} overtook an earlier one"));
+            }
+        }
+        let mut newest = BTreeMap::new();
+        for event in self.required().filter(|event| self.arrivals.contains_key(&event.record())) {
+            newest.insert((event.stream, event.key.clone()), event);
+        }
+        for (key, event) in newest {
+            let last = self.events.iter().find(|other| Some(&other.number.to_string()) == self.last.get(&key));
+            if last.is_some_and(|last| last.number != event.number) {
+                findings.add(Rule::OrderKept, format!("{event} is not the last record of its key"));
             }
         }
         let committed: BTreeSet<Record> = self.events.iter().map(Event::record).collect();
@@ -137,6 +150,7 @@ mod tests {
     #[test]
     fn allows_duplicates_and_nothing_else() {
         assert_eq!(broken_rules(Stream::NewOutbox, &[1, 2, 1, 3]), []);
+        assert_eq!(broken_rules(Stream::NewOutbox, &[1, 2, 3, 1]), [Rule::OrderKept]);
         assert_eq!(broken_rules(Stream::NewOutbox, &[2, 3]), [Rule::NothingLost]);
         assert_eq!(broken_rules(Stream::NewOutbox, &[1, 3, 2, 3]), [Rule::OrderKept]);
         assert_eq!(broken_rules(Stream::NewOutbox, &[1, 2, 3, 4]), [Rule::OnlyCommittedRows]);
