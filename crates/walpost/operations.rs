@@ -26,6 +26,7 @@ pub(crate) mod endpoint;
 pub(crate) mod error;
 pub(crate) mod gap;
 pub(crate) mod history;
+pub(crate) mod interruptions;
 pub(crate) mod long_reads;
 pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;

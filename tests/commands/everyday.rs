@@ -3,6 +3,7 @@
 mod answers;
 mod changes;
 mod hints;
+mod later_years;
 mod removal;
 mod setup;
 mod terminal;

@@ -63,7 +63,10 @@ fn keeps_the_row_of_a_transaction_that_started_early_and_committed_late() {
     while_locked(&rig.database, early, || {
         insert(&rig, "published", 1, "30 days");
         rig.catch_up();
-        rig.sql("SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
+        rig.sql(
+            "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = \
+             'PgSleep'",
+        );
         eventually("the commit", || keys(&rig) == "late published");
     });
     prune(&rig, &[]).assert_success();
@@ -250,4 +253,32 @@ fn needs_an_age_and_a_time_column() {
     rig.call(&["prune", "--older-than", "7"]).assert_said(2, &["7d"]);
     prune(&rig, &[]).assert_said(2, &["[time_column_needed]"]);
     prune(&rig, &["--by", "seq"]).assert_said(2, &["[time_column_invalid]"]);
+}
+
+#[test]
+fn include_unproven_keeps_unconfirmed_and_dead_rows() {
+    let (mut rig, _) = events_rig("prune_waived");
+    rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));
+    insert(&rig, "before_slot", 2, "30 days");
+    insert(&rig, "young", 1, "1 day");
+    rig.init();
+    insert(&rig, "published", 1, "30 days");
+    rig.sql("INSERT INTO events VALUES (-1, 'dead', '', '1', '2020-01-01')");
+    rig.catch_up();
+    insert(&rig, "unconfirmed", 1, "30 days");
+    rig.call(&["prune", "--older-than", "7d"]).assert_said(0, &["reconcile", "replay", "prune … --include-unproven"]);
+    rig.call(&["prune", "--include-unproven"]).assert_said(2, &["--older-than"]);
+    rig.call(&["prune", "--older-than", "published", "--include-unproven"]).assert_said(2, &["an age other than"]);
+    prune(&rig, &["--outbox", "public.other"]).assert_said(2, &["names no table"]);
+    rig.call(&["prune", "--older-than", "7d", "--include-unproven"])
+        .assert_said(0, &["1 row to remove", "2 rows … may never have been sent"]);
+
+    // As after a change of the ID column, the dead letter no longer names its row.
+    rig.sql("UPDATE walpost.dead_letter SET event_id = 'other'");
+    prune(&rig, &["--include-unproven"]).assert_said(4, &["[prune_unproven]", "whose ID no row has"]);
+    rig.sql("UPDATE walpost.dead_letter SET event_id = '-1'");
+
+    prune(&rig, &["--include-unproven"]).assert_said(0, &["removed 3 rows"]);
+    assert_eq!(keys(&rig), "dead unconfirmed young");
+    rig.call(&["history"]).assert_said(0, &["published and unproven rows"]);
 }

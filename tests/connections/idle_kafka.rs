@@ -18,7 +18,7 @@ fn documented_acls_cause_no_denial() {
         let user = guarded_kafka().add_user(&name, "pearl").unwrap();
         user.allow(true, Resource::Topic(&rig.topic("0.order")), Operation::PRODUCE).unwrap();
         log_in(&mut rig, &name, "SCRAM-SHA-512", "pearl");
-        rig.configure(|config| config.set("sink.kafka", "\"allow.auto.create.topics\"", may_create_topics));
+        rig.configure(|config| config.set("sink.kafka", "allow.auto.create.topics", may_create_topics));
         let relay = rig.start_streaming();
         rig.insert("key", 0, 1);
         rig.assert_delivered(Repeats::Forbidden);

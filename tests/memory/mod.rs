@@ -5,6 +5,7 @@
 
 mod backlog;
 mod large_rows;
+mod long_life;
 mod payloads;
 mod standby;
 mod table_reads;

@@ -147,3 +147,23 @@ fn check_prints_the_statements_for_a_large_costly_table() {
         metered.load(1, "0").unwrap();
     }
 }
+
+#[test]
+#[ignore = "slow: watches for half a minute"]
+fn an_idle_poller_does_not_read_scheduled_rows() {
+    let mut shop = metered(Mode::Poll).shop;
+    let schedule = format!(
+        "INSERT INTO outbox ({}, next_attempt_at)
+         SELECT '{ROUTE}', n, 'T', '1', now() + interval '1 hour' FROM generate_series(1, 10000) AS n; ANALYZE outbox",
+        Mode::Poll.columns()
+    );
+    shop.sql(Role::Owner, &schedule).unwrap();
+    shop.start_instances().unwrap();
+    let read = "SELECT seq_tup_read + (SELECT sum(idx_tup_read) FROM pg_stat_user_indexes WHERE relname = 'outbox')
+                FROM pg_stat_user_tables WHERE relname = 'outbox'";
+    let rows_read = || shop.value(read).unwrap().parse::<u64>().unwrap();
+    sleep(Duration::from_secs(15));
+    let before = rows_read();
+    sleep(Duration::from_secs(15));
+    assert!(rows_read() - before < 10_000, "{} rows", rows_read() - before);
+}

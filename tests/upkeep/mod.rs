@@ -7,6 +7,7 @@ mod erased;
 mod fill;
 mod filters;
 mod moves;
+mod old_age;
 mod proof;
 mod protection;
 mod statistics;

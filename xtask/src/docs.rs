@@ -132,7 +132,7 @@ mod tests {
         let pages = files_ending(&workspace().join("docs"), ".md").unwrap();
         let mut words = 0;
         for (name, page) in &pages {
-            if name != "SUMMARY.md" && !page.starts_with("Moved to ") {
+            if name != "SUMMARY.md" {
                 let title = page.lines().next().unwrap().trim_start_matches("# ");
                 assert!(pages["SUMMARY.md"].contains(&format!("[{title}]({name})")), "SUMMARY.md lacks {title}");
             }

@@ -63,7 +63,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// `actual` is the repository in which a workflow runs, and to which it would publish.
 fn check_tag(tag: &str, repository: Option<&Repository>, actual: Option<&str>) -> Result<()> {
     ensure!(tag == format!("v{VERSION}"), "the tag is {tag}, but the version in Cargo.toml needs v{VERSION}");
-    let url = repository.context("the repository in Cargo.toml is empty; see docs/releasing.md")?.url();
+    let url = repository.context("the repository in Cargo.toml is empty; see RELEASING.md")?.url();
     if let Some(actual) = actual {
         let is_same = url.to_lowercase().ends_with(&format!("/{}", actual.to_lowercase()));
         ensure!(is_same, "Cargo.toml names {url}, but this repository is {actual}");

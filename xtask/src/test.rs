@@ -53,6 +53,7 @@ pub(crate) fn suites(suites: &[Suite], filters: &[&str]) -> Result<()> {
     let mut passes = vec![Pass::Suites(suites.into())];
     if suites.contains(&Suite::Versions) {
         passes.extend(postgres_versions().map(Pass::DependentOn));
+        passes.push(Pass::OldCluster);
     }
     if suites.contains(&Suite::Features) {
         passes.push(Pass::Features);

@@ -40,6 +40,11 @@ pub mod outbox_records {
     pub use crate::outbox_records::*;
 }
 
+/// The replacement of an outbox by another table.
+pub mod replacement {
+    pub use crate::replacement::is_seamless;
+}
+
 /// How each relay last published.
 pub mod publisher {
     pub use crate::publisher::*;
@@ -143,7 +148,7 @@ pub mod retention {
     };
     pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
     pub use crate::retention::proof::{Confirmed, Proof};
-    pub use crate::retention::prune::{pruner, try_lock, unlock};
+    pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
     pub use crate::retention::ranges::{Gap, Ranges, Subject, Update};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
 }

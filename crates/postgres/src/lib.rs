@@ -32,6 +32,7 @@ mod origin;
 mod outbox_records;
 pub mod poll;
 mod publisher;
+mod replacement;
 pub mod retention;
 mod row_state;
 mod sample;

@@ -143,6 +143,20 @@ impl OutboxRecords<'_> {
         self.set(table, &format!("'skipped_since', {earliest}")).await
     }
 
+    /// Like [`mark_skipped`](Self::mark_skipped), and first adds the record, which an earlier release did not write.
+    pub async fn mark_interrupted(self, outbox: &Outbox, since: Timestamp) -> Result<(), Error> {
+        let insert = format!(
+            "UPDATE walpost.publisher
+             SET observed = observed || jsonb_build_object(
+                 member, fields || jsonb_build_object('lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()))
+             FROM (VALUES {}) AS outbox (member, relation, fields)
+             WHERE source = 'slot ' || $1::text AND NOT observed ? member",
+            values_of(outbox)
+        );
+        self.session.query(&insert, &[&self.slot.as_str()]).await?;
+        self.mark_skipped(&outbox.table, since).await
+    }
+
     /// Forgets that a table's rows were skipped.
     pub async fn clear_skipped(self, table: &TableName) -> Result<(), Error> {
         self.set(table, "'skipped_since', NULL, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()").await
@@ -163,7 +177,8 @@ impl OutboxRecords<'_> {
 
     async fn update(self, table: &TableName, observed: &str) -> Result<(), Error> {
         let update = format!(
-            "UPDATE walpost.publisher SET observed = {observed} WHERE source = 'slot ' || $1::text AND observed ? $2::text"
+            "UPDATE walpost.publisher SET observed = {observed} WHERE source = 'slot ' || $1::text AND observed ? \
+             $2::text"
         );
         self.session.query(&update, &[&self.slot.as_str(), &member_name(table)]).await.map(drop)
     }

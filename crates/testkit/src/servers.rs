@@ -75,7 +75,9 @@ pub use kubernetes::ApiServer;
 pub use patroni::Patroni;
 pub use pgbouncer::PgBouncer;
 pub use ports::free as free_port;
-pub use postgres::{Authentication, Database, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop};
+pub use postgres::{
+    Authentication, Database, OLD_CLUSTER_VARIABLE, Postgres, PostgresBuilder, PostgresEndpoint, Row, Stop,
+};
 pub use process::{Identity, Signal, dependent, signal_group, spawn_dependent};
 #[cfg(feature = "clients")]
 pub(crate) use process::{run, tail};

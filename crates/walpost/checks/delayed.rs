@@ -71,7 +71,7 @@ pub(super) async fn retired_outboxes(context: &Context) -> Checked {
 }
 
 pub(crate) fn skipped_finding(settings: &Settings, rows: &Skipped) -> Finding {
-    let message = "rows have missed the stream while the publication or the relay's file lacked this table";
+    let message = "rows may have missed the stream while the publication or the relay's file lacked this table";
     let table = quoted(&rows.table.to_string());
     let since = rows.replay_start().to_rfc3339();
     let replay = format!("replay --outbox {table} --since {since} --include-unproven --yes");

@@ -63,6 +63,14 @@ pub(super) struct Prune {
     /// Write the rows to this directory first, as compressed JSON Lines
     #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
+    /// Prune only this outbox
+    #[arg(long, value_name = "TABLE")]
+    outbox: Option<super::dlq::Outbox>,
+    /// Also remove the rows that may never have been sent
+    ///
+    /// It works on one outbox, and needs an age other than "published".
+    #[arg(long, requires = "older_than")]
+    include_unproven: bool,
     #[command(flatten)]
     note: Note,
     /// Remove the rows instead of counting them
@@ -72,7 +80,16 @@ pub(super) struct Prune {
 
 impl Prune {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Prune) {
-        let Self { config, older_than, by, archive, note, yes } = self;
-        (config, commands::Prune { older_than, by, archive, note: note.text, is_agreed: yes })
+        let Self { config, older_than, by, archive, outbox, include_unproven, note, yes } = self;
+        let options = commands::Prune {
+            older_than,
+            by,
+            archive,
+            outbox: outbox.map(|outbox| outbox.0),
+            includes_unproven: include_unproven,
+            note: note.text,
+            is_agreed: yes,
+        };
+        (config, options)
     }
 }

@@ -32,6 +32,9 @@ use crate::operations::rows::{discarded, order};
 use crate::operations::{destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy};
 use crate::output;
 
+const DELETE_DOES_NOT_WITHDRAW: &str =
+    "a deleted row is still published from the WAL, unless you withdraw it (see docs/changes.md)";
+
 /// The options of `walpost explain`.
 #[derive(Debug)]
 pub(crate) struct Explain {
@@ -267,6 +270,9 @@ impl<'a> Explainer<'a> {
             Sought::Key(key) => {
                 if all.is_empty() {
                     complain!("note: no row and no dead letter has the key {}", quoted(key));
+                    if !self.settings.is_polling() {
+                        complain!("note: {DELETE_DOES_NOT_WITHDRAW}");
+                    }
                 }
                 self.removals().await?.iter().for_each(|removal| complain!("note: {removal}"));
             }
@@ -328,6 +334,9 @@ impl<'a> Explainer<'a> {
         let columns = Vec::from_iter(columns).join(" or ");
         let mut reasons = vec![format!("no row has this {columns}, and no dead letter, drop or erasure has it")];
         reasons.extend(self.removals().await?);
+        if !self.settings.is_polling() {
+            reasons.push(DELETE_DOES_NOT_WITHDRAW.to_owned());
+        }
         answer.reason = reasons.join("; ");
         Ok(answer)
     }

@@ -32,6 +32,8 @@ pub(crate) struct Prune {
     pub(crate) older_than: Option<Duration>,
     pub(crate) by: Option<String>,
     pub(crate) archive: Option<PathBuf>,
+    pub(crate) outbox: Option<TableName>,
+    pub(crate) includes_unproven: bool,
     pub(crate) note: Option<String>,
     pub(crate) is_agreed: bool,
 }
@@ -49,7 +51,14 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
         report!("note: tables that match a table_pattern are not pruned");
     }
     let archive = options.archive.as_deref().or(settings.retention().archive.as_deref());
-    let request = Request { older_than, by: options.by.as_deref(), archive };
+    let request = Request {
+        older_than,
+        by: options.by.as_deref(),
+        archive,
+        outbox: options.outbox.as_ref(),
+        includes_unproven: options.includes_unproven,
+    };
+    validate(&settings, request)?;
     let audit = Audit::new(&settings, options.note.as_deref(), &[]);
     let work = async {
         if !older_than.is_zero() {
@@ -66,6 +75,24 @@ pub(crate) async fn prune(settings: Settings, options: Prune) -> Outcome {
         report!("dry run, nothing was changed; to apply, add --yes");
     }
     Ok(Exit::Success)
+}
+
+fn validate(settings: &Settings, request: Request<'_>) -> Result<(), CommandError> {
+    let outboxes = settings.outboxes();
+    let message = if request.outbox.is_some_and(|only| outboxes.iter().all(|outbox| outbox.table != *only)) {
+        "--outbox names no table of this file; correct the name, or use the file that lists the table"
+    } else if !request.includes_unproven {
+        return Ok(());
+    } else if settings.is_polling() {
+        "in poll mode, a row's status shows whether it was sent; remove --include-unproven"
+    } else if request.older_than.is_zero() {
+        "--include-unproven needs an age other than \"published\"; use an option such as --older-than 30d"
+    } else if request.outbox.is_none() && outboxes.iter().count() > 1 {
+        "--include-unproven works on one outbox; name it with --outbox TABLE"
+    } else {
+        return Ok(());
+    };
+    Err(CommandError::usage(message))
 }
 
 /// In the wrong time zone, rows expire hours too early or too late.
@@ -130,8 +157,9 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
         }
         let spinner = progress::wait("counting the expired rows");
         let tally = target.tally(&sql).await?;
+        let proven = if request.includes_unproven { target.count_proven(&sql).await? } else { tally.published };
         drop(spinner);
-        print_tally(&target, &tally);
+        print_tally(&target, &tally, proven, request);
         for finding in prune::table_findings(&sql, target.name(), true).await? {
             crate::output::report_finding("warning", &finding);
         }
@@ -158,9 +186,13 @@ fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
     report!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());
 }
 
-fn print_tally(target: &Target, tally: &Tally) {
+fn print_tally(target: &Target, tally: &Tally, proven: i64, request: Request<'_>) {
     let rows = |count: i64| counted(count.unsigned_abs(), "row");
-    print_count(target.name(), tally.published.unsigned_abs(), target.cutoff);
+    print_count(target.name(), proven.unsigned_abs(), target.cutoff);
+    if request.includes_unproven {
+        let unproven = (tally.published - proven).max(0);
+        report!("  and {} to remove that may never have been sent (unproven)", rows(unproven));
+    }
 
     let other_relay = target.other_relays.first().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
@@ -175,6 +207,6 @@ fn print_tally(target: &Target, tally: &Tally) {
         report!("  keeping {}: {reason}", rows(count));
     }
     if tally.unproven > 0 {
-        report!("  to verify and remove the rows that are not proven, see docs/retention.md");
+        report!("  for the unproven rows: {}", prune::unproven_hint(&target.table, request.older_than));
     }
 }

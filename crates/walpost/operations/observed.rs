@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::Entry;
 use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::repair::{self, Changes};
 use walpost_postgres::client::identifier::quote_literal;
@@ -82,6 +84,18 @@ pub(crate) async fn store_publications(
     now: Option<&Coverage>,
 ) -> Result<(), PostgresError> {
     store(sql, settings, PUBLICATIONS, &now.map(Coverage::stored)).await
+}
+
+/// Replaces the stored entries of one outbox.
+pub(super) async fn store_entries(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    entries: &[Entry],
+) -> Result<(), PostgresError> {
+    let mut stored: BTreeMap<String, Vec<Entry>> = load(sql, settings, PUBLICATIONS).await?.unwrap_or_default();
+    stored.insert(table.to_string(), entries.to_vec());
+    store(sql, settings, PUBLICATIONS, &stored).await
 }
 
 /// Returns the partitions that each topic had when the relay last published to it.

@@ -7,6 +7,7 @@ mod audit;
 mod other_readers;
 mod poll;
 mod target;
+mod unproven_rows;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
+pub(crate) use unproven_rows::unproven_hint;
 use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -26,7 +28,7 @@ use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::reads::earliest_from;
-use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, SideEffects, Upcoming};
+use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, Proof, SideEffects, Upcoming};
 use walpost_postgres::retention::coverage::Periods;
 use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
@@ -52,6 +54,17 @@ pub(crate) struct Request<'a> {
     /// The time column, in place of the configured or usual one.
     pub(crate) by: Option<&'a str>,
     pub(crate) archive: Option<&'a Path>,
+    /// The only outbox to prune.
+    pub(crate) outbox: Option<&'a TableName>,
+    /// Whether an operator also gives up the rows that may never have been sent.
+    pub(crate) includes_unproven: bool,
+}
+
+impl<'a> Request<'a> {
+    /// Requests the published rows of all outboxes.
+    pub(crate) fn of(older_than: Duration, archive: Option<&'a Path>) -> Self {
+        Self { older_than, by: None, archive, outbox: None, includes_unproven: false }
+    }
 }
 
 /// What the relay is known to have settled.
@@ -83,7 +96,7 @@ pub(crate) async fn targets(
     let now = repair::now(sql).await?;
     let inspector = Inspector { sql, settings, request, settled, prover, side_effects, server, now };
     let mut targets = Vec::new();
-    for outbox in settings.outboxes().iter() {
+    for outbox in settings.outboxes().iter().filter(|outbox| request.outbox.is_none_or(|only| *only == outbox.table)) {
         targets.push(inspector.target(outbox).await.map_err(CommandError::from));
     }
     Ok(targets)
@@ -92,7 +105,7 @@ pub(crate) async fn targets(
 /// Reports the problems that would keep the relay from pruning. It keeps the periods itself, so those are not checked.
 pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
     let Some(older_than) = settings.retention().older_than else { return Ok(Vec::new()) };
-    let request = Request { older_than, by: None, archive: None };
+    let request = Request::of(older_than, None);
     let publications = coverage::publications(sql, settings).await?;
     let mut problems = Vec::new();
     for outbox in settings.outboxes().iter() {
@@ -226,7 +239,7 @@ impl Inspector<'_> {
     async fn target(&self, outbox: &Outbox) -> Result<Target, SetupError> {
         let Self { sql, settings, request, settled, .. } = *self;
         let readable = open(sql, settings, outbox, &self.prover.publications, request).await?;
-        let state = self.prover.proof(outbox, &readable).await?.state(settled.confirmed);
+        let proven = self.prover.proof(outbox, &readable).await?.state(settled.confirmed);
         let Readable { table, zone, .. } = &readable;
         let drops_partitions = table.time == Time::Column(partitions::COLUMN.to_owned())
             && partitions::is_maintained(sql, &table.name).await?
@@ -246,10 +259,16 @@ impl Inspector<'_> {
         other_relays.sort_by_key(|relay| relay.released_xid);
         other_readers::in_wal_mode(sql, settings, &table.name, other_relays.first()).await?;
         criteria.dead_letters = self.dead_letters(table, other_relays.first()).await?;
+        let mut state = proven.clone();
+        if request.includes_unproven {
+            unproven_rows::ensure_removable(sql, settings, table, &criteria).await?;
+            state = Proof::waived().state(settled.confirmed);
+        }
 
         let open = |directory| Archive::open(directory, &table.name, self.now, settings.archive_key());
         Ok(Target {
             state,
+            proven,
             expiring: Expiring::new(sql, settings, outbox, &readable, criteria.cutoff).await?,
             archive: request.archive.map(open).transpose()?,
             table: table.clone(),

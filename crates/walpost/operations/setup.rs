@@ -27,6 +27,7 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::error::{SetupError, start_error};
+use crate::operations::interruptions;
 use crate::operations::rows::coverage;
 use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
@@ -324,6 +325,7 @@ impl Preparation {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
         if self.has_checkpoint() || !self.store.keeps_a_checkpoint() {
+            interruptions::look(&self.sql, settings).await?;
             // A relay that is reading the slot keeps the periods itself.
             let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
             if let Some(checkpoint) = self.facts.checkpoint.as_ref().filter(|_| is_idle) {
@@ -332,6 +334,7 @@ impl Preparation {
             }
             return Ok((applied, None));
         }
+        interruptions::start_over(&self.sql, settings).await?;
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
         let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
         coverage::update(&self.sql, settings, occasion).await?;

@@ -198,8 +198,9 @@ impl Filling<'_> {
         self.advance_checkpoint(slot).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
         origin::store_horizon(sql, configured, server, &before_slot, false).await?;
-        if let Some(since) = self.request.since {
-            added_outboxes::forget_sent(sql, configured, |rows| since <= rows.since).await?;
+        // The automatic fill selects no row by its time.
+        if !self.diagnosis.is_automatic {
+            added_outboxes::forget_sent(sql, configured, |rows| self.since <= rows.since).await?;
         }
         Ok((slot.position, last))
     }

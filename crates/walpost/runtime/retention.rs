@@ -7,7 +7,8 @@ mod warnings;
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::error::Elapsed;
+use tokio::time::{sleep, timeout};
 use walpost_postgres::internal::retention::Confirmed;
 
 use walpost_postgres::client::sql;
@@ -44,7 +45,7 @@ pub(crate) fn start(settings: &Settings, status: &SharedStatus) -> Result<(), Co
 }
 
 async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
-    let request = Request { older_than, by: None, archive: settings.retention().archive.as_deref() };
+    let request = Request::of(older_than, settings.retention().archive.as_deref());
     let mut warnings = Warnings::default();
     loop {
         background::await_active(status).await;
@@ -83,7 +84,16 @@ async fn round(
     let connection = settings.connection();
     let mut sql = sql::Session::connect(connection, sql::BULK_TIMEOUT).await?;
     let Some(settled) = await_settled(&sql, settings, status).await? else { return Ok(()) };
-    changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for an open transaction")).await?;
+    let counters =
+        changes::await_counters(&sql, settings, || tracing::debug!("retention is waiting for a transaction"));
+    match timeout(warnings.patience(), counters).await {
+        Ok(awaited) => awaited?,
+        Err(Elapsed { .. }) => {
+            warnings.transaction_is_open();
+            return Ok(());
+        }
+    }
+    warnings.follow_horizon(settled.confirmed.horizon);
     mark(&sql).await?;
     for finding in changes::findings(&sql, settings).await? {
         warnings.add(finding);
@@ -99,7 +109,7 @@ async fn round(
         };
         match prune_table(&sql, settings, &target, request).await {
             Ok(tally) => {
-                warnings.kept(&target, &tally);
+                warnings.kept(&target, &tally, request.older_than);
                 kept.unproven += tally.unproven.unsigned_abs();
                 kept.dead_letters += tally.dead_letters.unsigned_abs();
                 kept.for_other_relays += tally.for_other_relays.unsigned_abs();

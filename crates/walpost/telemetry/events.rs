@@ -68,6 +68,11 @@ pub fn not_retraced(slot: &str, position: Lsn) {
 
 /// Reports that an outbox's publication has changed since the last check.
 pub fn publication_changed(table: &TableName, change: Change) {
+    publication_changed_with(table, change, false);
+}
+
+/// Like [`publication_changed`]. A recorded gap has a finding of its own, which lasts until the rows are sent.
+pub(crate) fn publication_changed_with(table: &TableName, change: Change, is_gap_recorded: bool) {
     let subject = format!("outbox {table}");
     let finding = match change {
         Change::Broken => {
@@ -83,7 +88,11 @@ pub fn publication_changed(table: &TableName, change: Change) {
             Finding::warning(codes::PUBLICATION_ALTERED, subject, message, hint)
         }
     };
-    raise!(finding, Lifetime::HOUR, %table);
+    if change == Change::Broken && is_gap_recorded {
+        log_finding!(&finding, %table);
+    } else {
+        raise!(finding, Lifetime::HOUR, %table);
+    }
 }
 
 fn fill_hint(condition: &str) -> Hint {

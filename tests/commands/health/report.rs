@@ -58,6 +58,8 @@ fn a_later_stuck_event_does_not_delay_wait() {
 fn only_a_fresh_report_of_the_slots_own_reader_counts() {
     let (mut shop, _receiver) = shop_and_receiver("wal");
     use_own_role(&mut shop);
+    // The walsender must outlast all cases.
+    shop.set("source", "wal_sender_timeout_ms", "300000");
     let relay = start(&shop);
     eventually("a report", || shop.rig.value(&format!("SELECT count(*) {REPORTS}")) == "1");
     let role = shop.rig.value(&format!("SELECT usename {REPORTS}"));

@@ -4,7 +4,7 @@
 use walpost_testkit::checker::Repeats;
 use walpost_testkit::relay::Says;
 
-use super::slots::{fill, fill_and_resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
+use super::slots::{fill, resume, wait_for_horizon, while_relay_is_frozen, with_time_column};
 use super::watched::{Watched, findings};
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::{value, wait_for_value, wait_until_ready};
@@ -31,13 +31,15 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
         ("renamed", "ALTER TABLE outbox RENAME TO former", "ALTER TABLE former RENAME TO outbox", gone),
         (
             "dropped",
-            "CREATE TABLE former (LIKE outbox INCLUDING ALL); INSERT INTO former SELECT * FROM outbox; DROP TABLE outbox",
+            "CREATE TABLE former (LIKE outbox INCLUDING ALL); INSERT INTO former SELECT * FROM outbox; DROP TABLE \
+             outbox",
             "ALTER TABLE former RENAME TO outbox",
             gone,
         ),
         (
             "recreated",
-            "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE outbox; ALTER TABLE fresh RENAME TO outbox",
+            "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE \
+             outbox; ALTER TABLE fresh RENAME TO outbox",
             "SELECT 1",
             put_back,
         ),
@@ -65,6 +67,14 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
             });
         }
     });
+}
+
+/// The recorded gap starts before the exact time of this fill, so the operator must accept the rest.
+#[track_caller]
+fn fill_and_resume(rig: &Rig) {
+    fill(rig).assert_said(0, &["rows published", "walpost run"]);
+    rig.call(&["init", "--accept-gap", "public.outbox"]).assert_success();
+    resume(rig);
 }
 
 /// A copy has a new transaction ID, so a fill cannot prove that the ten copied rows were published.
@@ -128,7 +138,8 @@ const INTERRUPTIONS: [Interruption; 6] = [
     Interruption {
         label: "replaced",
         rig: with_time_column,
-        change: "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE outbox; ALTER TABLE fresh RENAME TO outbox",
+        change: "CREATE TABLE fresh (LIKE outbox INCLUDING ALL); INSERT INTO fresh SELECT * FROM outbox; DROP TABLE \
+                 outbox; ALTER TABLE fresh RENAME TO outbox",
         undo: "ALTER PUBLICATION $ ADD TABLE outbox",
         needs_15: false,
     },
@@ -187,6 +198,7 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
                 assert!(patterns.iter().all(|pattern| line.says(pattern)), "{line}");
                 wait_for_value(&relay, "walpost_publication_breaks_total", &[], 1.0);
                 wait_until_ready(&relay);
+                eventually("the gap to be recorded", || rig.call(&["status"]).output.says("[outbox_rows_skipped]"));
                 relay.stop(LIMIT).unwrap().assert_success();
                 fill_and_resume(&rig);
             });
@@ -275,14 +287,15 @@ fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
     let relay = rig.start();
     let line = relay.wait_for_log(code, LIMIT).unwrap();
     assert!(line.contains("WARN") && line.contains("table=public.outbox"), "{line}");
+    eventually("the gap to be recorded", || rig.call(&["status"]).output.says("[outbox_rows_skipped]"));
     relay.stop(LIMIT).unwrap().assert_success();
     fill_and_resume(&rig);
     // The warning stops once the slot has released the older WAL. That needs a running-transactions record, which
     // `CHECKPOINT` writes.
     let relay = rig.start_streaming();
     let is_younger = format!(
-        "SELECT least(age(p.xmin), age(r.xmin)) > age(s.catalog_xmin) FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid, \
-         pg_replication_slots s WHERE pubname = '{name}' AND slot_name = '{name}'"
+        "SELECT least(age(p.xmin), age(r.xmin)) > age(s.catalog_xmin) FROM pg_publication p JOIN pg_publication_rel r \
+         ON prpubid = p.oid, pg_replication_slots s WHERE pubname = '{name}' AND slot_name = '{name}'"
     );
     let mut seq = 0;
     eventually("the slot to release the older WAL", || {
@@ -309,7 +322,8 @@ fn exits_when_publication_is_dropped_and_fill_recovers() {
     rig.insert("lost", 0, 10);
     relay.wait(LIMIT).unwrap().assert_said(4, &["publication", name, "walpost repair --fill --since TIME"]);
     let create = format!(
-        "CREATE PUBLICATION \"{name}\" FOR TABLE \"public\".\"outbox\" WITH (publish = 'insert', publish_via_partition_root = true)"
+        "CREATE PUBLICATION \"{name}\" FOR TABLE \"public\".\"outbox\" WITH (publish = 'insert', \
+         publish_via_partition_root = true)"
     );
     let patterns = [create.as_str(), "walpost repair --fill --since TIME"];
     rig.call(&["run"]).assert_said(4, &patterns);
@@ -365,7 +379,10 @@ fn attaching_and_detaching_partitions_does_not_count_as_break() {
     );
     rig.insert("key", 10, 10);
     rig.assert_delivered(Repeats::Forbidden);
-    rig.sql("ALTER TABLE outbox DETACH PARTITION outbox_1; CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) TO (30)");
+    rig.sql(
+        "ALTER TABLE outbox DETACH PARTITION outbox_1; CREATE TABLE outbox_3 PARTITION OF outbox FOR VALUES FROM (20) \
+         TO (30)",
+    );
     rig.insert("key", 20, 10);
     // The relay checks the publications whenever it connects.
     let walsender = rig.walsender();

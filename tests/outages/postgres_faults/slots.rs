@@ -55,6 +55,12 @@ pub(super) fn fill(rig: &Rig) -> Ended {
 #[track_caller]
 pub(super) fn fill_and_resume(rig: &Rig) {
     fill(rig).assert_said(0, &["rows published", "walpost run"]);
+    resume(rig);
+}
+
+/// Restarts the relay after a fill, and asserts that no row is lost or duplicated.
+#[track_caller]
+pub(super) fn resume(rig: &Rig) {
     let relay = rig.start();
     rig.insert("after", 0, 10);
     rig.assert_delivered(Repeats::Forbidden);
@@ -103,7 +109,10 @@ fn warns_before_slot_is_invalidated_and_exits_afterwards() {
     let Watched { rig, relay } =
         Watched::start(Rig::ready_on(postgres.endpoint(), shared_kafka(), "near", &["public.outbox"]));
     // The topic does not exist, so the row is held and the slot cannot advance.
-    rig.sql("INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', '1', 'Made', '{}', 0)");
+    rig.sql(
+        "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, seq) VALUES (gen_random_uuid(), 'nowhere', \
+         '1', 'Made', '{}', 0)",
+    );
     wait_until_unready(&relay, "holding", "nowhere");
     eventually("headroom in the slot", || value(&relay, "walpost_slot_safe_bytes", &[]) > 0.0);
     rig.sql("CREATE TABLE other (number int)");

@@ -44,6 +44,7 @@ fn the_runbooks_command_recovers_the_events_in_order() {
     let filled = call(&shop, "repair --fill --yes");
     filled.assert_success();
     assert!(!filled.output.says("warning"), "{}", filled.output);
+    assert!(filled.output.says("only if writers lock the aggregate"), "{}", filled.output);
     let mut consumer = shop.consumer(ROUTE).unwrap();
     assert_eq!(Vec::from_iter(consumer.read_to_end(LIMIT).unwrap().iter().map(Received::value_text)), ["1", "2"]);
 

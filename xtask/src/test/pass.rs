@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use walpost_testkit::servers::Need;
+use walpost_testkit::servers::{Need, OLD_CLUSTER_VARIABLE};
 
 use super::harness::{self, Batch};
 use super::program::{self, Program};
@@ -27,6 +27,8 @@ pub(super) enum Pass {
     AllOn(u32),
     /// The tests that depend on this major version.
     DependentOn(u32),
+    /// The main tests, on a cluster that looks years old.
+    OldCluster,
     /// The tests that depend on the optional features, in a build with those.
     Features,
 }
@@ -36,6 +38,7 @@ impl fmt::Display for Pass {
         match self {
             Self::Quick(_) | Self::Suites(_) => write!(f, "tests"),
             Self::AllOn(major) | Self::DependentOn(major) => write!(f, "tests on PostgreSQL {major}"),
+            Self::OldCluster => write!(f, "tests on an old cluster"),
             Self::Features => write!(f, "tests with the optional features"),
         }
     }
@@ -45,7 +48,7 @@ impl Pass {
     pub(super) fn postgres(&self) -> Option<u32> {
         match self {
             Self::AllOn(major) | Self::DependentOn(major) => Some(*major),
-            Self::Quick(_) | Self::Suites(_) | Self::Features => None,
+            Self::Quick(_) | Self::Suites(_) | Self::OldCluster | Self::Features => None,
         }
     }
 
@@ -55,6 +58,7 @@ impl Pass {
         match self {
             Self::Quick(_) | Self::Suites(_) => format!("cargo xtask test {tests}"),
             Self::AllOn(major) | Self::DependentOn(major) => format!("cargo xtask test --postgres {major} {tests}"),
+            Self::OldCluster => format!("{OLD_CLUSTER_VARIABLE}=1 cargo xtask test {tests}"),
             Self::Features => format!("cargo xtask test --suite features {tests}"),
         }
     }
@@ -69,6 +73,10 @@ impl Pass {
                 program.is_integration().then(|| [suite.needs(test.is_slow), vec![Need::PostgresVersions]].concat())
             }
             Self::DependentOn(_) => program.is_integration().then(|| Suite::Versions.needs(true)),
+            Self::OldCluster => {
+                let is_main = reruns::ON_OLD_CLUSTER.iter().any(|pattern| test.may_match(pattern));
+                is_main.then(|| suite.needs(true))
+            }
             Self::Features => {
                 let is_dependent = reruns::WITH_FEATURES.iter().any(|pattern| test.may_match(pattern));
                 is_dependent.then(|| Suite::Features.needs(true))
@@ -83,6 +91,7 @@ impl Pass {
             Self::Suites(suites) => of_suites(program, suites, all),
             Self::AllOn(_) => Ok(all.clone()),
             Self::DependentOn(major) => reruns::on_version(*major, all),
+            Self::OldCluster => Ok(reruns::on_old_cluster(all)),
             Self::Features => Ok(reruns::with_features(all)),
         }
     }

@@ -19,6 +19,17 @@ pub(super) const WITH_FEATURES: &[&str] = &[
     "debezium::import::",
 ];
 
+/// The main tests of streaming, polling, pruning, `explain` and the fill.
+pub(super) const ON_OLD_CLUSTER: &[&str] = &[
+    "delivery::wal::",
+    "delivery::streaming::",
+    "delivery::polling::",
+    "commands::prune::",
+    "commands::explain::",
+    "upkeep::proof::",
+    "fill::proof::",
+];
+
 /// The tests for the oldest and the newest PostgreSQL: delivery, catalog queries, slot states and streaming.
 const VERSION_DEPENDENT: &[&str] = &[
     "upkeep::beside::",
@@ -78,6 +89,11 @@ pub(super) fn with_features(tests: &BTreeSet<String>) -> BTreeSet<String> {
     tests.iter().filter(|name| WITH_FEATURES.iter().any(|pattern| name.contains(pattern))).cloned().collect()
 }
 
+/// Returns those of a program's tests that the suite `versions` runs on an old cluster.
+pub(super) fn on_old_cluster(tests: &BTreeSet<String>) -> BTreeSet<String> {
+    tests.iter().filter(|name| ON_OLD_CLUSTER.iter().any(|pattern| name.contains(pattern))).cloned().collect()
+}
+
 /// Returns the integration tests that the suite `versions` runs on a major version of PostgreSQL.
 pub(super) fn on_version(major: u32, tests: &BTreeSet<String>) -> Result<BTreeSet<String>> {
     match major {
@@ -107,7 +123,8 @@ mod tests {
         let programs = Program::all().unwrap();
         let tests = Vec::from_iter(programs.iter().flat_map(|program| declarations(&program.root).unwrap()));
         for pattern in
-            [WITH_FEATURES, VERSION_DEPENDENT, &[VERSION_INDEPENDENT], NEW_IN_16, NEW_IN_17, NEW_IN_18].concat()
+            [WITH_FEATURES, ON_OLD_CLUSTER, VERSION_DEPENDENT, &[VERSION_INDEPENDENT], NEW_IN_16, NEW_IN_17, NEW_IN_18]
+                .concat()
         {
             assert!(tests.iter().any(|test| test.may_match(pattern)), "{pattern}");
         }

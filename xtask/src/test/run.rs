@@ -98,6 +98,9 @@ impl<'a> Run<'a> {
         if let Some(major) = plan.pass.postgres() {
             environment.push((PROGRAMS_VARIABLE, postgres_of(major)?.into()));
         }
+        if plan.pass == Pass::OldCluster {
+            environment.push((servers::OLD_CLUSTER_VARIABLE, "1".into()));
+        }
         if batches.iter().map(needs_release_binary).collect::<Result<Vec<bool>>>()?.contains(&true) {
             environment.push((RELEASE_VARIABLE, release_binary()?));
         }

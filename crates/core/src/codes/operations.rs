@@ -108,8 +108,8 @@ section! {
         "Deleting published rows would delete or change other events. Remove the foreign key's action, or the \
          trigger.";
     PRUNE_KEEPS_ROWS = "prune_keeps_rows" (Lasting):
-        "Expired rows stay, because they are [not proven](retention.md#which-rows-are-removed) or another relay needs \
-         them.";
+        "Expired rows stay, because they are [not proven](retention.md#unproven-rows), another relay needs them, or a \
+         transaction stays open.";
     WAITING_FOR_PRUNE = "waiting_for_prune": "Another process is pruning the table. The command continues after it.";
     PRUNE_FAILED = "prune_failed" (Lasting):
         "A round of `[retention]` failed, and is retried. The field `cause` has the reason's code.";

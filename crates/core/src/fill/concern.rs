@@ -45,6 +45,8 @@ pub enum Concern {
     CommitTimesReplaced,
     UntimedRowsExcluded(i64),
     OrderedByColumn,
+    OrderNeedsLock,
+    WrappedRows(i64),
     CurrentValues,
     OrderDiffers(i64),
     EarlierRows(i64),
@@ -162,6 +164,18 @@ impl Concern {
                 codes::FILL_ORDERED_BY_COLUMN,
                 format!("the fill orders the rows of {name} by \"{column}\", which also becomes the record timestamp"),
             ),
+            Self::OrderNeedsLock => Diagnostic::new(
+                codes::FILL_ORDERED_BY_COLUMN,
+                format!(
+                    "the fill follows the order of the inserts into {name}, which is the commit order only if writers \
+                     lock the aggregate before they insert"
+                ),
+            ),
+            Self::WrappedRows(count) => {
+                let what = format!("the fill cannot trust the commit times of {} of {name}", rows(count));
+                Diagnostic::new(codes::FILL_COMMIT_TIMES_UNKNOWN, what)
+                    .cause("their time is over a day earlier, so their transaction IDs may be from before a wraparound")
+            }
             Self::CurrentValues => Diagnostic::new(
                 codes::FILL_ROWS_UPDATED,
                 format!("rows of {name} may have been updated, and are published with their current values"),

@@ -138,6 +138,8 @@ pub struct Counts {
     pub tied_keys: i64,
     /// The keys with rows of one statement on different pages. A later row may have found room on an earlier page.
     pub split_keys: i64,
+    /// The rows whose transaction ID may be from before a wraparound, because their time is long before their commit.
+    pub wrapped: i64,
     /// The rows that an operator has dropped.
     pub dropped: i64,
     /// The unsettled rows that the table's backfill excludes.

@@ -68,7 +68,8 @@ impl Planner<'_> {
             self.report(if has_column { Concern::CommitTimesReplaced } else { Concern::CommitTimesNeeded });
             return has_column.then_some(Source::Column);
         }
-        if self.facts.by == Some(Source::Commit) || !self.suspects_updates() {
+        self.report_count(counts.wrapped, Concern::WrappedRows);
+        if self.facts.by == Some(Source::Commit) || !(self.suspects_updates() || counts.wrapped > 0) {
             return Some(Source::Commit);
         }
         if let Some(column) = &self.table.time_column
@@ -112,9 +113,10 @@ impl Planner<'_> {
             return;
         }
         match choice.sequence {
-            Sequence::Serial => {}
+            Sequence::Serial => self.report_if(counts.shared_keys > 0, Concern::OrderNeedsLock),
             Sequence::Time if table.time_column.as_ref().is_some_and(|column| column.is_insert_time) => {
                 self.report_count(counts.tied_keys, Concern::TransactionsUnordered);
+                self.report_if(counts.tied_keys == 0 && counts.shared_keys > 0, Concern::OrderNeedsLock);
             }
             Sequence::Time => self.report_count(counts.shared_keys, Concern::TransactionsUnordered),
             Sequence::Commit if counts.updated != Changed::No && self.suspects_updates() => {

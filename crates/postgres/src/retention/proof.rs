@@ -99,6 +99,12 @@ impl Proof {
         Ok(Self { is_covered: Some(sql), suspects: None })
     }
 
+    /// Returns a proof that takes an operator's word for every row whose transaction the relay has passed.
+    #[must_use]
+    pub fn waived() -> Self {
+        Self { is_covered: Some("true".to_owned()), suspects: None }
+    }
+
     /// Returns each row's state by its transaction ID.
     #[must_use]
     pub fn state(&self, confirmed: Confirmed) -> StateSql {

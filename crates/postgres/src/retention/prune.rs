@@ -197,7 +197,8 @@ impl<'a> Pruner<'a> {
         let returned = if as_json { "row_to_json(o.*)::text" } else { "''::text" };
         // Another row may have taken the place of one that was found, so all conditions apply again.
         let delete = format!(
-            "DELETE FROM {} WHERE o.ctid = ANY ($1::text[]::tid[]) AND {} = ANY ($2::text[]) AND {} RETURNING {returned}",
+            "DELETE FROM {} WHERE o.ctid = ANY ($1::text[]::tid[]) AND {} = ANY ($2::text[]) AND {} RETURNING \
+             {returned}",
             self.target,
             self.id,
             self.is_prunable()
@@ -252,6 +253,23 @@ pub fn pruner<'a>(
         before_delete: side_effects.map(SideEffects::start).unwrap_or_default(),
         criteria,
     }
+}
+
+/// Returns how many of the dead letters of these criteria have an ID that no row of the table has.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: &Criteria) -> Result<i64, Error> {
+    if criteria.dead_letters.is_empty() {
+        return Ok(0);
+    }
+    let query = format!(
+        "SELECT count(*) FROM unnest($1::text[]) AS walpost_open_id
+         WHERE NOT EXISTS (SELECT FROM {} AS o WHERE {} = walpost_open_id)",
+        quote_table(&table.name),
+        event_id(&criteria.id_column)
+    );
+    session.query_value(&query, &[&criteria.dead_letters]).await
 }
 
 const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";

@@ -23,6 +23,7 @@
 //! There is no complete list if the table had 200,000 or more such rows, reading it took over a second, or a writer's
 //! transaction stayed open. A row then also needs a time after the start of the range. Without a time column, the
 //! server's statistics must rule out any update or rewrite since then, and the counter must never have wrapped around.
+//! The relay begins a range with a complete list as soon as it can.
 
 use tokio_postgres::Row;
 use walpost_core::time::Timestamp;

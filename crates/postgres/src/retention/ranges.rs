@@ -92,6 +92,13 @@ pub struct Gap {
     pub rows: Option<i64>,
 }
 
+/// What happens to a new range whose list is incomplete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Incomplete {
+    Stored,
+    Discarded,
+}
+
 /// The ranges of one relay.
 #[derive(Debug, Clone, Copy)]
 pub struct Ranges<'a> {
@@ -128,10 +135,14 @@ impl<'a> Ranges<'a> {
         let stored = self.load(subject).await?;
         let mut statements = Vec::new();
         let mut unlisted = Vec::new();
+        let mut incomplete = Vec::new();
         for leaf in &subject.leaves {
-            let open = stored.iter().filter(|range| range.is_open(leaf, &subject.period));
-            let open: Vec<String> = open.filter_map(|range| range.id).map(|id| id.to_string()).collect();
+            let open: Vec<&Range> = stored.iter().filter(|range| range.is_open(leaf, &subject.period)).collect();
             if !open.is_empty() {
+                if open.iter().all(|range| !range.is_complete) {
+                    incomplete.push(leaf);
+                }
+                let open: Vec<String> = open.iter().filter_map(|range| range.id).map(|id| id.to_string()).collect();
                 let is_dormant = update.dormant.is_some_and(|dormant| dormant.contains(&leaf.id));
                 statements.extend(update.horizon.filter(|_| !is_dormant).map(|horizon| extend(&open, leaf, horizon)));
                 continue;
@@ -150,6 +161,9 @@ impl<'a> Ranges<'a> {
         }
         if !statements.is_empty() {
             self.write(&statements.join(";")).await?;
+        }
+        for leaf in incomplete.into_iter().take_while(|_| Instant::now() < update.deadline) {
+            self.list_again(subject, leaf, &stored).await?;
         }
         let mut gaps = Vec::new();
         if unlisted.is_empty() {
@@ -227,6 +241,36 @@ impl<'a> Ranges<'a> {
         stored: &[Range],
         has_no_old_writer: bool,
     ) -> Result<Option<i64>, Error> {
+        match self.list(subject, leaf, stored, has_no_old_writer, Incomplete::Stored).await {
+            // The leaf is too large or locked, or the role cannot read it.
+            Err(Error::Server { .. }) => self.begin_without_list(subject, leaf).await.map(|()| None),
+            result => result.and(self.count_listed(leaf).await),
+        }
+    }
+
+    /// Begins a range with a complete list, if the rows that prevented one are gone. Without a time column, an
+    /// incomplete range proves nothing after a restart of the server or a wraparound.
+    async fn list_again(&self, subject: &Subject, leaf: &Leaf, stored: &[Range]) -> Result<(), Error> {
+        let query = "SELECT pg_stat_get_live_tuples($1) < $3 AND has_table_privilege($2::oid, 'SELECT')";
+        let may_fit: bool = self.session.query_value(query, &[&leaf.id, &subject.outbox, &MAX_LISTED]).await?;
+        if !may_fit || !self.await_writers(&[leaf]).await? {
+            return Ok(());
+        }
+        match self.list(subject, leaf, stored, true, Incomplete::Discarded).await {
+            Err(Error::Server { .. }) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn list(
+        &self,
+        subject: &Subject,
+        leaf: &Leaf,
+        stored: &[Range],
+        has_no_old_writer: bool,
+        incomplete: Incomplete,
+    ) -> Result<(), Error> {
+        let stores_any = incomplete == Incomplete::Stored;
         let id = event_id(&subject.id_column);
         let earlier: Vec<&Range> = stored.iter().filter(|range| range.is_of(leaf) && range.is_complete).collect();
         let is_proven: String = earlier.iter().map(|range| format!(" OR ({})", range.contains(&id, false))).collect();
@@ -246,7 +290,7 @@ impl<'a> Ranges<'a> {
              INSERT INTO walpost.coverage_range ({COLUMNS})
              SELECT {key}, CASE WHEN is_all THEN 0 ELSE pg_current_xact_id()::text::int8 END, {oldest},
                     clock_timestamp(), ids, is_all, false
-             FROM unproven",
+             FROM unproven WHERE is_all OR {stores_any}",
             outbox = quote_table(&subject.period.table),
             hash = hashed(&id),
             except_deferred = self.except_deferred(&subject.period.table).await?,
@@ -256,11 +300,7 @@ impl<'a> Ranges<'a> {
             key = self.key(subject, leaf),
             oldest = xid::OLDEST_RUNNING,
         );
-        match self.write(&statements).await {
-            // The leaf is too large or locked, or the role cannot read it.
-            Err(Error::Server { .. }) => self.begin_without_list(subject, leaf).await.map(|()| None),
-            result => result.and(self.count_listed(leaf).await),
-        }
+        self.write(&statements).await
     }
 
     /// Returns the clause that takes the rows of a formerly unlisted table off a list. They have not missed the stream,

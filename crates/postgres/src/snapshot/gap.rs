@@ -7,7 +7,7 @@
 //! start earlier.
 //!
 //! An update can make an old row look unsettled. The later rows of its key are then selected too, so that the key does
-//! not end with an old event.
+//! not end with an old event. A wraparound has the same effect, because a frozen row keeps the 32 bits of its `xmin`.
 //!
 //! # Order
 //!
@@ -35,6 +35,9 @@ use crate::xid;
 /// The earliest time that a row gets, in microseconds since 2000. The time becomes an LSN, which must be after the
 /// first.
 const EARLIEST: i64 = 2;
+
+/// A row whose time is further before its commit may be from before a wraparound. It is a day, in microseconds.
+const LONGEST_TRANSACTION: i64 = 24 * 3600 * 1_000_000;
 
 /// The orders of `found`. An update changes a row's statement number, so with a time column, the serial comes first.
 const BY_COMMIT: &str = "committed, statement, serial, clock, leaf, place";
@@ -283,7 +286,9 @@ impl GapTable {
                         ({is_backfilled}\n) AS is_backfilled, {source}
              ), earlier_keys AS (
                  SELECT key, min(written) AS first_time FROM found
-                 WHERE is_unsettled AND written < {since} AND key IS NOT NULL GROUP BY key
+                 WHERE (is_unsettled OR {lacks_horizon} AND committed >= {since} AND {is_wrapped})
+                   AND written < {since} AND key IS NOT NULL
+                 GROUP BY key
              ), selected AS NOT MATERIALIZED (
                  SELECT *, is_unsettled OR {lacks_horizon} AS may_be_unpublished,
                         is_unsettled OR {selects_by_time} AND committed >= {since} AS is_committed_in_gap,
@@ -303,6 +308,7 @@ impl GapTable {
             is_unsettled = self.is_unsettled(),
             since = since.postgres_micros(),
             lacks_horizon = horizon.is_none(),
+            is_wrapped = is_wrapped(),
         )
     }
 
@@ -335,11 +341,12 @@ impl GapTable {
                  (SELECT count(DISTINCT key) FROM (
                      SELECT key FROM gap GROUP BY key, committed, statement, clock HAVING min(page) < max(page)
                  ) AS keys) AS split_keys,
+                 count(*) FILTER (WHERE {is_wrapped}) AS wrapped,
                  count(*) FILTER (WHERE is_dropped) AS dropped,
                  count(*) FILTER (WHERE is_outside_backfill) AS outside_backfill,
                  min(xid) AS oldest_xid,
                  {tracks_commits} AND count(committed) = count(*) AND (min(xid) <= {last_rewrite}) IS NOT TRUE
-                     AS has_commit_times,
+                     AND bool_or({is_wrapped}) IS NOT TRUE AS has_commit_times,
                  CASE WHEN count({time}) > 0 THEN ARRAY[min({time}), max({time})] END AS span,
                  ARRAY[(SELECT id FROM gap ORDER BY {order} LIMIT 1),
                        (SELECT id FROM gap ORDER BY {time} IS NULL, ROW({order}) DESC LIMIT 1)] AS ids
@@ -347,6 +354,7 @@ impl GapTable {
             compared = if self.start.tracks_commits { BY_COMMIT } else { order },
             since = self.start.since.postgres_micros(),
             tracks_commits = self.start.tracks_commits,
+            is_wrapped = is_wrapped(),
             default_xid = xid::widened("pg_attrdef.xmin"),
             table_id = self.table.id,
             time_column = quote_literal(self.columns.time.as_deref().unwrap_or_default()),
@@ -369,6 +377,11 @@ impl GapTable {
             (None, _) => "NULL::timestamptz".to_owned(),
         }
     }
+}
+
+/// Returns the condition that a row of `found` may have the commit time of a much later transaction with the same ID.
+fn is_wrapped() -> String {
+    format!("({} >= {} AND written < committed - {LONGEST_TRANSACTION})", xid::NEXT, xid::EPOCH)
 }
 
 /// Returns the condition that a time is not before the second in which `since` falls.

@@ -1,5 +1,6 @@
 //! Runs a PostgreSQL server that tests can stop, suspend and kill.
 
+mod aging;
 mod builder;
 mod endpoint;
 mod psql;
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+pub use aging::OLD_CLUSTER_VARIABLE;
 pub use builder::{Authentication, PostgresBuilder};
 pub use endpoint::{Database, PostgresEndpoint, Row};
 
@@ -186,6 +188,22 @@ impl Postgres {
         upgrade.arg("--old-datadir").arg(old.data());
         upgrade.arg("--new-datadir").arg(self.data());
         run(upgrade, "pg_upgrade")?;
+        self.start_again()
+    }
+
+    /// Restarts the server as if 2^32 transactions had passed, so that `next_xid` is used again. Freeze all rows
+    /// first. The WAL is discarded, so the server must have no slot.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Command`](super::Error::Command) if `pg_resetwal` fails.
+    pub fn wrap_around(&mut self, next_xid: u64) -> Result<()> {
+        self.stop(Stop::Fast, START_LIMIT)?;
+        let epoch = ((next_xid >> 32) + 1).to_string();
+        let xid = next_xid & u64::from(u32::MAX);
+        let with_commit_times = format!("{},{}", xid - 1, xid - 1);
+        let options = ["-e", &epoch, "-x", &xid.to_string(), "-c", &with_commit_times];
+        aging::reset(&self.layout, self.account.as_ref(), &options)?;
         self.start_again()
     }
 

@@ -11,6 +11,7 @@ use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
 use crate::operations::added_outboxes::{RETIRE, is_listed, records};
 use crate::operations::history::Audit;
+use crate::operations::interruptions;
 use crate::operations::setup::refuse_foreign_code;
 
 /// Lets the relay skip a table's rows from now on.
@@ -36,6 +37,9 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
 pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     refuse_foreign_code(&sql, &settings).await?;
+    if !settings.is_polling() {
+        interruptions::look(&sql, &settings).await?;
+    }
     if find(&sql, &settings, &table).await?.is_being_skipped {
         let cause = format!("the active instance still skips the rows of {table}");
         return Err(refusal(cause, "restart it with a file that lists the table, or use --retire"));

@@ -12,6 +12,7 @@ use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
+use crate::operations::interruptions;
 use crate::operations::reused_ids;
 use crate::operations::rows::{coverage, origin};
 
@@ -88,6 +89,7 @@ pub(super) async fn recreate(
         report!("dry run, nothing was changed; to apply, run: {}", command("repair --recreate --accept-gap --yes"));
         return Ok(Exit::Success);
     }
+    interruptions::start_over(&diagnosis.sql, settings).await?;
     diagnosis.begin_repair(settings, true).await?;
     let entry = audit.begin("recreate slot", &outcome).await;
     let name = settings.slot();

@@ -21,7 +21,8 @@ section! {
         archive_key_file: Option<Text> = None,
             "\"/run/secrets/keys/2026-12.key\"" | "\"/run/secrets/keys/2027-01.key\"";
         /// The time between two rounds of pruning; at least 1000. Defaults to a tenth of `older_than`, within ten
-        /// seconds and one hour. Without an index on the time column, each round reads the whole table.
+        /// seconds (15 minutes with `archive`) and one hour. Without an index on the time column, each round reads the
+        /// whole table.
         interval_ms: Option<Millis> = None, "60000" | "10000";
         /// The number of rows that one transaction deletes; at most 100,000.
         batch_rows: u64 = 5_000, "1000" | "5000";

@@ -31,5 +31,6 @@ fn prune_subject(table: &TableName, request: Request<'_>) -> String {
         seconds => format!("older than {seconds}s"),
     };
     let archived = request.archive.map(|directory| format!(", archived in {}", directory.display()));
-    format!("{table}, published rows {age}{}", archived.unwrap_or_default())
+    let kinds = if request.includes_unproven { "published and unproven" } else { "published" };
+    format!("{table}, {kinds} rows {age}{}", archived.unwrap_or_default())
 }

@@ -25,9 +25,11 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(200);
 /// An outbox that may be pruned.
 #[derive(Debug)]
 pub(crate) struct Target {
-    pub(super) table: Table,
+    pub(crate) table: Table,
     pub(super) criteria: Criteria,
     pub(super) state: StateSql,
+    /// The state that the proof alone gives a row. It differs from `state` if the unproven rows are removed too.
+    pub(super) proven: StateSql,
     pub(super) expiring: Expiring,
     pub(super) side_effects: SideEffects,
     /// The time before which rows have expired, or `None` if all have.
@@ -47,6 +49,13 @@ impl Target {
     /// Counts the expired rows.
     pub(crate) async fn tally(&self, sql: &sql::Session) -> Result<Tally, SetupError> {
         Ok(self.pruner(sql).tally(None).await?)
+    }
+
+    /// Counts the expired rows that are proven to be published.
+    pub(crate) async fn count_proven(&self, sql: &sql::Session) -> Result<i64, SetupError> {
+        let criteria = self.criteria.clone();
+        let pruner = retention::pruner(sql, &self.table, criteria, self.proven.clone(), &self.other_relays, None);
+        Ok(pruner.tally(None).await?.published)
     }
 
     /// Waits until no other process prunes the table, and calls `on_wait` once if one does. [`prune`](Self::prune)

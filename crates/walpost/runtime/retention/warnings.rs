@@ -7,12 +7,16 @@ use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::retention::Tally;
+use walpost_postgres::snapshot::Time;
 
 use crate::exit::{CommandError, Exit};
 use crate::operations::prune::{self, Target};
 
 /// A running relay advances its horizon at least once a minute.
 const STUCK_AFTER: Duration = Duration::from_mins(5);
+
+/// How long an open transaction may keep a prune waiting. Batch jobs and dumps often take minutes.
+const OPEN_TRANSACTION_LIMIT: Duration = Duration::from_hours(1);
 
 /// The number of failed rounds in a row from which a failure of the database is shown. A single lock timeout is normal.
 const LASTING_FAILURES: u32 = 3;
@@ -29,6 +33,8 @@ pub(super) struct Warnings {
     has_failed: bool,
     /// The horizon of each table's slowest other relay, and since when it has had that value.
     other_horizons: BTreeMap<TableName, (i64, Instant)>,
+    /// This relay's horizon, and since when it has had that value.
+    horizon: Option<(i64, Instant)>,
 }
 
 impl Warnings {
@@ -72,25 +78,46 @@ impl Warnings {
         }
     }
 
+    /// Returns how long a round may wait for open transactions. A finding about one must not expire meanwhile.
+    pub(super) fn patience(&self) -> Duration {
+        if has(&self.previous, &open_transaction()) { ROUND_TIME / 2 } else { OPEN_TRANSACTION_LIMIT }
+    }
+
+    pub(super) fn transaction_is_open(&mut self) {
+        if !has(&self.current, &open_transaction()) {
+            self.add(open_transaction());
+        }
+    }
+
+    pub(super) fn follow_horizon(&mut self, horizon: i64) {
+        if self.horizon.is_none_or(|(known, _)| known != horizon) {
+            self.horizon = Some((horizon, Instant::now()));
+        }
+    }
+
     /// Reports the expired rows that stay until an operator acts.
-    pub(super) fn kept(&mut self, target: &Target, tally: &Tally) {
+    pub(super) fn kept(&mut self, target: &Target, tally: &Tally, older_than: Duration) {
         let table = target.name();
         let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
         let mut reasons = Vec::new();
         if let Some(relay) = stuck.filter(|_| tally.for_other_relays > 0) {
-            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay)));
+            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay), Hint::default()));
         }
         if tally.unproven > 0 {
-            reasons.push((tally.unproven, "they are not proven to be published; see docs/retention.md".to_owned()));
+            let hint = prune::unproven_hint(&target.table, older_than);
+            reasons.push((tally.unproven, unproven_reason(target).to_owned(), hint));
         }
-        for (rows, reason) in reasons {
+        for (rows, reason, hint) in reasons {
             let finding =
-                Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", "");
+                Finding::warning(codes::PRUNE_KEEPS_ROWS, format!("outbox {table}"), "keeping expired rows", hint);
             if !has(&self.previous, &finding) {
                 log_finding!(&finding.clone().cause(&reason), %table, rows);
             }
             self.current
                 .push(Finding { message: format!("keeping expired rows ({rows})"), ..finding }.because(&reason));
+        }
+        if tally.unconfirmed > 0 && self.horizon.is_some_and(|(_, since)| since.elapsed() >= OPEN_TRANSACTION_LIMIT) {
+            self.transaction_is_open();
         }
     }
 
@@ -105,4 +132,22 @@ impl Warnings {
 
 fn has(findings: &[Finding], finding: &Finding) -> bool {
     findings.iter().any(|known| known.is_same_problem(finding))
+}
+
+fn unproven_reason(target: &Target) -> &'static str {
+    match target.table.time {
+        Time::Commit => {
+            "they are not proven to be published. Without a time column, 200,000 such rows also keep new rows unproven \
+             until they are gone"
+        }
+        Time::Column(_) => "they are not proven to be published",
+    }
+}
+
+fn open_transaction() -> Finding {
+    let hint = Hint::new("end it; to find it, run: ").sql(
+        "SELECT pid, xact_start, state FROM pg_stat_activity ORDER BY xact_start LIMIT 5; TABLE pg_prepared_xacts",
+    );
+    Finding::warning(codes::PRUNE_KEEPS_ROWS, "retention", "keeping expired rows", hint)
+        .cause("a transaction has been open for over an hour")
 }

@@ -39,6 +39,7 @@ use crate::backends::{checkpoint, dlq, factory};
 use crate::operations::backfill::Pending;
 use crate::operations::error::SetupError;
 use crate::operations::gap::unfinished;
+use crate::operations::interruptions;
 use crate::operations::orphaned_dlq::LookupError;
 use crate::operations::reused_ids;
 use crate::operations::rows::coverage;
@@ -198,8 +199,11 @@ impl Supervisor {
         let sql = &observed.sql;
         added_outboxes::keep_skipped(sql, &self.settings).await?;
         destination::adopt(sql, &self.configured, self.walsender_pid).await?;
-        observed::store_publications(sql, &self.settings, self.coverage.as_ref()).await?;
         origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
+        if let Some(now) = &self.coverage {
+            interruptions::record(sql, &self.settings, now, None).await?;
+        }
+        observed::store_publications(sql, &self.settings, self.coverage.as_ref()).await?;
         for finding in
             reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
         {
@@ -322,13 +326,15 @@ impl Supervisor {
         let subject = factory::subject(&self.settings);
         let (published, missing, paths) = publications::read_catalog(sql, &subject).await?;
         if let Some(finding) = self.bypasses.check(paths, &published, self.recorder.status()) {
-            return Err(AttemptEnd::Unpublished(publications::bypassed(sql, &self.settings, finding).await));
+            publications::record_bypasses(sql, &self.settings, &self.bypasses, &published, None).await?;
+            return Err(AttemptEnd::Unpublished(finding));
         }
         let uncovered = patterns::uncovered(&self.settings, &published);
         if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
             return Err(AttemptEnd::Unpublished(finding));
         }
-        publications::report_changes(&mut self.coverage, &published, &self.settings, self.recorder.status());
+        let status = self.recorder.status();
+        publications::report_changes(sql, &mut self.coverage, &published, &self.settings, status).await?;
         if self.has_streamed {
             return Ok(());
         }

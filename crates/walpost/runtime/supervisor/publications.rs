@@ -4,8 +4,8 @@
 //! that also detects a server shutdown. A hung session can do neither, so it is closed.
 //!
 //! - An outbox that is no longer published stops the relay.
-//! - An outbox that was removed and added back is logged and counted. The catalog does not show whether rows were
-//!   committed in between, and stopping would not recover them.
+//! - An outbox that was removed and added back is logged, counted and [recorded](interruptions) as a gap. The catalog
+//!   does not show whether rows were committed in between, and stopping would not recover them.
 //! - A publication with a visibly different definition is logged but not counted. It was most likely altered in one
 //!   step, which skips no rows.
 
@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::Finding;
 use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::{InsertPath, Publication, Subject};
 use walpost_postgres::admin::preflight::{Change, Coverage};
@@ -28,10 +29,11 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::operations::rows::coverage;
 use crate::operations::rows::coverage::Occasion;
-use crate::operations::{added_outboxes, observed, patterns};
+use crate::operations::{added_outboxes, interruptions, observed, patterns};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 use crate::telemetry::upkeep::Upkeep;
+use crate::wall_clock::wall_clock;
 
 /// How often to check that the outboxes are still published.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -47,37 +49,47 @@ pub(super) async fn watch_for_gap(
     status: &SharedStatus,
 ) -> Finding {
     let subject = factory::subject(settings);
-    let message = "cannot read it, so an outbox that leaves it goes unnoticed";
+    let message = "cannot read it or record its changes, so an outbox that leaves it can go unnoticed";
     let mut upkeep = Upkeep::new(settings, status, "source.publication", message);
+    // When the catalog last agreed with what the relay has stored.
+    let mut last_intact = wall_clock();
+    let mut stored = coverage.clone();
     loop {
         sleep(CHECK_INTERVAL).await;
+        let read_at = wall_clock();
         // No lock can block a ping, so a live server responds to it within the connect timeout.
         let read = async {
             sql.ping(settings.connection().connect_timeout()).await?;
             read_catalog(sql, &subject).await
         };
         let catalog = read.await;
-        upkeep.record(catalog.as_ref().map(drop).map_err(|error| chain(error)));
+        if let Err(error) = &catalog {
+            upkeep.record(Err(chain(error)));
+        }
         match catalog {
             Ok((published, missing, paths)) => {
                 if let Some(finding) = bypasses.check(paths, &published, status) {
-                    return bypassed(sql, settings, finding).await;
+                    if let Err(error) = record_bypasses(sql, settings, bypasses, &published, Some(last_intact)).await {
+                        upkeep.record(Err(chain(&error)));
+                    }
+                    return finding;
                 }
                 let uncovered = patterns::uncovered(settings, &published);
                 if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
                     return finding;
                 }
-                let before = coverage.clone();
-                report_changes(coverage, &published, settings, status);
-                // Until this succeeds, pruning refuses to run.
                 let update = async {
-                    coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await?;
-                    observed::store_publications(sql, settings, coverage.as_ref()).await
+                    report_changes(sql, coverage, &published, settings, status).await?;
+                    match coverage.as_ref().filter(|_| stored != *coverage) {
+                        Some(now) => store_change(sql, settings, now, last_intact, attachments).await,
+                        None => Ok(()),
+                    }
                 };
-                if before != *coverage
-                    && let Err(error) = update.await
-                {
-                    tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
+                let updated = update.await;
+                upkeep.record(updated.as_ref().map(drop).map_err(|error| chain(error)));
+                if updated.is_ok() {
+                    stored.clone_from(coverage);
+                    last_intact = read_at;
                 }
             }
             // The server did not respond at all, not even with a lock timeout.
@@ -88,12 +100,31 @@ pub(super) async fn watch_for_gap(
     }
 }
 
-/// Records that rows may have missed the stream, so that they are not pruned once the cause is fixed.
-pub(super) async fn bypassed(sql: &sql::Session, settings: &Settings, finding: Finding) -> Finding {
-    if let Err(error) = coverage::end_all(sql, settings).await {
-        tracing::debug!(reason = chain(&error), "cannot update walpost.coverage");
+/// Records a change of the publications. Until this succeeds, pruning refuses to run.
+async fn store_change(
+    sql: &sql::Session,
+    settings: &Settings,
+    now: &Coverage,
+    last_intact: Timestamp,
+    attachments: &Attachments,
+) -> Result<(), Error> {
+    interruptions::record(sql, settings, now, Some(last_intact)).await?;
+    coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await?;
+    observed::store_publications(sql, settings, Some(now)).await
+}
+
+/// Records that rows may have missed the stream, so that they stay reported and unpruned once the cause is fixed.
+pub(super) async fn record_bypasses(
+    sql: &sql::Session,
+    settings: &Settings,
+    bypasses: &BypassWatch,
+    published: &[Publication],
+    last_intact: Option<Timestamp>,
+) -> Result<(), Error> {
+    for table in bypasses.bypassed_tables(published) {
+        interruptions::record_bypass(sql, settings, table, last_intact).await?;
     }
-    finding
+    coverage::end_all(sql, settings).await
 }
 
 /// Reads the publications, the missing outboxes and the insert paths.
@@ -108,21 +139,24 @@ pub(super) async fn read_catalog(
 
 /// Logs each outbox that may have left its publications since the last check. The relay continues, because only the
 /// person who made the change knows whether rows were skipped.
-pub(super) fn report_changes(
+pub(super) async fn report_changes(
+    sql: &sql::Session,
     coverage: &mut Option<Coverage>,
     published: &[Publication],
     settings: &Settings,
     status: &SharedStatus,
-) {
+) -> Result<(), Error> {
     let now = Coverage::of(published, &factory::subject(settings));
-    if let Some(before) = &*coverage {
-        let changes = now.changes_since(before);
+    if let Some(before) = coverage.as_ref().filter(|before| **before != now) {
+        let changes = interruptions::changes(sql, settings, before, &now).await?;
+        let can_record = observed::publications(sql, settings, &now).await?.is_some();
         status.publication_broke(changes.iter().filter(|(_, change)| *change == Change::Broken).count());
         for (table, change) in changes {
-            events::publication_changed(table, change);
+            events::publication_changed_with(&table, change, can_record);
         }
     }
     *coverage = Some(now);
+    Ok(())
 }
 
 /// Warns about each outbox whose publication has changed within the slot's WAL, unless the relay has recorded that it
@@ -137,8 +171,8 @@ pub(super) async fn report_earlier_changes(
     late.retain(|member| settings.outboxes().iter().any(|outbox| outbox.table == member.table));
     let now = Coverage::of(published, &factory::subject(settings));
     if let Some(before) = observed::publications(sql, settings, &now).await? {
-        let changes = now.changes_since(&before);
-        late.retain(|member| changes.iter().any(|(table, _)| **table == member.table));
+        let changes = interruptions::changes(sql, settings, &before, &now).await?;
+        late.retain(|member| changes.iter().any(|(table, _)| *table == member.table));
     }
     // The record of a table shows whether it had rows when it was added.
     for record in added_outboxes::records(sql, settings).load().await?.iter().filter(|record| record.was_added) {

@@ -39,7 +39,7 @@ pub(super) fn response(options: &Options, response: &Response, topic: &str) -> S
     }
     let statuses = [&options.reject_statuses[..], &[status]].concat();
     error.hint(format!(
-        "{hint}. If the receiver gives this answer only for bad events, make those dead letters with \
+        "{hint}. If the receiver gives this answer only for bad events, move those to the DLQ with \
          sink.webhook.reject_statuses = {statuses:?}"
     ))
 }

@@ -196,7 +196,7 @@ impl StartState {
                 format!("{see_options}; to continue from this server's slot, run: {}", command("checkpoint adopt-slot"))
             }
             Self::OtherSystem { .. } => {
-                format!("point source.url at the right server; {accept_gap}")
+                format!("point source.url at the right server; after an upgrade or a move, {see_options}; {accept_gap}")
             }
             Self::OtherCheckpoint { .. } => format!(
                 "correct source.url, source.slot or the checkpoint's location; if the configuration is right, run: {}",

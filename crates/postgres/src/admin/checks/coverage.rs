@@ -86,7 +86,10 @@ impl Coverage {
         Self(self.0.keys().map(earlier).collect())
     }
 
-    fn entries(&self, table: &TableName) -> &[Entry] {
+    /// Unstable. Returns the entries that publish an outbox.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn entries(&self, table: &TableName) -> &[Entry] {
         self.0.get(table).map_or(&[], Vec::as_slice)
     }
 }

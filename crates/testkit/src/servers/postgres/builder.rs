@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
-use super::{Layout, Postgres, PostgresEndpoint, SERVER, spawn, wait_until_ready};
+use super::{Layout, Postgres, PostgresEndpoint, SERVER, aging, spawn, wait_until_ready};
 use crate::servers::account::Account;
 use crate::servers::daemon::{self, Daemon};
 use crate::servers::install::{install_dependencies, postgres_programs};
@@ -69,6 +69,12 @@ impl Authentication {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Age {
+    New,
+    Old,
+}
+
 /// Builds a server. See [`Postgres::builder`] for the defaults.
 #[derive(Clone, Debug)]
 pub struct PostgresBuilder {
@@ -82,6 +88,7 @@ pub struct PostgresBuilder {
     original: Option<PathBuf>,
     is_standby: bool,
     has_own_identifier: bool,
+    age: Age,
     kept: Option<PathBuf>,
 }
 
@@ -98,6 +105,7 @@ impl Default for PostgresBuilder {
             original: None,
             is_standby: false,
             has_own_identifier: false,
+            age: if std::env::var_os(aging::OLD_CLUSTER_VARIABLE).is_some() { Age::Old } else { Age::New },
             kept: None,
         }
     }
@@ -157,6 +165,14 @@ impl PostgresBuilder {
     #[must_use]
     pub fn own_system_identifier(mut self) -> Self {
         self.has_own_identifier = true;
+        self
+    }
+
+    /// Makes the cluster look years old: past its first wraparound, with frozen rows, OIDs and transaction IDs above
+    /// 2^31, a large LSN and a later timeline.
+    #[must_use]
+    pub fn old(mut self) -> Self {
+        self.age = Age::Old;
         self
     }
 
@@ -236,12 +252,12 @@ impl PostgresBuilder {
     }
 
     /// Returns an unused data directory. `initdb` is much slower than a copy, so a process runs it only once for each
-    /// method of authentication and password.
+    /// age, method of authentication and password.
     fn template(&self, account: Option<&Account>) -> Result<PathBuf> {
-        static TEMPLATES: Mutex<Vec<(Authentication, Scratch)>> = Mutex::new(Vec::new());
+        static TEMPLATES: Mutex<Vec<((Age, Authentication), Scratch)>> = Mutex::new(Vec::new());
         let mut templates = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, scratch)) = templates.iter().find(|(authentication, _)| *authentication == self.authentication)
-        {
+        let wanted = (self.age, self.authentication.clone());
+        if let Some((_, scratch)) = templates.iter().find(|(kind, _)| *kind == wanted) {
             return Ok(self.layout(scratch.path())?.data);
         }
         let scratch = Scratch::new("template")?;
@@ -250,7 +266,7 @@ impl PostgresBuilder {
         }
         let layout = self.layout(scratch.path())?;
         self.initdb(&layout, scratch.path(), account)?;
-        templates.push((self.authentication.clone(), scratch));
+        templates.push((wanted, scratch));
         Ok(layout.data)
     }
 
@@ -263,7 +279,11 @@ impl PostgresBuilder {
             write_private(&file, password, account)?;
             initdb.arg("--pwfile").arg(&file);
         }
-        run(initdb, "initdb").map(drop)
+        run(initdb, "initdb")?;
+        match self.age {
+            Age::New => Ok(()),
+            Age::Old => aging::age(layout, account),
+        }
     }
 
     fn make_certificates(&self, dir: &Path, account: Option<&Account>) -> Result<Option<Certificates>> {

@@ -13,6 +13,9 @@ use crate::destinations::SinkType;
 const MAX_BATCH_ROWS: u64 = 100_000;
 const DEFAULT_INTERVALS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_hours(1));
 
+/// The shortest default interval with an archive, to which each round adds a file.
+const ARCHIVE_INTERVAL: Duration = Duration::from_mins(15);
+
 const IGNORABLE: [&str; 4] = ["duplicated", "unknown", "unverifiable", "altered"];
 
 impl Conversion<'_> {
@@ -54,7 +57,8 @@ impl Conversion<'_> {
         if section.older_than.is_set() && file.outboxes.iter().any(|outbox| outbox.table_pattern.is_set()) {
             self.warn(&section.older_than, "tables that match a table_pattern are not pruned");
         }
-        let usual = (older_than.flatten().unwrap_or_default() / 10).clamp(DEFAULT_INTERVALS.0, DEFAULT_INTERVALS.1);
+        let shortest = if section.archive.is_set() { ARCHIVE_INTERVAL } else { DEFAULT_INTERVALS.0 };
+        let usual = (older_than.flatten().unwrap_or_default() / 10).clamp(shortest, DEFAULT_INTERVALS.1);
         let interval = self.optional_millis(&section.interval_ms, 1000).unwrap_or(usual);
         let batch_rows = section.batch_rows.value;
         if !(1..=MAX_BATCH_ROWS).contains(&batch_rows) {

@@ -1,0 +1,141 @@
+//! Records the gap of an outbox that has left its publication and returned, so that it stays visible until its rows are
+//! sent or given up.
+//!
+//! The evidence is the difference between the catalog and the entries that the relay has stored. So whatever replaces
+//! those entries must [`record`] the gap first.
+
+use std::time::Duration;
+
+use walpost_core::router::outbox;
+use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::preflight::{Change, Coverage};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::replacement;
+
+use super::added_outboxes::records;
+use super::observed;
+use super::rows::coverage;
+use crate::backends::factory;
+use crate::config::Settings;
+
+/// A relay may publish other rows for this long before it notices that an outbox has left its publication.
+const NOTICED_WITHIN: Duration = Duration::from_secs(30);
+
+/// The start of a gap about which nothing is known, in microseconds since 2000.
+const EARLIEST: i64 = 24 * 3600 * 1_000_000;
+
+/// Returns the changes of the outboxes' entries, apart from those that cannot have skipped a row.
+pub(crate) async fn changes(
+    sql: &sql::Session,
+    settings: &Settings,
+    before: &Coverage,
+    now: &Coverage,
+) -> Result<Vec<(TableName, Change)>, PostgresError> {
+    let mut changes = Vec::new();
+    for (table, change) in now.changes_since(before) {
+        if change != Change::Broken || may_have_skipped(sql, settings, table, before, now).await? {
+            changes.push((table.clone(), change));
+        }
+    }
+    Ok(changes)
+}
+
+async fn may_have_skipped(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    before: &Coverage,
+    now: &Coverage,
+) -> Result<bool, PostgresError> {
+    for old in before.entries(table) {
+        for new in now.entries(table) {
+            if old.relation == new.relation {
+                return records(sql, settings).was_written(table).await;
+            }
+            if replacement::is_seamless(sql, old, new).await? {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Records a gap for each outbox that is published again, and stores its new entries. `last_intact` is when the caller
+/// last saw the old ones.
+pub(crate) async fn record(
+    sql: &sql::Session,
+    settings: &Settings,
+    now: &Coverage,
+    last_intact: Option<Timestamp>,
+) -> Result<(), PostgresError> {
+    let Some(before) = observed::publications(sql, settings, now).await? else { return Ok(()) };
+    let gaps = changes(sql, settings, &before, now).await?;
+    for (table, _) in now.changes_since(&before) {
+        // The gap of an unpublished outbox has not ended, so nothing could send its rows yet.
+        if now.entries(table).is_empty() {
+            continue;
+        }
+        if gaps.contains(&(table.clone(), Change::Broken)) {
+            mark(sql, settings, table, last_intact).await?;
+        }
+        observed::store_entries(sql, settings, table, now.entries(table)).await?;
+    }
+    Ok(())
+}
+
+/// Like [`record`], for a command that has not read the catalog.
+pub(crate) async fn look(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    let now = Coverage::of(&coverage::publications(sql, settings).await?, &factory::subject(settings));
+    record(sql, settings, &now, None).await
+}
+
+/// Records a gap for an outbox whose inserts bypass the stream, if the relay has streamed it before.
+pub(crate) async fn record_bypass(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    last_intact: Option<Timestamp>,
+) -> Result<(), PostgresError> {
+    let unpublished = Coverage::of(&[], &factory::subject(settings));
+    let before = observed::publications(sql, settings, &unpublished).await?;
+    if before.is_some_and(|before| !before.entries(table).is_empty()) {
+        mark(sql, settings, table, last_intact).await?;
+    }
+    Ok(())
+}
+
+/// Forgets the stored entries, because they are another server's, or an operator has given up all unpublished rows.
+/// The recorded gaps stay.
+pub(crate) async fn start_over(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    observed::store_publications(sql, settings, Some(&Coverage::default())).await
+}
+
+async fn mark(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    last_intact: Option<Timestamp>,
+) -> Result<(), PostgresError> {
+    let Some(outbox) = outbox::of_table(settings.all_outboxes(), table) else { return Ok(()) };
+    let since = match last_intact {
+        Some(time) => time,
+        None => earliest_start(sql, settings, table).await?,
+    };
+    records(sql, settings).mark_interrupted(outbox, since).await
+}
+
+/// Returns a time before which a gap cannot have begun, because the relay would have noticed it.
+async fn earliest_start(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+) -> Result<Timestamp, PostgresError> {
+    let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
+    if let Some(last_commit) = checkpoint.and_then(|checkpoint| checkpoint.commit_time) {
+        return Ok(last_commit.before(NOTICED_WITHIN));
+    }
+    let period = coverage::periods(sql, settings).await?.into_iter().find(|period| period.table == *table);
+    Ok(period.map_or(Timestamp::from_postgres_micros(EARLIEST), |period| period.since))
+}

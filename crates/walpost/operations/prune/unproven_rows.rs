@@ -1,0 +1,65 @@
+//! The conditions under which an operator may remove rows that nothing proves to be published, and the steps to get
+//! there.
+
+use std::time::Duration;
+
+use walpost_core::internal::Diagnostic;
+use walpost_core::internal::{Hint, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention;
+use walpost_postgres::retention::Criteria;
+use walpost_postgres::snapshot::{Table, Time};
+
+use crate::config::Settings;
+use crate::exit::{CommandError, Exit};
+use crate::hint::quoted;
+use crate::operations::added_outboxes;
+use crate::operations::error::SetupError;
+
+/// Fails if a gap is open, or if a row may be in the DLQ under another ID.
+pub(super) async fn ensure_removable(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &Table,
+    criteria: &Criteria,
+) -> Result<(), SetupError> {
+    if added_outboxes::skipped(sql, settings).await?.iter().any(|rows| rows.table == table.name) {
+        let hint = Hint::new("send or accept the gap first; for the commands, run: ").walpost("status");
+        return Err(refusal(&table.name, "some of them may have missed the stream (outbox_rows_skipped)", hint));
+    }
+    if retention::unmatched_dead_letters(sql, table, criteria).await? > 0 {
+        let cause = "the DLQ has an open entry whose ID no row has, so its row cannot be identified and kept";
+        return Err(refusal(&table.name, cause, Hint::new("replay or drop it first; see: ").walpost("dlq list")));
+    }
+    Ok(())
+}
+
+fn refusal(table: &TableName, cause: &str, hint: Hint) -> SetupError {
+    let what = format!("cannot remove the unproven rows of {table}");
+    let diagnostic = Diagnostic::new(codes::PRUNE_UNPROVEN, what).cause(cause).hint(hint);
+    CommandError::because(Exit::SourceRefused, diagnostic).into()
+}
+
+/// Returns how to verify, send and remove a table's unproven rows. The steps that lose nothing come first.
+pub(crate) fn unproven_hint(table: &Table, older_than: Duration) -> Hint {
+    let name = quoted(&table.name.to_string());
+    let age = match older_than.as_secs() {
+        0 => "1d".to_owned(),
+        seconds if seconds.is_multiple_of(86_400) => format!("{}d", seconds / 86_400),
+        seconds => format!("{seconds}s"),
+    };
+    let mut hint = Hint::default();
+    if table.time == Time::Commit {
+        hint = Hint::new("these commands need a time column, so add one, or name it with outbox.time_column. Then, ");
+    }
+    hint.text("to compare them with the destination, run: ")
+        .walpost("reconcile --since TIME")
+        .also(
+            Hint::new("to send them, run: ").walpost(format!("replay --outbox {name} --since TIME --include-unproven")),
+        )
+        .also(
+            Hint::new("to remove them, run: ")
+                .walpost(format!("prune --outbox {name} --older-than {age} --include-unproven")),
+        )
+}
