@@ -198,3 +198,14 @@ fn values_that_cannot_work_are_rejected() {
 fn chart_has_the_version_of_the_relay() {
     assert_eq!(yaml(&read(format!("{CHART}/Chart.yaml")))[0]["appVersion"], env!("CARGO_PKG_VERSION"));
 }
+
+#[test]
+#[ignore = "slow: installs Helm"]
+fn mistyped_strategy_is_refused_and_numeric_labels_become_text() {
+    let mistyped = helm(&["template", CHART, "--set", "strategy.type=recreate"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&mistyped.stderr).contains("strategy"), "{mistyped:?}");
+    let numbers = ["--set-json", "podLabels.build=20261231", "--set", "podAnnotations.port=9464"];
+    let release = Release(yaml(&output_of(helm(&["template", CHART]).args(numbers))));
+    assert_eq!(release.pod()["metadata"]["labels"]["build"], "20261231");
+    assert_eq!(release.pod()["metadata"]["annotations"]["port"], "9464");
+}

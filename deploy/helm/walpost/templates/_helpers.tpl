@@ -85,3 +85,13 @@ relay rejects, so the values are written as JSON, which spells strings, numbers,
   {{- if not $isMounted }}{{ $path }}{{ end -}}
 {{- end -}}
 {{- end -}}
+
+{{/* Turns each value of a map into a string, because Kubernetes rejects a label or an annotation that is a number. */}}
+{{- define "walpost.strings" -}}
+{{- range $name, $value := . }}
+{{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}
+{{- $value = int64 $value }}
+{{- end }}
+{{ quote $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}

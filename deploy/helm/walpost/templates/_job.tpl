@@ -28,8 +28,8 @@ spec:
   ttlSecondsAfterFinished: 86400
   template:
     metadata:
-      labels: {{- merge $labels $root.Values.podLabels | toYaml | nindent 8 }}
-      annotations: {{- merge $annotations $root.Values.podAnnotations | toYaml | nindent 8 }}
+      labels: {{- merge $labels (include "walpost.strings" $root.Values.podLabels | fromYaml) | toYaml | nindent 8 }}
+      annotations: {{- merge $annotations (include "walpost.strings" $root.Values.podAnnotations | fromYaml) | toYaml | nindent 8 }}
     spec:
       restartPolicy: Never
       {{- with .account | default (include "walpost.serviceAccount" $root) }}

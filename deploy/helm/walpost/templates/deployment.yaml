@@ -33,11 +33,11 @@ spec:
     matchLabels: {{- include "walpost.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- merge (include "walpost.labels" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      labels: {{- merge (include "walpost.labels" . | fromYaml) (include "walpost.strings" .Values.podLabels | fromYaml) | toYaml | nindent 8 }}
       annotations:
         walpost/config: {{ include "walpost.config" . | toJson }}
         {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
+        {{- include "walpost.strings" . | trim | nindent 8 }}
         {{- end }}
     spec:
       {{- include "walpost.pod" . | nindent 6 }}
