@@ -288,8 +288,8 @@ struct Setup {
     /// Allow `walpost prune`, even without [retention]
     ///
     /// Creates the table walpost.coverage, on which pruning relies, if it is missing. With --grant-to, the role may
-    /// also delete outbox rows. The guides call this option --with-prune.
-    #[arg(long, visible_alias = "with-prune")]
+    /// also delete outbox rows.
+    #[arg(long = "with-prune", visible_alias = "with-coverage")]
     with_coverage: bool,
     /// Create or replace the SQL function walpost.enqueue for the first outbox
     ///

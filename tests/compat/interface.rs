@@ -41,6 +41,9 @@ fn add_command(names: &mut Names, command: &[&str]) {
         return;
     }
     for line in output_of(&[&command[1..], &["--help"]].concat()).lines() {
+        if let Some(aliases) = line.trim().strip_prefix("[aliases: ").or(line.trim().strip_prefix("[alias: ")) {
+            names.extend(aliases.trim_end_matches(']').split(", ").map(|flag| format!("flag {path} {flag}")));
+        }
         if matches!(line.len() - line.trim_start().len(), 2 | 6) {
             let flags = line.split_whitespace().take_while(|word| word.starts_with('-'));
             names.extend(flags.map(|flag| format!("flag {path} {}", flag.trim_end_matches(','))));

@@ -68,9 +68,10 @@ fn a_key_ends_on_its_newest_event_when_a_frozen_row_gets_a_recent_commit_time() 
     shop.insert(ROUTE, "new", "3").unwrap();
     call(&shop, "run --drain").assert_success();
     advance(&shop, 400);
+    shop.insert(ROUTE, "new", "4").unwrap();
     drop_slot(&shop);
 
-    call(&shop, "repair --fill --yes").assert_said(0, &["before a wraparound"]);
+    call(&shop, "repair --fill --margin 0s --yes").assert_said(0, &["before a wraparound"]);
     let mut records = shop.consumer(ROUTE).unwrap().read_to_end(LIMIT).unwrap().to_vec();
     records.retain(|record| record.key_text() == "old");
     assert_eq!(records.last().map(Received::value_text).as_deref(), Some("2"));

@@ -5,7 +5,7 @@ use crate::client::error::Error;
 use crate::client::sql::Session;
 
 // The row of a system column shows the transaction that created a table. The row of its type shows the last one that
-// renamed it, which GRANT does not change.
+// renamed it, which GRANT does not change. If that is the same for both tables, no third one had the name in between.
 const WAS_ADDED_WITH_ITS_NAME: &str = "
 SELECT EXISTS (
     SELECT FROM pg_publication_rel AS old, pg_publication_rel AS new, pg_type AS old_type, pg_type AS new_type,
@@ -13,7 +13,7 @@ SELECT EXISTS (
     WHERE old.oid = ANY ($1) AND new.oid = ANY ($2)
       AND old_type.typrelid = old.prrelid AND new_type.typrelid = new.prrelid
       AND created.attrelid = new.prrelid AND created.attnum = -1
-      AND (new.xmin = created.xmin OR (new.xmin = new_type.xmin AND new.xmin = old_type.xmin)))";
+      AND new_type.xmin = old_type.xmin AND (new.xmin = new_type.xmin OR new.xmin = created.xmin))";
 
 /// Returns whether the old table is still published, and the new one has been published since it got the name.
 ///

@@ -2,15 +2,17 @@
 
 use indicatif::HumanDuration;
 use walpost_core::internal::{Finding, Hint, codes};
+use walpost_postgres::admin::inspect;
 use walpost_postgres::internal::dlq::WaitingRows;
 use walpost_postgres::internal::history;
 use walpost_postgres::internal::objects::RelayTable;
 
-use super::{Checked, Context};
+use super::{Checked, Context, User};
 use crate::config::Settings;
 use crate::hint::quoted;
 use crate::operations::added_outboxes::{self, Skipped};
 use crate::operations::backfill;
+use crate::operations::interruptions;
 use crate::output::counted;
 use crate::telemetry::closed_route;
 
@@ -35,7 +37,18 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
     let settings = &context.configured;
     let sql = context.sql().await?;
     let mut findings = Vec::new();
-    for rows in added_outboxes::skipped(sql, settings).await? {
+    let mut skipped = added_outboxes::skipped(sql, settings).await?;
+    // A running relay records its gaps itself.
+    if context.user != User::Relay
+        && inspect::slot_state(sql, settings.slot()).await?.is_some_and(|slot| slot.active_pid.is_none())
+    {
+        for gap in interruptions::unrecorded(sql, settings).await? {
+            if skipped.iter().all(|recorded| recorded.table != gap.table) {
+                skipped.push(gap);
+            }
+        }
+    }
+    for rows in skipped {
         if !backfill::is_configured(settings, &rows.table) || !backfill::may_be_pending(sql, settings).await? {
             findings.push(skipped_finding(settings, &rows));
         }
@@ -71,7 +84,8 @@ pub(super) async fn retired_outboxes(context: &Context) -> Checked {
 }
 
 pub(crate) fn skipped_finding(settings: &Settings, rows: &Skipped) -> Finding {
-    let message = "rows may have missed the stream while the publication or the relay's file lacked this table";
+    let message =
+        "rows may have missed the stream while the table was unpublished, bypassed or not in the relay's file";
     let table = quoted(&rows.table.to_string());
     let since = rows.replay_start().to_rfc3339();
     let replay = format!("replay --outbox {table} --since {since} --include-unproven --yes");

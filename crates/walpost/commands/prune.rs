@@ -86,7 +86,7 @@ fn validate(settings: &Settings, request: Request<'_>) -> Result<(), CommandErro
     } else if settings.is_polling() {
         "in poll mode, a row's status shows whether it was sent; remove --include-unproven"
     } else if request.older_than.is_zero() {
-        "--include-unproven needs an age other than \"published\"; use an option such as --older-than 30d"
+        "--include-unproven needs an age other than \"published\" or zero; use an option such as --older-than 30d"
     } else if request.outbox.is_none() && outboxes.iter().count() > 1 {
         "--include-unproven works on one outbox; name it with --outbox TABLE"
     } else {

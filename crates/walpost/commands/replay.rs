@@ -29,7 +29,7 @@ use crate::hint::command;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry};
-use crate::operations::{added_outboxes, long_reads, patterns, selection};
+use crate::operations::{added_outboxes, interruptions, long_reads, patterns, selection};
 use crate::output;
 
 /// Previews the replay, or runs it if `--yes` was given.
@@ -92,6 +92,7 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
             let sent = send_all(settings, options, progress.clone(), spool, erasures).await?;
             if request.includes_unproven && !settings.is_polling() {
                 let sql = settings.connect(sql::BULK_TIMEOUT).await?;
+                interruptions::look(&sql, settings).await?;
                 added_outboxes::forget_sent(&sql, settings, |rows| request.covers(rows)).await?;
             }
             print(&format!("resent {}", counted(sent, "event")));

@@ -14,7 +14,7 @@ use walpost_postgres::admin::preflight::{Change, Coverage};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::replacement;
 
-use super::added_outboxes::records;
+use super::added_outboxes::{Skipped, records};
 use super::observed;
 use super::rows::coverage;
 use crate::backends::factory;
@@ -87,11 +87,28 @@ pub(crate) async fn record(
 
 /// Like [`record`], for a command that has not read the catalog.
 pub(crate) async fn look(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    let now = Coverage::of(&coverage::publications(sql, settings).await?, &factory::subject(settings));
-    record(sql, settings, &now, None).await
+    record(sql, settings, &current(sql, settings).await?, None).await
 }
 
-/// Records a gap for an outbox whose inserts bypass the stream, if the relay has streamed it before.
+/// Returns the gaps that the next [`record`] will find. It writes nothing.
+pub(crate) async fn unrecorded(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
+    let now = current(sql, settings).await?;
+    let Some(before) = observed::publications(sql, settings, &now).await? else { return Ok(Vec::new()) };
+    let mut gaps = Vec::new();
+    for (table, change) in changes(sql, settings, &before, &now).await? {
+        if change == Change::Broken && !now.entries(&table).is_empty() {
+            let since = earliest_start(sql, settings, &table).await?;
+            gaps.push(Skipped { table, since, is_ongoing: false });
+        }
+    }
+    Ok(gaps)
+}
+
+async fn current(sql: &sql::Session, settings: &Settings) -> Result<Coverage, PostgresError> {
+    Ok(Coverage::of(&coverage::publications(sql, settings).await?, &factory::subject(settings)))
+}
+
+/// Records a gap for an outbox whose inserts miss the stream now, if the relay has streamed it before.
 pub(crate) async fn record_bypass(
     sql: &sql::Session,
     settings: &Settings,

@@ -198,7 +198,7 @@ fn a_replacement_in_two_steps_stays_reported_until_its_rows_are_sent() {
     shop.sql(Role::Owner, replace).unwrap();
     shop.insert(ROUTE, "1", "2").unwrap();
     run(&shop, &documented(&shop, "retention", "init --with-prune"));
-    call(&shop, "check").assert_said(5, &["[outbox_rows_skipped]"]);
+    call(&shop, "check").assert_said(0, &["warning: [outbox_rows_skipped]"]);
 
     shop.start_instances().unwrap();
     shop.roll().unwrap();
@@ -268,4 +268,39 @@ fn explain_says_that_a_deleted_row_is_still_published() {
     shop.insert(ROUTE, "wrong", "1").unwrap();
     shop.sql(Role::Owner, "DELETE FROM outbox").unwrap();
     assert!(call(&shop, "explain --key wrong").log.says("a deleted row is still published"));
+}
+
+#[test]
+fn wait_reports_a_gap_that_no_relay_has_seen_yet() {
+    let shop = prepare(Mode::Wal);
+    call(&shop, "run --drain").assert_success();
+    for (change, repair) in [
+        ("ALTER PUBLICATION walpost DROP TABLE outbox", "ALTER PUBLICATION walpost ADD TABLE outbox"),
+        (
+            "ALTER TABLE outbox RENAME TO first; CREATE TABLE outbox (LIKE first INCLUDING ALL)",
+            "BEGIN; ALTER TABLE outbox RENAME TO second; CREATE TABLE outbox (LIKE first INCLUDING ALL);
+             ALTER PUBLICATION walpost ADD TABLE outbox; COMMIT",
+        ),
+    ] {
+        shop.sql(Role::Owner, change).unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        shop.sql(Role::Owner, repair).unwrap();
+        call(&shop, "wait --timeout 5s").assert_said(4, &["[outbox_rows_skipped]"]);
+        call(&shop, "init --accept-gap public.outbox").assert_success();
+        assert!(!call(&shop, "check").output.says("[outbox_rows_skipped]"));
+    }
+}
+
+#[test]
+fn a_fill_warns_if_it_resends_a_row_whose_successor_was_pruned() {
+    let shop = prepare(Mode::Wal);
+    shop.insert(ROUTE, "1", "1").unwrap();
+    call(&shop, "run --drain").assert_success();
+    shop.sql(Role::Administrator, "DELETE FROM walpost.coverage; DELETE FROM walpost.coverage_range").unwrap();
+    run(&shop, &documented(&shop, "retention", "init --with-prune"));
+    call(&shop, "run --drain").assert_success();
+    shop.insert(ROUTE, "1", "2").unwrap();
+    call(&shop, "run --drain").assert_success();
+    call(&shop, "prune --older-than published --yes").assert_said(0, &["removed 1 row"]);
+    call(&shop, "repair --fill --since 1h --rows-are-kept").assert_said(0, &["warning: … may end on an old event"]);
 }

@@ -40,6 +40,7 @@ pub enum Concern {
     Emptied,
     UpdatesUnknown,
     OrderOfUpdates,
+    LaterRowsPruned,
     TransactionsUnordered(i64),
     StatementUnordered(i64),
     CommitTimesReplaced,
@@ -74,6 +75,7 @@ impl Concern {
             | Self::Emptied => Effect::Loss,
             Self::UpdatesUnknown
             | Self::OrderOfUpdates
+            | Self::LaterRowsPruned
             | Self::TransactionsUnordered(_)
             | Self::StatementUnordered(_) => Effect::Reordering,
             _ => Effect::Note,
@@ -143,6 +145,9 @@ impl Concern {
                 .cause(format!("neither the statistics nor a column can show whether rows of {name} were updated")),
             Self::OrderOfUpdates => may_reorder(codes::FILL_ROWS_UPDATED, "a key")
                 .cause(format!("the updated rows of {name} are ordered by the time of their update")),
+            Self::LaterRowsPruned => Diagnostic::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
+                .cause(format!("the fill resends rows of {name} that a prune kept while it removed later ones"))
+                .hint("choose a later --since"),
             Self::TransactionsUnordered(keys) => {
                 may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
                     .cause(format!("\"{column}\" of {name} does not show which transaction wrote first"))

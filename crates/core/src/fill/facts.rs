@@ -151,6 +151,9 @@ pub struct Counts {
     /// Whether rows were updated. It follows from `oldest_xid` and the statistics.
     #[serde(skip)]
     pub updated: Changed,
+    /// Whether it has a settled row from before the cutoff of a prune, which may have removed later rows of its key.
+    #[serde(skip)]
+    pub has_survivors: bool,
     /// The first and the last time, in microseconds since 2000.
     pub span: Option<(i64, i64)>,
     /// The first and the last event ID.

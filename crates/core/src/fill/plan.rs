@@ -112,6 +112,7 @@ impl Planner<'_> {
         if !table.has_key {
             return;
         }
+        self.report_if(counts.has_survivors && self.facts.has_since, Concern::LaterRowsPruned);
         match choice.sequence {
             Sequence::Serial => self.report_if(counts.shared_keys > 0, Concern::OrderNeedsLock),
             Sequence::Time if table.time_column.as_ref().is_some_and(|column| column.is_insert_time) => {

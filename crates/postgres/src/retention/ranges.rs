@@ -90,6 +90,8 @@ pub struct Gap {
     pub leaf: TableName,
     /// Their number, if it is known.
     pub rows: Option<i64>,
+    /// Whether the relay has followed the outbox only for another sink, filter, ID column or server.
+    pub has_new_scope: bool,
 }
 
 /// What happens to a new range whose list is incomplete.
@@ -175,7 +177,7 @@ impl<'a> Ranges<'a> {
         for leaf in unlisted.into_iter().take_while(|_| Instant::now() < update.deadline) {
             let rows = self.begin(subject, leaf, &stored, has_no_old_writer).await?;
             if rows != Some(0) && was_followed {
-                gaps.push(Gap { leaf: leaf.name.clone(), rows });
+                gaps.push(Gap { leaf: leaf.name.clone(), rows, has_new_scope: stored.is_empty() });
             }
         }
         Ok(gaps)

@@ -201,7 +201,7 @@ impl Postgres {
         self.stop(Stop::Fast, START_LIMIT)?;
         let epoch = ((next_xid >> 32) + 1).to_string();
         let xid = next_xid & u64::from(u32::MAX);
-        let with_commit_times = format!("{},{}", xid - 1, xid - 1);
+        let with_commit_times = format!("{},{}", xid - 100, xid - 1);
         let options = ["-e", &epoch, "-x", &xid.to_string(), "-c", &with_commit_times];
         aging::reset(&self.layout, self.account.as_ref(), &options)?;
         self.start_again()

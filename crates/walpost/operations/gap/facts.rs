@@ -16,6 +16,7 @@ use walpost_postgres::internal::table_shape;
 use walpost_postgres::snapshot::Time;
 
 use crate::config::Settings;
+use crate::operations::history;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::tables;
 
@@ -96,7 +97,11 @@ impl OutboxAnalysis {
         facts.has_seen_updates = changes.has_seen_updates();
         facts.deleted = changes.deleted(sql, &gap.table.name, gap.start.horizon.unwrap_or_default()).await?;
         GapScan { by_commit: facts.by_commit, by_column: facts.by_column, .. } = self.scan.clone().unwrap_or_default();
+        let pruned_before = history::pruned_before(sql, &gap.table.name).await?.map(Timestamp::postgres_micros);
         for counts in [&mut facts.by_commit, &mut facts.by_column] {
+            let has_settled_row = counts.oldest_xid.zip(gap.start.horizon).is_some_and(|(xid, horizon)| xid < horizon);
+            let has_expired_row = counts.span.zip(pruned_before).is_some_and(|((first, _), cutoff)| first < cutoff);
+            counts.has_survivors = has_settled_row && has_expired_row;
             counts.updated = changes.updated(counts.oldest_xid.unwrap_or(i64::MAX));
         }
         Ok(())

@@ -53,7 +53,7 @@ pub(crate) fn unproven_hint(table: &Table, older_than: Duration) -> Hint {
     if table.time == Time::Commit {
         hint = Hint::new("these commands need a time column, so add one, or name it with outbox.time_column. Then, ");
     }
-    hint.text("to compare them with the destination, run: ")
+    hint.text("to compare them with Kafka, NATS or Redis, run: ")
         .walpost("reconcile --since TIME")
         .also(
             Hint::new("to send them, run: ").walpost(format!("replay --outbox {name} --since TIME --include-unproven")),

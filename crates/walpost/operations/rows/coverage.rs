@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use walpost_core::internal::lasting::{Lifetime, raise};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::outbox::Outbox;
@@ -237,13 +237,22 @@ async fn update_ranges(
 }
 
 fn report_gap(table: &TableName, gap: &Gap) {
-    let message = "some rows may have missed the stream, because the partition was attached or rewritten, the \
-                   publication, the configuration or the sink changed, or the slot was repaired";
+    let message = if gap.has_new_scope {
+        "the earlier rows are unproven, because the sink type, a filter, the ID column or the server has changed"
+    } else {
+        "some rows may have missed the stream, because the partition was attached or rewritten, the publication or the \
+         configuration changed, or the slot was repaired"
+    };
     let hint =
         Hint::new("pruning keeps them. With Kafka, NATS or Redis, find out with: ").walpost("reconcile --since TIME");
     let finding = Finding::warning(codes::ROWS_UNPROVEN, format!("outbox {table}"), message, hint);
     let partition = (gap.leaf != *table).then(|| gap.leaf.to_string());
-    raise!(finding, Lifetime::HOUR, %table, partition, rows = gap.rows);
+    log_finding!(&finding, %table, partition, rows = gap.rows);
+    if gap.has_new_scope {
+        lasting::show_setting(finding, Lifetime::HOUR);
+    } else {
+        lasting::show(finding, Lifetime::HOUR);
+    }
 }
 
 /// Records that a backfill which started at this time has published all rows of an outbox.

@@ -76,6 +76,9 @@ pub(super) async fn watch_for_gap(
                 }
                 let uncovered = patterns::uncovered(settings, &published);
                 if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
+                    if let Err(error) = record_unpublished(sql, settings, &published, &missing, last_intact).await {
+                        upkeep.record(Err(chain(&error)));
+                    }
                     return finding;
                 }
                 let update = async {
@@ -111,6 +114,23 @@ async fn store_change(
     interruptions::record(sql, settings, now, Some(last_intact)).await?;
     coverage::update_for_stream(sql, settings, Occasion::Change, attachments).await?;
     observed::store_publications(sql, settings, Some(now)).await
+}
+
+/// Records a gap for each table that takes inserts without publishing them. A rollback of the change could hide it.
+async fn record_unpublished(
+    sql: &sql::Session,
+    settings: &Settings,
+    published: &[Publication],
+    missing: &[TableName],
+    last_intact: Timestamp,
+) -> Result<(), Error> {
+    let now = Coverage::of(published, &factory::subject(settings));
+    for outbox in settings.outboxes().iter() {
+        if now.entries(&outbox.table).is_empty() && !missing.contains(&outbox.table) {
+            interruptions::record_bypass(sql, settings, &outbox.table, Some(last_intact)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Records that rows may have missed the stream, so that they stay reported and unpruned once the cause is fixed.
