@@ -275,6 +275,7 @@ mod tests {
             "rows::deletes",
             "rows::asynchronous_writers",
             "rows::costs",
+            "rows::deferral_order",
         ];
         for check in LIST.iter().filter(|check| check.users.contains(&User::Check)) {
             let is_expected = check.server() == Server::Postgres && !cannot_fail.contains(&check.name);

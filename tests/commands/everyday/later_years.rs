@@ -104,6 +104,7 @@ fn assert_complete(committed: &BTreeSet<u32>, received: &[u32]) {
 
 #[track_caller]
 fn assert_clean_status(shop: &Ordinary) {
+    eventually("an instance to take the slot", || call(shop, "status").status.success());
     for instance in &shop.instances {
         let status = shop.call_beside(instance, &["status"]).unwrap();
         assert!(status.status.success() && !status.output.says("warning:"), "{}\n{}", status.output, instance.log());
@@ -210,7 +211,7 @@ fn a_replacement_in_two_steps_stays_reported_until_its_rows_are_sent() {
     call(&shop, "replay --outbox public.outbox --since 2h --include-unproven --yes").assert_success();
     assert_eq!(received(&shop), [1, 2]);
     shop.roll().unwrap();
-    call(&shop, "status").assert_success();
+    assert_clean_status(&shop);
 }
 
 #[test]

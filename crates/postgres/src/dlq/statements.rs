@@ -138,6 +138,7 @@ RETURNING id, timeline, commit_lsn, ordinal, reason, attempts = 1 AS is_new,
 }
 
 /// Deletes the sent entries of the rows in the arrays `$2` to `$4`, so that those rows can be queued again.
+/// It spares the IDs above `$5`.
 ///
 /// After a restart, an older row of their key may have been sent again, and must not stay the last record. That cannot
 /// have happened while a newer row of the key is open.
@@ -159,7 +160,7 @@ pub(super) fn forget_sent(blocking: Blocking) -> String {
                  WHERE relay = $1 AND {is_queued} AND (queue, id) <= (sent.queue, 9223372036854775807)
                  ORDER BY queue DESC, id DESC LIMIT 1
              ) AS last_entry ON last_entry.queue = sent.queue AND last_entry.timeline > 0
-             WHERE sent.state = 'sent' AND sent.queue IS NOT NULL
+             WHERE sent.state = 'sent' AND sent.queue IS NOT NULL AND sent.id <= $5
                AND ((last_entry.commit_lsn, last_entry.ordinal) >= (batch.commit_lsn, batch.ordinal)) IS NOT TRUE
          ))"
     )

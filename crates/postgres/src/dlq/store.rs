@@ -76,7 +76,7 @@ pub struct DlqTable {
     /// The entries that [`DeadLetters::marked`] has returned and that are not concluded yet.
     polled: BTreeMap<DeadLetterId, Polled>,
     failed_queues: FailedQueues,
-    first_wal_end: Option<PgLsn>,
+    earlier_entries: Option<restart::EarlierEntries>,
     table_names: TableNames,
     deferral: Deferral,
     /// Whether the policy lets rows overtake a failed one.
@@ -114,7 +114,7 @@ impl DlqTable {
             has_purge_failed: false,
             polled: BTreeMap::new(),
             failed_queues: FailedQueues::new(),
-            first_wal_end: None,
+            earlier_entries: None,
             table_names: TableNames::new(),
             deferral: Deferral::default(),
             is_overtaking: false,

@@ -115,7 +115,7 @@ const CASES: &[Case] = &[
         },
         true,
         "holding",
-        &["[rows_held] … 2 s … route … topic \"a\" is missing"],
+        &["[rows_held] … 2 s … topic \"a\" is missing"],
     ),
     (
         "held by dead letters",
@@ -125,7 +125,7 @@ const CASES: &[Case] = &[
         },
         true,
         "holding",
-        &["[rows_held] … 2 s … row … 100 dead letters"],
+        &["[rows_held] … 2 s … 100 dead letters"],
     ),
     (
         "the sink is silent",

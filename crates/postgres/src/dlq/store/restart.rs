@@ -16,6 +16,15 @@ const INSUFFICIENT_PRIVILEGE: &str = "42501";
 /// A larger row is not read only to compare its key.
 const MAX_ROW_BYTES: i32 = 1 << 20;
 
+/// The end of what the table had before a store first wrote.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EarlierEntries {
+    /// The position after the last row.
+    wal_end: PgLsn,
+    /// A later entry is this session's own, and a write that finds it is only a retry after a lost response.
+    last_id: i64,
+}
+
 impl DlqTable {
     /// Finds the tables whose open entries are [in WAL
     /// order](walpost_core::internal::deferral::Deferral::in_wal_order). The oldest entry shows whether the columns of
@@ -44,7 +53,7 @@ impl DlqTable {
 
     /// Deletes the sent entries of those rows that are queued again and that an earlier session can have read.
     pub(super) async fn forget_sent(&mut self, entries: &[DeadLetter]) -> Result<(), Error> {
-        let wal_end = self.first_wal_end().await?;
+        let EarlierEntries { wal_end, last_id } = self.earlier_entries().await?;
         let mut timelines = Vec::new();
         let mut positions = Vec::new();
         let mut ordinals = Vec::new();
@@ -61,26 +70,29 @@ impl DlqTable {
         }
         let relay = self.relay.clone();
         let statement = statements::forget_sent(self.blocking());
-        match self.execute(&[(&statement, vec![&relay, &timelines, &positions, &ordinals])]).await {
+        match self.execute(&[(&statement, vec![&relay, &timelines, &positions, &ordinals, &last_id])]).await {
             // The purge warns about that privilege.
             Err(Error::Postgres { source }) if source.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Returns the position after the last entry that the table had before this store first wrote.
-    async fn first_wal_end(&mut self) -> Result<PgLsn, Error> {
-        if let Some(position) = self.first_wal_end {
-            return Ok(position);
+    async fn earlier_entries(&mut self) -> Result<EarlierEntries, Error> {
+        if let Some(earlier) = self.earlier_entries {
+            return Ok(earlier);
         }
         let relay = self.relay.clone();
         let query = format!(
             "SELECT coalesce((SELECT commit_lsn + 1 FROM walpost.dead_letter
                               WHERE relay = $1 AND system_identifier = {SYSTEM_IDENTIFIER} AND timeline > 0
-                              ORDER BY timeline DESC, commit_lsn DESC LIMIT 1), '0/0') AS wal_end"
+                              ORDER BY timeline DESC, commit_lsn DESC LIMIT 1), '0/0') AS wal_end,
+                    coalesce((SELECT max(id) FROM walpost.dead_letter), 0) AS last_id"
         );
         let rows = self.execute(&[(&query, vec![&relay])]).await?;
-        let position = rows.first().map(|row| field(row, "wal_end")).transpose()?;
-        Ok(*self.first_wal_end.insert(position.unwrap_or(PgLsn::from(0))))
+        let earlier = match rows.first() {
+            Some(row) => EarlierEntries { wal_end: field(row, "wal_end")?, last_id: field(row, "last_id")? },
+            None => EarlierEntries { wal_end: PgLsn::from(0), last_id: 0 },
+        };
+        Ok(*self.earlier_entries.insert(earlier))
     }
 }

@@ -69,6 +69,11 @@ impl BisectionModel {
         self.parts.get(&ticket).copied().unwrap_or(default_part)
     }
 
+    /// Notes a failure that makes no record a suspect.
+    pub(super) fn reset_follows(&mut self) {
+        self.has_failed = true;
+    }
+
     /// Notes that the sink refused a record.
     pub(super) fn refused(&mut self, ticket: Ticket, class: Class) {
         match class {

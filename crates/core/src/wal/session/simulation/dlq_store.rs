@@ -25,6 +25,8 @@ pub(super) struct DlqStore {
     pub(super) is_table: bool,
     /// Whether the relay defers the rows of a closed route.
     pub(super) defers: bool,
+    /// The number of entries that earlier sessions have written.
+    earlier_entries: usize,
 }
 
 /// A command from the session to the store.
@@ -118,6 +120,10 @@ impl DlqStore {
             in_wal_order: tables.filter(|_| self.is_table && is_of_this_history).collect(),
             ..Deferral::default()
         }
+    }
+
+    pub(super) fn session_began(&mut self) {
+        self.earlier_entries = self.entries.len();
     }
 
     /// Notes that the session received an inventory, and so knows which dead letters are closed.
@@ -279,7 +285,7 @@ impl DlqStore {
         true
     }
 
-    /// The table queues a sent row again, unless a newer row of its key is open.
+    /// The table queues a sent row of an earlier session again, unless a newer row of its key is open.
     fn forget_sent(&mut self, dead_letter: &DeadLetter, oracle: &Oracle) {
         let event = event_of(dead_letter);
         let last = self.open().filter(|entry| entry.dead_letter.parking_key == dead_letter.parking_key).last();
@@ -288,7 +294,8 @@ impl DlqStore {
             && dead_letter.parking_key.is_some()
             && !oracle.events[event].is_dropped
             && last.is_none_or(|last| last.event < event);
-        for entry in self.entries.iter_mut().filter(|entry| entry.dead_letter.identity == dead_letter.identity) {
+        let earlier = self.entries.iter_mut().take(self.earlier_entries);
+        for entry in earlier.filter(|entry| entry.dead_letter.identity == dead_letter.identity) {
             entry.is_deleted |= is_queued_again && !entry.is_open;
         }
     }

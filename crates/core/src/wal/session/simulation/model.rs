@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::bisection::BisectionModel;
 use super::server::{OUTBOXES, TABLES};
 use crate::delivery::dispatcher::{REPLAY_SPAN, SPAN};
+use crate::diagnostics::failure::{Class, Failure};
 use crate::port::{Delivery, Refusal, Ticket};
 use crate::protocol::frame::Frame;
 use crate::protocol::lsn::Lsn;
@@ -137,17 +138,25 @@ impl SessionModel {
         self.ending_since.is_some_and(|since| now.since(since) >= settings.drain_timeout)
     }
 
-    pub(super) fn refused(&mut self, ticket: Ticket, refusal: &Refusal) {
+    /// A deferring session does not bisect for a closed route. Only a sink that isolates keys needs no reset for it.
+    fn route_closed(&mut self, isolates_keys: bool) {
+        if !isolates_keys {
+            self.bisection.reset_follows();
+        }
+    }
+
+    pub(super) fn refused(&mut self, ticket: Ticket, refusal: &Refusal, session: &Session, isolates_keys: bool) {
         self.in_flight.remove(&ticket);
         self.to_retry.insert(ticket);
         match refusal {
             Refusal::Full => self.is_full = true,
+            Refusal::Failed(failure) if is_deferred(failure, session) => self.route_closed(isolates_keys),
             Refusal::Failed(failure) => self.bisection.refused(ticket, failure.class),
         }
     }
 
     /// Notes a delivery report that the session is about to receive. Returns whether its record is in flight.
-    pub(super) fn reporting(&mut self, delivery: &Delivery, session: &Session) -> bool {
+    pub(super) fn reporting(&mut self, delivery: &Delivery, session: &Session, isolates_keys: bool) -> bool {
         let ticket = delivery.ticket;
         let in_flight = self.in_flight.len();
         if !self.in_flight.remove(&ticket) {
@@ -158,7 +167,9 @@ impl SessionModel {
             Ok(()) => self.settled += u64::from(!self.replays.contains(&ticket)),
             Err(failure) => {
                 self.to_retry.insert(ticket);
-                if !session.dispatcher.concerns_one_key(ticket, failure) {
+                if is_deferred(failure, session) {
+                    self.route_closed(isolates_keys);
+                } else if !session.dispatcher.concerns_one_key(ticket, failure) {
                     self.bisection.failed(ticket, self.replays.contains(&ticket), failure.class, in_flight);
                 }
             }
@@ -227,6 +238,10 @@ impl SessionModel {
         let is_free = |ticket: Ticket| self.bisection.may_publish(ticket, false, self.in_flight.len());
         assert!(!ledger.waiting().all(is_free), "waiting records are not published although nothing blocks them");
     }
+}
+
+fn is_deferred(failure: &Failure, session: &Session) -> bool {
+    failure.class == Class::Route && session.dispatcher.dlq.deferral.is_configured
 }
 
 /// Returns the OID in a `Relation` message, if the table is an outbox.

@@ -154,7 +154,7 @@ impl World {
                     let outcome = self.broker.publish(ticket, record, &self.oracle, &mut self.random);
                     note!(self, "publish {ticket:?}, event {event}: {outcome:?}");
                     if let Err(refusal) = outcome {
-                        self.model.refused(ticket, &refusal);
+                        self.model.refused(ticket, &refusal, &self.session, self.broker.isolates_keys);
                         self.session.refused(ticket, refusal, self.now);
                     }
                 }
@@ -305,7 +305,7 @@ impl World {
     /// Passes a delivery report to the session.
     pub(super) fn report(&mut self, delivery: Delivery) {
         note!(self, "report {delivery:?}");
-        let is_awaited = self.model.reporting(&delivery, &self.session);
+        let is_awaited = self.model.reporting(&delivery, &self.session, self.broker.isolates_keys);
         self.settle(delivery, is_awaited);
     }
 
@@ -565,6 +565,7 @@ impl World {
         }
         self.session.set_isolates_keys(self.broker.isolates_keys);
         self.session.set_deferral(self.dlq.deferral(&self.oracle));
+        self.dlq.session_began();
         self.model = SessionModel::new(&start, &self.session, self.now);
         // Either position is valid, because the session skips transactions before its start position.
         let requested_start = self.random.pick(&[start.position, start.checkpointed]);
