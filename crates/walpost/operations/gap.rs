@@ -196,7 +196,7 @@ impl Diagnosis {
     ///
     /// With `may_skip_rows`, ends all those periods, so that pruning does not take skipped rows for published ones.
     pub(crate) async fn begin_repair(&self, settings: &Settings, may_skip_rows: bool) -> Result<(), CommandError> {
-        origin::claim(&self.sql, &self.configured, &self.server, self.stored.as_ref()).await?;
+        interruptions::claim_origin(&self.sql, &self.configured, &self.server, self.stored.as_ref()).await?;
         interruptions::look(&self.sql, &self.configured).await?;
         let updated = match may_skip_rows {
             true => coverage::end_all(&self.sql, settings).await,

@@ -6,9 +6,11 @@
 
 use std::time::Duration;
 
+use walpost_core::position::Checkpoint;
 use walpost_core::router::outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
+use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::preflight::{Change, Coverage};
 use walpost_postgres::client::sql;
@@ -16,7 +18,7 @@ use walpost_postgres::internal::replacement;
 
 use super::added_outboxes::{Skipped, records};
 use super::observed;
-use super::rows::coverage;
+use super::rows::{coverage, origin};
 use crate::backends::factory;
 use crate::config::Settings;
 
@@ -121,6 +123,19 @@ pub(crate) async fn record_bypass(
         mark(sql, settings, table, last_intact).await?;
     }
     Ok(())
+}
+
+/// Like [`origin::claim`], and forgets the entries that the relay has stored on another server.
+pub(crate) async fn claim_origin(
+    sql: &sql::Session,
+    settings: &Settings,
+    server: &ServerState,
+    checkpoint: Option<&Checkpoint>,
+) -> Result<(), PostgresError> {
+    if !origin::is_own(sql, settings, server, checkpoint).await? {
+        start_over(sql, settings).await?;
+    }
+    origin::claim(sql, settings, server, checkpoint).await
 }
 
 /// Forgets the stored entries, because they are another server's, or an operator has given up all unpublished rows.

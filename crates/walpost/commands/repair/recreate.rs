@@ -14,7 +14,7 @@ use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
 use crate::operations::interruptions;
 use crate::operations::reused_ids;
-use crate::operations::rows::{coverage, origin};
+use crate::operations::rows::coverage;
 
 /// Sets the checkpoint to the slot's confirmed position.
 pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
@@ -48,7 +48,7 @@ pub(crate) async fn adopt_slot(
         state = Some(unfinished::start_state(sql, settings, server, Some(&idle), found.as_ref()).await?);
         stored = found;
     }
-    origin::claim(sql, settings, server, stored.as_ref()).await?;
+    interruptions::claim_origin(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
     coverage::end_all(sql, settings).await?;
     let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));

@@ -16,7 +16,6 @@ use walpost_postgres::internal::{erased, origin, publisher, sequences};
 use super::{changes, tables};
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::interruptions;
 use crate::operations::rows::coverage;
 
 /// The observation with the [`Files`] of the horizon. The name is part of a stored format.
@@ -62,7 +61,6 @@ pub(crate) async fn claim(
         erased::follow_renames(sql).await?;
     } else {
         origin::discard(sql, settings.name()).await?;
-        interruptions::start_over(sql, settings).await?;
     }
     advance_sequences(sql).await?;
     origin::record(sql, settings.name(), server, "").await?;

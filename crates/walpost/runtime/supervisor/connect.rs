@@ -199,7 +199,7 @@ impl Supervisor {
         let sql = &observed.sql;
         added_outboxes::keep_skipped(sql, &self.settings).await?;
         destination::adopt(sql, &self.configured, self.walsender_pid).await?;
-        origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
+        interruptions::claim_origin(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
         if let Some(now) = &self.coverage {
             interruptions::record(sql, &self.settings, now, None).await?;
         }
