@@ -183,6 +183,7 @@ fn value(token: &str) -> String {
     match token.trim_end_matches(PUNCTUATION) {
         "TIME" | "{since}" => "2026-01-31T12:00:00Z".to_owned(),
         "TABLE" | "{table}" | "{name}" => "outbox".to_owned(),
+        "{age}" => "7d".to_owned(),
         open if open == "ID" || open.starts_with('{') => "1".to_owned(),
         word => word.to_owned(),
     }
