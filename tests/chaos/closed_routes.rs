@@ -37,12 +37,6 @@ impl Routes for Kafka {
         self.0 = Some(Consumer::of_topics(shared_kafka().bootstrap(), &[topic]).unwrap());
     }
 
-    /// A topic that rejects commit times is closed.
-    fn set_closed(&self, topic: &str, is_closed: bool) {
-        let age = if is_closed { "0" } else { "86400000" };
-        shared_kafka().configure_topic(topic, &[("message.timestamp.before.max.ms", age)]).unwrap();
-    }
-
     fn take(&mut self, _: &str) -> Vec<Received> {
         let consumer = self.0.as_mut().unwrap();
         consumer.read_to_end(LIMIT).unwrap();

@@ -178,7 +178,7 @@ fn partitions_divide_the_keys_and_old_entries_are_trimmed() {
 
     shop.set(SECTION, "max_age_ms", "1");
     shop.call("check").assert_said(5, &["may not run XTRIM, TIME", "drops events within a day"]);
-    server.run("ACL SETUSER walpost +xtrim +time").unwrap();
+    server.run("ACL SETUSER walpost +xtrim +time ~outbox.event.*").unwrap();
     shop.write(30, "n % 30");
     shop.catch_up().assert_success();
     assert!(server.query::<u32>(0, "XLEN shop:0").unwrap() <= 30);

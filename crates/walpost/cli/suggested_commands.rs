@@ -158,10 +158,10 @@ fn arguments_in_message(rest: &str) -> Option<Vec<String>> {
             words.push(word.to_owned());
             if takes_value(&command, word) && !is_last {
                 tokens.next();
-                words.push(value(tokens.peek()?));
+                words.push(value(word, tokens.peek()?));
             }
         } else if word.starts_with('{') && command.get_positionals().next().is_some() {
-            words.push(value(word));
+            words.push(value("", word));
         } else {
             break;
         }
@@ -178,15 +178,19 @@ fn takes_value(command: &Command, flag: &str) -> bool {
     argument.is_some_and(|argument| matches!(argument.get_action(), ArgAction::Set | ArgAction::Append))
 }
 
-/// Replaces a placeholder with a sample value.
-fn value(token: &str) -> String {
-    match token.trim_end_matches(PUNCTUATION) {
-        "TIME" | "{since}" => "2026-01-31T12:00:00Z".to_owned(),
-        "TABLE" | "{table}" | "{name}" => "outbox".to_owned(),
-        "{age}" => "7d".to_owned(),
-        open if open == "ID" || open.starts_with('{') => "1".to_owned(),
-        word => word.to_owned(),
+/// Replaces a placeholder with a sample value for this option.
+fn value(option: &str, token: &str) -> String {
+    let word = token.trim_end_matches(PUNCTUATION);
+    if !word.starts_with('{') && !["TIME", "ID", "TABLE"].contains(&word) {
+        return word.to_owned();
     }
+    let sample = match option {
+        "--since" | "--until" => "2026-01-31T12:00:00Z",
+        "--older-than" => "7d",
+        "--outbox" | "--retire" | "--accept-gap" | "--table" => "outbox",
+        _ => "1",
+    };
+    sample.to_owned()
 }
 
 /// Parses a command. A message may omit a command's required arguments, but not an option that another option requires.
@@ -210,13 +214,17 @@ fn try_parse(words: &[String]) -> Result<(), clap::Error> {
 #[test]
 fn every_suggested_command_parses() {
     let mut count = 0;
+    let mut invalid = Vec::new();
     for (path, source) in sources() {
         for words in literals(&source).iter().flat_map(|literal| commands(literal)) {
             count += 1;
             let typed = words.join(" ");
-            try_parse(&words).unwrap_or_else(|error| panic!("{}: walpost {typed}\n{error}", path.display()));
+            if let Err(error) = try_parse(&words) {
+                invalid.push(format!("{}: walpost {typed}\n{error}", path.display()));
+            }
         }
     }
+    assert!(invalid.is_empty(), "{}", invalid.join("\n"));
     assert!(count > 150, "only {count} commands are named");
 }
 
