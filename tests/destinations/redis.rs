@@ -178,7 +178,7 @@ fn partitions_divide_the_keys_and_old_entries_are_trimmed() {
 
     shop.set(SECTION, "max_age_ms", "1");
     shop.call("check").assert_said(5, &["may not run XTRIM, TIME", "drops events within a day"]);
-    server.run("ACL SETUSER walpost +xtrim +time ~outbox.event.*").unwrap();
+    server.run("ACL SETUSER walpost +xtrim +time").unwrap();
     shop.write(30, "n % 30");
     shop.catch_up().assert_success();
     assert!(server.query::<u32>(0, "XLEN shop:0").unwrap() <= 30);
@@ -211,7 +211,7 @@ fn waits_for_the_replica_before_its_fsync_and_check_examines_each_replica() {
 fn full_server_resumes_once_its_entries_are_too_old() {
     let server = Redis::start(Nodes::One, "").unwrap();
     let mut shop = Shop::open("wal", &server, server.port());
-    server.run("ACL SETUSER walpost +xtrim +time").unwrap();
+    server.run("ACL SETUSER walpost +xtrim +time ~outbox.event.*").unwrap();
     server.run("CONFIG SET maxmemory 8mb").unwrap();
     shop.set(SECTION, "max_age_ms", "'4s'");
     shop.set("retry", "max_ms", "1000");
