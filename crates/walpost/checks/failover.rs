@@ -19,7 +19,7 @@ use crate::operations::rows::{coverage, origin};
 /// The most causes that a note lists, because each tenant can add the same one.
 const MAX_CAUSES: usize = 3;
 
-/// A standby that is away for less than this may only be restarting.
+/// The time that a standby may need to restart. A shorter disconnection is not reported.
 const MAX_STANDBY_RESTART: Duration = Duration::from_secs(30);
 
 const SEE_MANUAL: &str = "see docs/failover.md";

@@ -76,7 +76,7 @@ impl Hint {
         self.with(Part::Sql(statements.into()))
     }
 
-    /// Appends another hint, which continues the sentence.
+    /// Appends another hint directly, without a separator.
     #[must_use]
     pub fn append(mut self, other: impl Into<Self>) -> Self {
         self.0.extend(other.into().0);

@@ -13,7 +13,7 @@ use crate::codes::{self, Code};
 use crate::diagnostics::code;
 use crate::diagnostics::finding::Severity;
 
-/// A command or statement in a message. It ends where the sentence goes on.
+/// Matches a command or an SQL statement inside a message, without the prose that follows it.
 const COMMAND: &str = r"(?x)
     ( (run:?|with:|from:|then|[Nn]ext:) \s+ \K walpost\s
     | WALPOST_\w+= | kafka-[\w-]+\.sh\s--
