@@ -96,7 +96,7 @@ pub(crate) async fn pending(
                 let problem = long_reads::yielding(settings.connection(), pending.problem(sql, settings)).await?;
                 unmark(sql).await?;
                 problem.map_or(Ok(pending), |(message, remedy)| {
-                    Err(Finding::error(codes::BACKFILL_TABLE_MISSING, subject, message, remedy))
+                    Err(Finding::error(codes::BACKFILL_INVALID, subject, message, remedy))
                 })
             }
             Err(finding) => Err(finding),
