@@ -102,6 +102,8 @@ macro_rules! list {
 
 list! {
     servers::replication_login: Wal, Setup, [Takeover];
+    // A denied function can make any later check fail, which ends the list.
+    servers::functions: Database, Setup, [Check, Status, Start];
     slot::start: Wal, Setup, [Check, Status];
     slot::health: Wal, Health, [Check, Status];
     slot::two_phase: Wal, Setup, [Check, Status, Start];
@@ -139,7 +141,6 @@ list! {
     poll::dead_rows: Poll, Health, [Check, Status, Init, Relay];
     poll::retrying_rows: Poll, Health, [Check, Status, Relay];
     poll::progress: Poll, Health, [Check, Status];
-    servers::functions: Database, Setup, [Check, Status, Start];
     records::tables: Database, Setup, [Check, Status, Relay];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
     setup::foreign_code: Database, Setup, [Check, Status, Start];
