@@ -39,6 +39,7 @@ pub enum Concern {
     DeletedDespiteSetting,
     Emptied,
     UpdatesUnknown,
+    AgeUnknown,
     OrderOfUpdates,
     LaterRowsPruned,
     TransactionsUnordered(i64),
@@ -74,6 +75,7 @@ impl Concern {
             | Self::DeletedDespiteSetting
             | Self::Emptied => Effect::Loss,
             Self::UpdatesUnknown
+            | Self::AgeUnknown
             | Self::OrderOfUpdates
             | Self::LaterRowsPruned
             | Self::TransactionsUnordered(_)
@@ -143,15 +145,26 @@ impl Concern {
                 .cause(format!("without a horizon, nothing shows that {name} still has all inserted rows")),
             Self::UpdatesUnknown => may_reorder(codes::FILL_ORDER_UNPROVEN, "a key")
                 .cause(format!("neither the statistics nor a column can show whether rows of {name} were updated")),
+            Self::AgeUnknown => Diagnostic::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
+                .cause(format!(
+                    "the transaction counter has wrapped around, so a row of {name} that is four billion transactions \
+                     old can look new"
+                ))
+                .hint(format!("if the table keeps rows for that long, {NAME_A_COLUMN}")),
             Self::OrderOfUpdates => may_reorder(codes::FILL_ROWS_UPDATED, "a key")
                 .cause(format!("the updated rows of {name} are ordered by the time of their update")),
             Self::LaterRowsPruned => Diagnostic::new(codes::FILL_ORDER_UNPROVEN, "a key may end on an old event")
                 .cause(format!("the fill resends rows of {name} that a prune kept while it removed later ones"))
                 .hint("choose a later --since"),
             Self::TransactionsUnordered(keys) => {
+                let hint = if table.time_column.as_ref().is_some_and(|column| column.is_insert_time) {
+                    "the column's default is right, but these rows may have got their times in another way"
+                } else {
+                    "for later fills, let the column get its values from the default clock_timestamp()"
+                };
                 may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
                     .cause(format!("\"{column}\" of {name} does not show which transaction wrote first"))
-                    .hint("for later fills, let the column get its values from the default clock_timestamp()")
+                    .hint(hint)
             }
             Self::StatementUnordered(keys) => {
                 may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))

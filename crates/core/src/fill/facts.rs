@@ -140,6 +140,8 @@ pub struct Counts {
     pub split_keys: i64,
     /// The rows whose transaction ID may be from before a wraparound, because their time is long before their commit.
     pub wrapped: i64,
+    /// Whether the server's transaction counter has ever wrapped around.
+    pub is_past_wraparound: bool,
     /// The rows that an operator has dropped.
     pub dropped: i64,
     /// The unsettled rows that the table's backfill excludes.

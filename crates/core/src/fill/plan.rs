@@ -113,6 +113,8 @@ impl Planner<'_> {
             return;
         }
         self.report_if(counts.has_survivors && self.facts.has_since, Concern::LaterRowsPruned);
+        let is_age_unknown = counts.is_past_wraparound && table.time_column.is_none();
+        self.report_if(is_age_unknown && counts.rows > 0, Concern::AgeUnknown);
         match choice.sequence {
             Sequence::Serial => self.report_if(counts.shared_keys > 0, Concern::OrderNeedsLock),
             Sequence::Time if table.time_column.as_ref().is_some_and(|column| column.is_insert_time) => {

@@ -153,6 +153,14 @@ fn without_commit_times_only_an_insert_time_or_an_ordered_serial_proves_the_orde
 }
 
 #[test]
+fn a_wraparound_is_reported_only_without_a_time_column() {
+    let facts = server(CommitTimes::Complete);
+    let wrapped = Counts { is_past_wraparound: true, ..gap() };
+    assert_eq!(outcome(&facts, debezium_table(), &wrapped), (Some(Sequence::Commit), vec![Concern::AgeUnknown]));
+    assert_eq!(outcome(&facts, own_table(), &wrapped).1, []);
+}
+
+#[test]
 fn commit_order_is_kept_unless_rows_may_have_been_updated() {
     let facts = server(CommitTimes::Complete);
     let automatic = Facts { is_automatic: true, ..facts.clone() };

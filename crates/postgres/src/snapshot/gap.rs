@@ -342,6 +342,7 @@ impl GapTable {
                      SELECT key FROM gap GROUP BY key, committed, statement, clock HAVING min(page) < max(page)
                  ) AS keys) AS split_keys,
                  count(*) FILTER (WHERE {is_wrapped}) AS wrapped,
+                 {is_past_wraparound} AS is_past_wraparound,
                  count(*) FILTER (WHERE is_dropped) AS dropped,
                  count(*) FILTER (WHERE is_outside_backfill) AS outside_backfill,
                  min(xid) AS oldest_xid,
@@ -355,6 +356,7 @@ impl GapTable {
             since = self.start.since.postgres_micros(),
             tracks_commits = self.start.tracks_commits,
             is_wrapped = is_wrapped(),
+            is_past_wraparound = is_past_wraparound(),
             default_xid = xid::widened("pg_attrdef.xmin"),
             table_id = self.table.id,
             time_column = quote_literal(self.columns.time.as_deref().unwrap_or_default()),
@@ -381,7 +383,11 @@ impl GapTable {
 
 /// Returns the condition that a row of `found` may have the commit time of a much later transaction with the same ID.
 fn is_wrapped() -> String {
-    format!("({} >= {} AND written < committed - {LONGEST_TRANSACTION})", xid::NEXT, xid::EPOCH)
+    format!("({} AND written < committed - {LONGEST_TRANSACTION})", is_past_wraparound())
+}
+
+fn is_past_wraparound() -> String {
+    format!("{} >= {}", xid::NEXT, xid::EPOCH)
 }
 
 /// Returns the condition that a time is not before the second in which `since` falls.
