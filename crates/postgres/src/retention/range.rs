@@ -13,7 +13,7 @@
 //! A closed range still proves its rows, except those of its last few seconds, for the same sink type, ID column and
 //! filters. The relay logs `rows_unproven` if a new range finds rows that no earlier one proves. A backfill without
 //! `where` proves all older rows. With more than 16 tables and partitions, the relay extends only the ranges whose
-//! statistics show new rows, so the last minute can stay unproven.
+//! statistics show new rows, so the last minutes can stay unproven.
 //!
 //! # Old rows that look new
 //!

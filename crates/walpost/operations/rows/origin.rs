@@ -74,6 +74,13 @@ pub(crate) struct Sample {
     files: Files,
 }
 
+impl Sample {
+    /// Returns the number of tables and partitions.
+    pub(crate) fn tables(&self) -> usize {
+        self.files.len()
+    }
+}
+
 /// Takes a sample, which may be stored once the relay has settled all events before its position.
 pub(crate) async fn sample(sql: &sql::Session, settings: &Settings) -> Result<Sample, PostgresError> {
     let files = all_files(sql, settings).await?;

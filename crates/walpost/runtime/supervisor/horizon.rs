@@ -27,6 +27,9 @@ use crate::telemetry::upkeep::Upkeep;
 const INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
+/// A sample reads the catalog of every table and partition. So each further set of this many adds one [`INTERVAL`].
+const TABLES_PER_INTERVAL: usize = 100;
+
 /// How often to check whether the relay has passed the sample. The first check waits too, for the first events.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -71,6 +74,7 @@ impl<'a> HorizonKeeper<'a> {
         let mut upkeep = Upkeep::new(self.settings, status, "walpost.horizon", message);
         let mut sampled_at = Instant::now();
         let mut events_at_sample = None;
+        let mut busy_interval = INTERVAL;
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some((durable, open_dead_letters)) = status.durable() else { continue };
@@ -85,7 +89,7 @@ impl<'a> HorizonKeeper<'a> {
                 continue;
             }
             let events = status.lock().totals.counters.events;
-            let interval = if events_at_sample == Some(events) { IDLE_INTERVAL } else { INTERVAL };
+            let interval = if events_at_sample == Some(events) { IDLE_INTERVAL } else { busy_interval };
             if sampled_at.elapsed() < interval {
                 continue;
             }
@@ -94,6 +98,7 @@ impl<'a> HorizonKeeper<'a> {
                     sampled_at = Instant::now();
                     // An open transaction keeps the sample from covering the events so far.
                     events_at_sample = (sample.point.xid >= sample.point.next_xid).then_some(events);
+                    busy_interval = interval_for(sample.tables());
                     self.pending.push(sample);
                 }
                 Err(error) => upkeep.record(Err(chain(&error))),
@@ -136,5 +141,22 @@ impl<'a> HorizonKeeper<'a> {
         origin::store_horizon(sql, settings, server, sample, releases).await?;
         let occasion = Occasion::Settled { horizon: sample.point.xid, dormant };
         coverage::update_for_stream(sql, settings, occasion, attachments).await
+    }
+}
+
+fn interval_for(tables: usize) -> Duration {
+    let sets = u32::try_from(tables.div_ceil(TABLES_PER_INTERVAL)).unwrap_or(u32::MAX);
+    INTERVAL.saturating_mul(sets).clamp(INTERVAL, IDLE_INTERVAL)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn interval_grows_with_the_tables_up_to_a_minute() {
+        for (tables, seconds) in [(0, 5), (100, 5), (101, 10), (1_100, 55), (usize::MAX, 60)] {
+            assert_eq!(interval_for(tables).as_secs(), seconds, "{tables}");
+        }
     }
 }

@@ -81,7 +81,7 @@ WITH RECURSIVE outbox AS (
 ), target(place, oid, is_outbox, is_detaching) AS (
     SELECT place, oid, true, false FROM outbox
     UNION
-    SELECT t.place, i.inhrelid, false, coalesce((to_jsonb(i) ->> 'inhdetachpending')::bool, false)
+    SELECT t.place, i.inhrelid, false, i.inhdetachpending
     FROM target t JOIN pg_inherits i ON i.inhparent = t.oid
 ), rule AS (
     SELECT r.ev_class, r.rulename::text AS name, r.ev_qual::text = '<>' AND NOT EXISTS (
