@@ -142,6 +142,37 @@ fn keeps_rows_that_were_loaded_into_a_new_unlogged_partition() {
 }
 
 #[test]
+fn a_partition_that_was_unlogged_during_a_stop_is_a_gap_until_it_is_accepted() {
+    for starts_first in [true, false] {
+        let rig = partitioned("proof_unlogged");
+        rig.sql("ALTER TABLE events ADD COLUMN created_at timestamptz NOT NULL DEFAULT now()");
+        rig.sql("ALTER TABLE rest SET UNLOGGED");
+        add(&rig, "events", "bypassed");
+        rig.sql("ALTER TABLE rest SET LOGGED");
+        if starts_first {
+            rig.catch_up();
+        }
+        rig.call(&["check"]).assert_said(0, &["[outbox_rows_skipped]"]);
+        let prune = rig.call(&["prune", "--older-than", "1s", "--include-unproven", "--yes"]);
+        prune.assert_said(4, &["[prune_unproven]", "gap"]);
+        rig.call(&["init", "--accept-gap", "public.events"]).assert_success();
+        rig.catch_up();
+        assert!(!rig.call(&["check"]).output.says("[outbox_rows_skipped]"), "{starts_first}");
+    }
+}
+
+#[test]
+fn a_changed_column_or_an_empty_unlogged_partition_is_no_gap() {
+    let rig = partitioned("proof_rewritten");
+    rig.sql("ALTER TABLE rest SET UNLOGGED; ALTER TABLE rest SET LOGGED");
+    rig.catch_up();
+    add(&rig, "events", "published");
+    rig.sql("ALTER TABLE events ADD COLUMN noise float8 DEFAULT random()");
+    assert!(rig.catch_up().log.says("[rows_unproven]"));
+    assert!(!rig.call(&["check"]).output.says("[outbox_rows_skipped]"));
+}
+
+#[test]
 fn prunes_old_and_new_partitions_after_vacuum_full() {
     let rig = partitioned("proof_rewritten");
     rig.sql("CREATE TABLE new PARTITION OF events FOR VALUES IN ('new')");

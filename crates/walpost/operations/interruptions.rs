@@ -4,7 +4,7 @@
 //! The evidence is the difference between the catalog and the entries that the relay has stored. So whatever replaces
 //! those entries must [`record`] the gap first.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use walpost_core::position::Checkpoint;
 use walpost_core::router::outbox;
@@ -21,12 +21,6 @@ use super::observed;
 use super::rows::{coverage, origin};
 use crate::backends::factory;
 use crate::config::Settings;
-
-/// A relay may publish other rows for this long before it notices that an outbox has left its publication.
-const NOTICED_WITHIN: Duration = Duration::from_secs(30);
-
-/// The start of a gap about which nothing is known, in microseconds since 2000.
-const EARLIEST: i64 = 24 * 3600 * 1_000_000;
 
 /// Returns the changes of the outboxes' entries, apart from those that cannot have skipped a row.
 pub(crate) async fn changes(
@@ -89,19 +83,28 @@ pub(crate) async fn record(
 
 /// Like [`record`], for a command that has not read the catalog.
 pub(crate) async fn look(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    record(sql, settings, &current(sql, settings).await?, None).await
+    record(sql, settings, &current(sql, settings).await?, None).await?;
+    coverage::record_unlogged(sql, settings).await
 }
 
-/// Returns the gaps that the next [`record`] will find. It writes nothing.
+/// Returns the gaps that the next [`look`] will find. It writes nothing.
 pub(crate) async fn unrecorded(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
+    let mut tables = BTreeSet::new();
+    for (_, subject) in coverage::formerly_unlogged(sql, settings).await? {
+        tables.insert(subject.period.table);
+    }
     let now = current(sql, settings).await?;
-    let Some(before) = observed::publications(sql, settings, &now).await? else { return Ok(Vec::new()) };
-    let mut gaps = Vec::new();
-    for (table, change) in changes(sql, settings, &before, &now).await? {
-        if change == Change::Broken && !now.entries(&table).is_empty() {
-            let since = earliest_start(sql, settings, &table).await?;
-            gaps.push(Skipped { table, since, is_ongoing: false });
+    if let Some(before) = observed::publications(sql, settings, &now).await? {
+        for (table, change) in changes(sql, settings, &before, &now).await? {
+            if change == Change::Broken && !now.entries(&table).is_empty() {
+                tables.insert(table);
+            }
         }
+    }
+    let mut gaps = Vec::new();
+    for table in tables {
+        let since = coverage::earliest_start_of_gap(sql, settings, &table).await?;
+        gaps.push(Skipped { table, since, is_ongoing: false });
     }
     Ok(gaps)
 }
@@ -144,6 +147,11 @@ pub(crate) async fn start_over(sql: &sql::Session, settings: &Settings) -> Resul
     observed::store_publications(sql, settings, Some(&Coverage::default())).await
 }
 
+/// Stores the current entries for a new slot, so that a gap before the relay's first start is found too.
+pub(crate) async fn begin(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
+    observed::store_publications(sql, settings, Some(&current(sql, settings).await?)).await
+}
+
 async fn mark(
     sql: &sql::Session,
     settings: &Settings,
@@ -153,21 +161,7 @@ async fn mark(
     let Some(outbox) = outbox::of_table(settings.all_outboxes(), table) else { return Ok(()) };
     let since = match last_intact {
         Some(time) => time,
-        None => earliest_start(sql, settings, table).await?,
+        None => coverage::earliest_start_of_gap(sql, settings, table).await?,
     };
     records(sql, settings).mark_interrupted(outbox, since).await
-}
-
-/// Returns a time before which a gap cannot have begun, because the relay would have noticed it.
-async fn earliest_start(
-    sql: &sql::Session,
-    settings: &Settings,
-    table: &TableName,
-) -> Result<Timestamp, PostgresError> {
-    let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
-    if let Some(last_commit) = checkpoint.and_then(|checkpoint| checkpoint.commit_time) {
-        return Ok(last_commit.before(NOTICED_WITHIN));
-    }
-    let period = coverage::periods(sql, settings).await?.into_iter().find(|period| period.table == *table);
-    Ok(period.map_or(Timestamp::from_postgres_micros(EARLIEST), |period| period.since))
 }

@@ -167,8 +167,8 @@ pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
     let name = quote_literal(&relay.name);
     format!(
         "the relay {:?} has not confirmed them, has missed them, or has open dead letters in Kafka. If it is retired, \
-         run: DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = \
-         {name}",
+         use the command `remove` with its file. Without that file, run: DELETE FROM walpost.coverage WHERE relay = \
+         {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}",
         relay.name
     )
 }

@@ -334,7 +334,7 @@ impl Preparation {
             }
             return Ok((applied, None));
         }
-        interruptions::start_over(&self.sql, settings).await?;
+        interruptions::begin(&self.sql, settings).await?;
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
         let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
         coverage::update(&self.sql, settings, occasion).await?;

@@ -102,6 +102,11 @@ fn fill_hint(condition: &str) -> Hint {
 
 /// Warns about each outbox that may not have been published throughout the WAL that the slot retains.
 pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
+    late_members_with(late, outboxes, &[]);
+}
+
+/// Like [`late_members`]. An outbox with a recorded gap is only logged, because that record lasts until it is resolved.
+pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], recorded_gaps: &[TableName]) {
     for LateMember { table, is_added } in late {
         if !outboxes.iter().any(|outbox| outbox.table == *table) {
             continue;
@@ -118,7 +123,11 @@ pub fn late_members(late: &[LateMember], outboxes: &[Outbox]) {
             let hint = fill_hint("if it excluded the outbox's inserts for a while, ");
             Finding::warning(codes::PUBLICATION_ALTERED_AFTER_SLOT, subject, message, hint)
         };
-        raise!(finding, Lifetime::HOUR, %table);
+        if recorded_gaps.contains(table) {
+            log_finding!(&finding, %table);
+        } else {
+            raise!(finding, Lifetime::HOUR, %table);
+        }
     }
 }
 

@@ -215,6 +215,19 @@ fn a_replacement_in_two_steps_stays_reported_until_its_rows_are_sent() {
 }
 
 #[test]
+fn a_gap_before_the_first_start_stays_reported() {
+    let mut shop = Ordinary::prepare(&*WALPOST, Mode::Wal).unwrap();
+    shop.sql(Role::Administrator, "ALTER PUBLICATION walpost DROP TABLE outbox").unwrap();
+    shop.insert(ROUTE, "1", "1").unwrap();
+    shop.sql(Role::Administrator, "ALTER PUBLICATION walpost ADD TABLE outbox").unwrap();
+    shop.start_instances().unwrap();
+    shop.roll().unwrap();
+    call(&shop, "status").assert_said(10, &["[outbox_rows_skipped]"]);
+    call(&shop, "replay --outbox public.outbox --since 2h --include-unproven --yes").assert_success();
+    assert_eq!(received(&shop), [1]);
+}
+
+#[test]
 #[ignore = "slow: waits for the proof of new rows"]
 fn a_move_to_another_broker_sends_each_event_once() {
     let mut shop = start();

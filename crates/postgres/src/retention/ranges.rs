@@ -50,6 +50,14 @@ FROM walpost.coverage_range AS stored LEFT JOIN pg_class AS class ON class.oid =
 WHERE stored.relay = $1 AND stored.leaf <> ALL ($3) AND (stored.outbox = ANY ($2) OR class.oid IS NULL)
 GROUP BY class.oid";
 
+// A change of a column also rewrites a table, and it updates the column's row in the same transaction.
+const HAS_UNEXPLAINED_REWRITE: &str = "
+SELECT EXISTS (
+    SELECT FROM unnest($1::oid[], $2::int8[], $3::int8[]) AS leaf(id, rewriter, creator)
+    WHERE pg_relation_size(id) > 0
+      AND NOT EXISTS (SELECT FROM pg_attribute
+                      WHERE attrelid = id AND attnum > 0 AND xmin::text::int8 = rewriter AND rewriter <> creator))";
+
 const COLUMNS: &str = "relay, format_version, outbox, scope, period_xid, leaf, created_by, links, storage, \
                        from_xid, until_xid, began_at, unproven_ids, is_complete, is_migrated";
 
@@ -181,6 +189,27 @@ impl<'a> Ranges<'a> {
             }
         }
         Ok(gaps)
+    }
+
+    /// Returns whether a leaf with rows looks as if it was made logged again during the period. The next
+    /// [update](Self::update) removes that evidence.
+    ///
+    /// # Errors
+    /// The session has ended, or the leaf is locked.
+    pub async fn may_have_been_unlogged(&self, subject: &Subject) -> Result<bool, Error> {
+        let mut rewritten: Vec<&Leaf> = subject.leaves.iter().collect();
+        rewritten.retain(|leaf| leaf.was_rewritten_in_place_since(subject.period.since_xid));
+        if !rewritten.is_empty() {
+            let stored = self.load(subject).await?;
+            rewritten.retain(|leaf| !stored.iter().any(|range| range.is_open(leaf, &subject.period)));
+        }
+        if rewritten.is_empty() {
+            return Ok(false);
+        }
+        let ids: Vec<u32> = rewritten.iter().map(|leaf| leaf.id).collect();
+        let rewriters: Vec<i64> = rewritten.iter().filter_map(|leaf| Some(leaf.relogged_xid? % xid::EPOCH)).collect();
+        let creators: Vec<i64> = rewritten.iter().map(|leaf| leaf.created_by).collect();
+        self.session.query_value(HAS_UNEXPLAINED_REWRITE, &[&ids, &rewriters, &creators]).await
     }
 
     /// Records that a backfill has published all rows of each leaf whose range began before it started.

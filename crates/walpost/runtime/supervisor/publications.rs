@@ -190,14 +190,17 @@ pub(super) async fn report_earlier_changes(
     let mut late = inspect::late_members(sql, source.slot(), source.publications()).await?;
     late.retain(|member| settings.outboxes().iter().any(|outbox| outbox.table == member.table));
     let now = Coverage::of(published, &factory::subject(settings));
+    let mut recorded_gaps = Vec::new();
     if let Some(before) = observed::publications(sql, settings, &now).await? {
         let changes = interruptions::changes(sql, settings, &before, &now).await?;
         late.retain(|member| changes.iter().any(|(table, _)| *table == member.table));
+        recorded_gaps
+            .extend(changes.into_iter().filter(|(_, change)| *change == Change::Broken).map(|(table, _)| table));
     }
     // The record of a table shows whether it had rows when it was added.
     for record in added_outboxes::records(sql, settings).load().await?.iter().filter(|record| record.was_added) {
         late.retain(|member| !(member.is_added && member.table == record.columns.table));
     }
-    events::late_members(&late, settings.outboxes());
+    events::late_members_with(&late, settings.outboxes(), &recorded_gaps);
     Ok(())
 }
