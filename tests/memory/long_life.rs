@@ -2,7 +2,7 @@
 
 use walpost_testkit::relay::Relay;
 
-use super::{MB, use_release_binary};
+use super::{MB, release_binary};
 use crate::support::rig::{LIMIT, Rig, eventually};
 
 const ROUNDS: u32 = 1_000;
@@ -15,7 +15,8 @@ const GROWTH: u64 = 3 * MB;
 
 fn rig(label: &str, is_exactly_once: bool) -> Rig {
     let mut rig = Rig::with_tables(label, &["public.outbox"]);
-    use_release_binary(&mut rig);
+    // These tests mostly wait, so they reserve no CPU.
+    rig.walpost.set_program(release_binary());
     rig.configure(|config| config.set("retry", "initial_ms", "10").set("retry", "max_ms", "10"));
     if is_exactly_once {
         rig.keep_all_in_kafka();
@@ -59,6 +60,8 @@ fn retire_topics(is_exactly_once: bool) {
     rig.sql("CREATE TABLE routed (LIKE outbox)");
     rig.configure(|config| config.outbox("public.routed", &[("route.topic.replacement", &route)]));
     rig.configure(|config| config.set("checkpoint", "interval_ms", "10"));
+    // The relay learns of deleted topics at a refresh, which is every five minutes by default.
+    rig.configure(|config| config.set("sink.kafka", "topic.metadata.refresh.interval.ms", r#""5000""#));
     rig.init();
     let relay = rig.start_streaming();
     assert_level(&relay, |round| {

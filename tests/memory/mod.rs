@@ -10,6 +10,8 @@ mod payloads;
 mod standby;
 mod table_reads;
 
+use std::ffi::OsString;
+
 use walpost_testkit::relay::{Ended, Relay};
 
 use crate::support::cpus::reserve_cpu;
@@ -25,8 +27,11 @@ const MB: u64 = 1_000_000;
 /// Makes the rig's later commands use the release binary, and reserves a CPU for them.
 fn use_release_binary(rig: &mut Rig) {
     reserve_cpu();
-    let program = std::env::var_os(RELEASE_VARIABLE).expect("run this test with `cargo xtask test --suite memory`");
-    rig.walpost.set_program(program);
+    rig.walpost.set_program(release_binary());
+}
+
+fn release_binary() -> OsString {
+    std::env::var_os(RELEASE_VARIABLE).expect("run this test with `cargo xtask test --suite memory`")
 }
 
 /// Returns the number that the manual has in place of `{}` in this phrase.

@@ -47,6 +47,39 @@ fn an_idle_relay_recreates_no_deleted_topic() {
 }
 
 #[test]
+#[ignore = "slow: waits for several metadata refreshes"]
+fn a_refresh_creates_no_deleted_topic_and_many_of_them_renew_the_client() {
+    for is_exactly_once in [false, true] {
+        let mut rig = Rig::with_tables("refresh", &["public.outbox"]);
+        let route = rig.topic("${routedByValue}");
+        rig.sql("CREATE TABLE routed (LIKE outbox)");
+        rig.configure(|config| {
+            let config = config.outbox("public.routed", &[("route.topic.replacement", &route)]);
+            let config = config.set("sink.topic_creation", "default.partitions", "1");
+            config.set("sink.kafka", "topic.metadata.refresh.interval.ms", r#""1000""#)
+        });
+        if is_exactly_once {
+            rig.keep_all_in_kafka();
+        }
+        let topics: Vec<String> = (1..=100).map(|number| rig.topic(&number.to_string())).collect();
+        rig.kafka.create_topics(&Vec::from_iter(topics.iter().map(|topic| (topic.as_str(), 1)))).unwrap();
+        rig.init();
+        let relay = rig.start_streaming();
+        rig.sql(
+            "INSERT INTO routed SELECT gen_random_uuid(), n, 'key', 'Made', '{}', 0 FROM generate_series(1, 100) n",
+        );
+        rig.call(&["wait"]).assert_success();
+        for topic in &topics {
+            rig.kafka.delete_topic(topic).unwrap();
+        }
+        relay.wait_for_log("[kafka_client_renewed]", LIMIT).unwrap();
+        assert!(rig.kafka.topics().unwrap().iter().all(|topic| !topics.contains(topic)));
+        rig.insert("key", 0, 3);
+        rig.assert_delivered(Repeats::Forbidden);
+    }
+}
+
+#[test]
 #[ignore = "slow: waits for an outage to be detected"]
 fn an_outage_with_a_pending_row_names_kafka_and_its_address() {
     let kafka = breakable_kafka();

@@ -66,6 +66,9 @@ const COALESCE: Duration = Duration::from_millis(1);
 /// Extra time for the client's threads to exit, beyond the timeout passed to `close`.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
+/// A client keeps about 5 kB for each topic until it is destroyed, so it is replaced once this many are deleted.
+const MAX_DELETED_TOPICS: usize = 100;
+
 /// A Kafka producer that reports the delivery of each record.
 ///
 /// Shut it down with [`close`](Self::close). Dropping it abandons in-flight records and blocks for up to a second.
@@ -317,8 +320,26 @@ impl Producer {
             tokio::task::spawn_blocking(move || drop(fresh));
             return;
         }
+        self.replace_idle_client(fresh);
+    }
+
+    /// Switches to a new client if the current one is idle and knows many deleted topics.
+    fn forget_deleted_topics(&mut self) {
+        let topics = self.counts.deleted_topics();
+        if topics < MAX_DELETED_TOPICS || self.outstanding() > 0 || self.awaits_lookup || self.verdict().is_some() {
+            return;
+        }
+        // This fails if a TLS file is being replaced, and the old client then stays.
+        if let Ok(fresh) = connect(&self.settings, self.client.context().successor()) {
+            info!(code = "kafka_client_renewed", topics, "recreating the Kafka client, to forget its deleted topics");
+            self.replace_idle_client(fresh);
+        }
+    }
+
+    /// Switches to `fresh` without a reset by the caller.
+    fn replace_idle_client(&mut self, fresh: Client) {
         // Only the holder of the slot may initialize transactions, so the caller has to do that first.
-        if is_transactional || self.client.context().is_shut() {
+        if self.settings.is_transactional() || self.client.context().is_shut() {
             fresh.context().shut();
         }
         self.replace_client(fresh);
@@ -377,7 +398,10 @@ impl Sink for Producer {
                     self.collect();
                 }
                 () = send_is_due(send_at, &mut self.flush, self.batcher.has_waiting()) => {}
-                (topic, count) = self.counts.next() => self.on_lookup(topic, count),
+                (topic, count) = self.counts.next() => {
+                    self.on_lookup(topic, count);
+                    self.forget_deleted_topics();
+                }
                 () = self.reload.tick() => self.reload_files(),
                 never = self.probe.run(&self.client, outstanding > 0) => match never {},
             }

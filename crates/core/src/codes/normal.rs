@@ -33,6 +33,8 @@ section! {
     KAFKA_RECOVERED = "kafka_recovered": "The brokers answer again.";
     KAFKA_TLS_FILES_RELOADED = "kafka_tls_files_reloaded":
         "The client was recreated after a TLS or password file changed.";
+    KAFKA_CLIENT_RENEWED = "kafka_client_renewed":
+        "The client was recreated, because many of its topics were deleted. With exactly once, the relay then reconnects.";
     DLQ_TOPIC_CREATED = "dlq_topic_created": "The DLQ topic was created.";
     DLQ_REQUESTS_READABLE = "dlq_requests_readable": "Replay and drop requests can be read again.";
     DLQ_ENTRY_SENT = "dlq_entry_sent": "A dead letter was replayed.";

@@ -2,7 +2,8 @@
 //!
 //! The producer chooses each record's partition itself, so it needs the counts. It fetches a topic's count with the
 //! first record, and then at librdkafka's metadata refresh interval. It also does so while idle, because that is when
-//! operators add partitions to topics whose order matters. A lookup also creates a missing topic, if so configured.
+//! operators add partitions to topics whose order matters. A lookup for a record also creates a missing
+//! topic, if so configured.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,13 +48,23 @@ struct Topic {
     /// The error of the last lookup.
     error: Option<Code>,
     is_lookup_pending: bool,
+    /// Whether a record needs the pending lookup. A refresh must not recreate a deleted topic.
+    is_needed: bool,
     answered_at: Option<Instant>,
+}
+
+impl Topic {
+    fn is_deleted(&self) -> bool {
+        self.count.is_some() && self.error == Some(Code::UnknownTopicOrPartition)
+    }
 }
 
 /// The known counts, and the lookups that are queued or running.
 #[derive(Debug)]
 pub(super) struct PartitionCounts {
     topics: Vec<Topic>,
+    /// How many of them are deleted.
+    deleted: usize,
     queued: Vec<Topic>,
     /// The number of lookups that have started and whose answers have not been taken.
     running: usize,
@@ -76,6 +87,7 @@ impl PartitionCounts {
         let (sender, answers) = unbounded_channel();
         Self {
             topics: Vec::new(),
+            deleted: 0,
             queued: Vec::new(),
             running: 0,
             running_for_new: 0,
@@ -96,7 +108,15 @@ impl PartitionCounts {
     /// Registers a topic and queues its lookup. Topics are numbered from 0.
     pub(super) fn add_topic(&mut self, name: Arc<str>) {
         let index = self.topics.len();
-        self.topics.push(Topic { index, name, count: None, error: None, is_lookup_pending: false, answered_at: None });
+        self.topics.push(Topic {
+            index,
+            name,
+            count: None,
+            error: None,
+            is_lookup_pending: false,
+            is_needed: false,
+            answered_at: None,
+        });
         self.request(index);
     }
 
@@ -116,10 +136,20 @@ impl PartitionCounts {
         })
     }
 
-    /// Queues a lookup, unless one is pending for this topic.
+    /// Returns the number of topics that this client has seen open, and that their last lookup did not find.
+    pub(super) fn deleted_topics(&self) -> usize {
+        self.deleted
+    }
+
+    /// Queues a lookup for a record, unless one is pending for this topic.
     pub(super) fn request(&mut self, topic: usize) {
+        self.queue(topic, true);
+    }
+
+    fn queue(&mut self, topic: usize, is_needed: bool) {
         let topic = &mut self.topics[topic];
         if !std::mem::replace(&mut topic.is_lookup_pending, true) {
+            topic.is_needed = is_needed;
             self.queued.push(topic.clone());
         }
     }
@@ -145,7 +175,7 @@ impl PartitionCounts {
             self.refresh_at = self.refresh_interval.map(|interval| now + interval);
             for topic in 0..self.topics.len() {
                 if self.topics[topic].count.is_some() {
-                    self.request(topic);
+                    self.queue(topic, false);
                 }
             }
         }
@@ -184,7 +214,9 @@ impl PartitionCounts {
         self.running -= 1;
         let topic = &mut self.topics[index];
         self.running_for_new -= usize::from(topic.count.is_none());
+        self.deleted -= usize::from(topic.is_deleted());
         topic.error = result.err();
+        self.deleted += usize::from(topic.is_deleted());
         topic.answered_at = Some(Instant::now());
         (topic.is_lookup_pending, topic.count) = (false, count.or(topic.count));
         if let Some(partitions) = count
@@ -210,8 +242,8 @@ fn partitions_changed(topic: &str, before: usize, now: usize) -> Finding {
 
 /// Looks up one topic after another, until the receiver is dropped.
 fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Lookup>) {
-    for Topic { index, name: topic, .. } in topics {
-        let count = match (fetch_count(client, &topic), creator) {
+    for Topic { index, name: topic, is_needed, .. } in topics {
+        let count = match (fetch_count(client, &topic), creator.filter(|_| is_needed)) {
             (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
                 await_count(client, &topic).ok_or(Code::Unknown)
             }
