@@ -158,7 +158,8 @@ fn poll_mode_survives_a_mistake_and_rolls_out_another_key() {
     }
     // Both columns have the same value, so the order stays visible.
     cluster.values["config"]["outbox"][0]["key_column"] = json!("event_type");
-    cluster.deploy("upgrade --wait");
+    let notes = cluster.deploy("upgrade --wait");
+    assert!(notes.contains("helm rollback"), "{notes}");
     cluster.is_writing = false;
     cluster.job("wait").assert_success();
     cluster.shop.configure(|config| config.outbox_key("key_column", "'event_type'")).unwrap();

@@ -38,6 +38,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- toJson $settings | sha256sum -}}
 {{- end -}}
 
+{{/* Not empty if the running pods poll with other shared settings. */}}
+{{- define "walpost.changesSharedSettings" -}}
+{{- $shared := include "walpost.sharedSettings" . -}}
+{{- $running := lookup "apps/v1" "Deployment" .Release.Namespace (include "walpost.name" .) -}}
+{{- $before := dig "metadata" "annotations" "walpost/shared-settings" $shared $running -}}
+{{- if and (include "walpost.isPolling" .) (ne $shared $before) -}}true{{- end -}}
+{{- end -}}
+
 {{/* The port of config.http.listen. */}}
 {{- define "walpost.port" -}}
 {{- $listen := dig "http" "listen" "" .Values.config | toString -}}

@@ -1,6 +1,5 @@
 {{- $isPolling := include "walpost.isPolling" . -}}
 {{- $shared := include "walpost.sharedSettings" . -}}
-{{- $running := lookup "apps/v1" "Deployment" .Release.Namespace (include "walpost.name" .) -}}
 {{- $checkpoint := include "walpost.unmountedCheckpoint" . -}}
 {{- $mayBeWritable := or .Values.extraVolumeMounts (regexMatch `^/(tmp|dev/shm)/|\$` $checkpoint) -}}
 {{- if and $checkpoint (.Values.securityContext).readOnlyRootFilesystem (not $mayBeWritable) -}}
@@ -19,7 +18,7 @@ spec:
   strategy:
     {{- if .Values.strategy }}
     {{- toYaml .Values.strategy | nindent 4 }}
-    {{- else if and $isPolling (ne $shared (dig "metadata" "annotations" "walpost/shared-settings" $shared $running)) }}
+    {{- else if include "walpost.changesSharedSettings" . }}
     {{- if not .Values.init.enabled }}
     {{- fail "a setting has changed that all polling instances must share, so the old pods must stop first. Set init.enabled, whose Job rejects a bad configuration before that, or set strategy.type=Recreate" }}
     {{- end }}
