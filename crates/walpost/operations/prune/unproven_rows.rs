@@ -14,8 +14,8 @@ use walpost_postgres::snapshot::{Table, Time};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
-use crate::operations::added_outboxes;
 use crate::operations::error::SetupError;
+use crate::operations::{added_outboxes, interruptions};
 
 /// Fails if a gap is open, or if a row may be in the DLQ under another ID.
 pub(super) async fn ensure_removable(
@@ -24,7 +24,9 @@ pub(super) async fn ensure_removable(
     table: &Table,
     criteria: &Criteria,
 ) -> Result<(), SetupError> {
-    if added_outboxes::skipped(sql, settings).await?.iter().any(|rows| rows.table == table.name) {
+    let mut gaps = added_outboxes::skipped(sql, settings).await?;
+    gaps.extend(interruptions::unrecorded(sql, settings).await?);
+    if gaps.iter().any(|rows| rows.table == table.name) {
         let hint = Hint::new("send or accept the gap first; for the commands, run: ").walpost("status");
         return Err(refusal(&table.name, "some of them may have missed the stream (outbox_rows_skipped)", hint));
     }
