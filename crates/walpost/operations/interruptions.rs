@@ -55,7 +55,13 @@ async fn may_have_skipped(
             }
         }
     }
-    Ok(true)
+    // Until the first event, an empty replacement is only a part of the setup.
+    Ok(may_have_published(settings).await || records(sql, settings).was_written(table).await?)
+}
+
+async fn may_have_published(settings: &Settings) -> bool {
+    let stored = factory::store(settings).peek().await;
+    !stored.is_ok_and(|(checkpoint, _)| checkpoint.is_some_and(|checkpoint| checkpoint.commit_time.is_none()))
 }
 
 /// Records a gap for each outbox that is published again, and stores its new entries. `last_intact` is when the caller
