@@ -20,6 +20,7 @@ pub(super) const DOCUMENTS: &[&str] = &[
     "SECURITY.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
+    "RELEASING.md",
     "LICENSE-APACHE",
     "LICENSE-MIT",
     "deploy",
