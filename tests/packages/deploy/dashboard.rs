@@ -100,8 +100,9 @@ fn every_query_returns_data_and_no_alert_is_pending_for_healthy_relays() {
         .unwrap();
     assert_eq!(query(&prometheus, &format!("count by ({label}) ({metric})")).len(), jobs.len());
 
-    // `ALERTS` includes the alerts that only wait for their `for` duration.
+    // `ALERTS` includes those that only wait for their `for` duration. The test's servers have three weak settings.
+    let alerts = r#"ALERTS{code!~"fsync_off|topic_min_insync_one|topic_single_replica"}"#;
     let is_evaluated = || !query(&prometheus, "count(count_over_time(walpost_ready[1m]) > 5) == 4").is_empty();
-    let quiet = wait_until("no alerts", LIMIT, || is_evaluated() && query(&prometheus, "ALERTS").is_empty());
-    assert!(quiet.is_ok(), "{:#?}", query(&prometheus, "ALERTS"));
+    let quiet = wait_until("no alerts", LIMIT, || is_evaluated() && query(&prometheus, alerts).is_empty());
+    assert!(quiet.is_ok(), "{:#?}", query(&prometheus, alerts));
 }
