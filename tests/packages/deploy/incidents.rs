@@ -83,7 +83,7 @@ impl Stage {
         sleep_for(INCIDENT);
         // The comparison below explains a timeout.
         let _ = wait_until("the alerts", LIMIT, || self.fired().is_superset(&expected));
-        assert_eq!(self.fired(), expected);
+        assert_eq!(self.fired(), expected, "{:?}", query(&self.prometheus, "walpost_findings"));
         assert!([&self.active, &self.standby].iter().any(|relay| relay.log().contains(cause)), "{cause} is not logged");
         for rule in items(&self.rules["groups"]).flat_map(|group| items(&group["rules"])) {
             if expected.contains(rule["alert"].as_str().unwrap()) {
@@ -210,7 +210,7 @@ fn postgres_password_rotated() {
     let role = rig.database.name();
     rig.sql(&format!("ALTER ROLE {role} PASSWORD 'second'"));
     // The active replica keeps its connections, so no alert is critical yet.
-    let warnings = ["WalpostStandbyCannotTakeOver", "WalpostReconnects"];
+    let warnings = ["WalpostStandbyCannotTakeOver", "WalpostReconnects", "WalpostFinding"];
     stage.assert_alerts(&[&warnings], "login_failed");
     assert_headline(&stage.standby, "login_failed");
 
