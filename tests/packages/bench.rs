@@ -63,7 +63,8 @@ fn small_run_reports_every_metric_of_every_workload() {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
         let mode = if ["destinations", "database", "fill"].contains(name) { &report[name] } else { mode };
         let separate = [&report["contracts"]["contest"], &report["deferral"]["contest"]];
-        let mut contests = mode["contests"].as_array().unwrap().iter().chain(separate);
+        let further = report["further"]["contests"].as_array().unwrap();
+        let mut contests = mode["contests"].as_array().unwrap().iter().chain(further).chain(separate);
         let contest = contests.find(|contest| contest["workload"] == *name);
         let turns = contest.unwrap_or_else(|| panic!("{name} is missing"))["turns"].as_array().unwrap();
         assert_eq!(turns.len(), *contestants, "{name}");

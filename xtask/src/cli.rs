@@ -11,7 +11,7 @@ Benchmark options:
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
                      network-latency, instructions, contracts, deferral, database, fill, destinations,
                      poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
-                     poll selects the last five
+                     poll selects the last five, and readme those of the README's figures
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
                      debezium-tuned, poll, textbook, textbook-parallel, namastack, validation, avro,

@@ -19,6 +19,8 @@ use crate::workspace;
 const COMMAND: &str = "cargo xtask bench";
 /// The value of `--only` that selects all polling workloads.
 const POLL: &str = "poll";
+/// The value of `--only` that selects the workloads of the README's figures.
+const README: &str = "readme";
 
 /// Benchmark walpost and write the results, a page and charts.
 #[derive(Clone, Debug, Parser)]
@@ -82,7 +84,11 @@ impl Options {
     }
 
     fn selects(&self, workload: Workload) -> bool {
-        let matches = |name: &String| *name == workload.to_string() || (name == POLL && workload.is_polling());
+        let matches = |name: &String| match name.as_str() {
+            POLL => workload.is_polling(),
+            README => workload.is_in_readme(),
+            name => name == workload.to_string(),
+        };
         self.only.is_empty() || self.only.iter().any(matches)
     }
 
@@ -171,7 +177,7 @@ pub(crate) fn value_name(value: &impl ValueEnum) -> String {
 
 fn workload_names() -> PossibleValuesParser {
     let workloads = Workload::value_variants().iter().filter_map(ValueEnum::to_possible_value);
-    PossibleValuesParser::new(workloads.chain([POLL.into()]))
+    PossibleValuesParser::new(workloads.chain([POLL.into(), README.into()]))
 }
 
 fn list(option: &str, values: &[impl ValueEnum]) -> Option<String> {

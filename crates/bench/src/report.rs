@@ -7,6 +7,7 @@ mod contracts;
 mod database;
 mod deferral;
 mod destinations;
+mod further;
 mod metric;
 mod network;
 mod page;
@@ -24,6 +25,7 @@ use contracts::Contracts;
 use database::Database;
 use deferral::Deferral;
 use destinations::Destinations;
+use further::Further;
 pub(crate) use metric::{Measurements, Metric, milliseconds};
 use polling::Polling;
 use serde::{Deserialize, Serialize};
@@ -53,8 +55,10 @@ pub(crate) struct Report {
     peer: Option<String>,
     /// walpost's `limits.in_flight_bytes`.
     budget_bytes: u32,
-    /// The workloads of WAL mode.
+    /// The README's workloads of WAL mode.
     contests: Vec<Contest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    further: Option<Further>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     polling: Option<Polling>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -122,7 +126,13 @@ impl Report {
                 let results = if contest.workload == Workload::Fill { &mut self.fill } else { &mut self.database };
                 results.get_or_insert(empty).contests.push(contest);
             }
-            _ => self.contests.push(contest),
+            _ if contest.workload.is_in_readme() => self.contests.push(contest),
+            _ => {
+                let empty = Further { command: self.command.clone(), facts: self.facts.clone(), ..Further::default() };
+                let further = self.further.get_or_insert(empty);
+                further.peer.clone_from(&self.peer);
+                further.contests.push(contest);
+            }
         }
     }
 
@@ -143,6 +153,7 @@ impl Report {
             contracts,
             deferral,
             database,
+            further: self.further.take().or(published.further.take()),
             fill: self.fill.take().or(published.fill.take()),
             destinations,
             ..if self.contests.is_empty() { published } else { self }

@@ -146,15 +146,19 @@ impl Workload {
         self.contestants().contains(&Contestant::Poll)
     }
 
+    /// Returns whether it is part of the one run from which the README takes its figures.
+    pub(crate) fn is_in_readme(self) -> bool {
+        self.is_polling() || matches!(self, Self::Singles | Self::Kill | Self::Latency | Self::BulkLoad)
+    }
+
     pub(crate) fn plan(self, scale: f64) -> Plan {
-        let is_in_readme = matches!(self, Self::Singles | Self::Latency);
         Plan {
             workload: self,
             task: self.task(scale),
             network: None,
             contestants: self.contestants(),
             rounds: self.rounds(),
-            peer_rounds: if is_in_readme { 3 } else { 1 },
+            peer_rounds: if matches!(self, Self::Singles | Self::Latency) { 3 } else { 1 },
         }
     }
 

@@ -9,7 +9,7 @@ use super::{Contest, Metric, Report, number};
 use crate::contestant::Contestant;
 use crate::workload::{Pace, Task, Workload};
 
-const DRAINS: &[Workload] = &[Workload::Singles, Workload::Fifties];
+const DRAINS: &[Workload] = &[Workload::Singles];
 
 pub(super) const ALL: &[Chart] = &[
     Chart {
@@ -28,7 +28,7 @@ pub(super) const ALL: &[Chart] = &[
     Chart {
         file: "latency.svg",
         title: "Latency from INSERT to consumer (lower is better)",
-        workloads: &[Workload::Latency, Workload::BusyLatency],
+        workloads: &[Workload::Latency],
         metrics: &[Metric::P50Ms, Metric::P99Ms],
     },
 ];

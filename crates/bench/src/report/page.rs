@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 
 use super::spread::Spread;
 use super::summary::Summary;
-use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart, network};
+use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart};
 use crate::contestant::Contestant;
 use crate::workload::{Task, Workload};
 
@@ -15,6 +15,8 @@ const BEGIN_SUMMARY: &str = "<!-- Begin generated summary. Do not edit. -->";
 const END_SUMMARY: &str = "<!-- End generated summary. -->";
 const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
+const BEGIN_FURTHER: &str = "<!-- Begin generated further results. Do not edit. -->";
+const END_FURTHER: &str = "<!-- End generated further results. -->";
 const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
 const END_POLLING: &str = "<!-- End generated polling results. -->";
 const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not edit. -->";
@@ -41,6 +43,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
     let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
+    let further = report.further.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_FURTHER, END_FURTHER, &further)?;
     let destinations = report.destinations.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DESTINATIONS, END_DESTINATIONS, &destinations)?;
     let database = report.database.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
@@ -71,14 +75,12 @@ impl fmt::Display for Report {
         for chart in chart::ALL.iter().filter(|chart| chart.draw(self).is_some()) {
             writeln!(f, "![{}]({DIRECTORY}/{})\n", chart.title, chart.file)?;
         }
-        for contests in self.contests.chunk_by(|one, next| one.workload == next.workload) {
-            match contests {
-                [contest @ Contest { network: None, .. }] => contest.fmt(f)?,
-                grid => network::write(f, grid)?,
-            }
+        for contest in &self.contests {
+            contest.fmt(f)?;
         }
+        let further = self.further.iter().flat_map(|further| &further.contests);
         let polling = self.polling.iter().flat_map(|polling| &polling.contests);
-        let turns = self.contests.iter().chain(polling).flat_map(|contest| &contest.turns);
+        let turns = self.contests.iter().chain(further).chain(polling).flat_map(|contest| &contest.turns);
         let metrics: BTreeSet<Metric> = turns.flat_map(|turn| turn.figures.known()).collect();
         let columns = metrics.into_iter().map(|metric| (metric.heading(), metric.description()));
         let rows = iter::once(RATIO).chain(columns).map(|(heading, meaning)| vec![heading.into(), meaning.into()]);
@@ -151,6 +153,7 @@ mod tests {
         let markers = [
             (BEGIN_SUMMARY, END_SUMMARY),
             (BEGIN, END),
+            (BEGIN_FURTHER, END_FURTHER),
             (BEGIN_POLLING, END_POLLING),
             (BEGIN_CONTRACTS, END_CONTRACTS),
             (BEGIN_DATABASE, END_DATABASE),

@@ -10,12 +10,10 @@ use crate::workload::Workload;
 const CONTESTANTS: [Contestant; 4] =
     [Contestant::Kafka, Contestant::PgRecvlogical, Contestant::Debezium, Contestant::DebeziumTuned];
 
-const ROWS: [(&str, Workload, Metric); 9] = [
+const ROWS: [(&str, Workload, Metric); 7] = [
     ("Backlog, one event per transaction", Workload::Singles, Metric::EventsPerSecond),
+    ("Backlog, one event per transaction", Workload::Singles, Metric::SecondHalfPerSecond),
     ("Backlog, one event per transaction", Workload::Singles, Metric::PeakMb),
-    ("Backlog, 50 events per transaction", Workload::Fifties, Metric::EventsPerSecond),
-    ("Backlog, events of 20 kB", Workload::VeryLarge, Metric::EventsPerSecond),
-    ("Backlog, 500 topics", Workload::ManyTopics, Metric::EventsPerSecond),
     ("500 events per second", Workload::Latency, Metric::P50Ms),
     ("500 events per second", Workload::Latency, Metric::CpuPercent),
     ("Bulk load into another table", Workload::BulkLoad, Metric::LongestWaitSeconds),
