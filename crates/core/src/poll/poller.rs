@@ -31,8 +31,8 @@ const FIRST_READ_ROWS: usize = 16;
 const CHEAP_READ_ROWS: usize = 16;
 
 /// A write takes no further bucket beyond this many rows, so that the first buckets can be read again meanwhile.
-/// That read takes about as many rows, so this also bounds the records that a drain holds at once.
-const WRITE_ROWS: usize = 2000;
+/// That read takes about as many rows. Half as many would save 9 MB in a drain, and cost about 8% of its rate.
+const WRITE_ROWS: usize = 4000;
 
 /// Under a rate limit, all batches together take about this long, so that every bucket keeps moving.
 const RATE_LIMITED_SECONDS: usize = 2;
