@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::lasting::log_finding;
 use walpost_core::internal::{Finding, Severity, codes};
@@ -43,7 +43,7 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         Checker { status, results: BTreeMap::new(), standbys: Standbys::default(), idle_slots: IdleSlots::default() };
     let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
     let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
-    sleep(FIRST_DELAY).await;
+    let _ = timeout(FIRST_DELAY, until_awaited(&checker.status)).await;
     let mut outcome = checker.round(&settings).await;
     checker.status.measurements().has_checked = true;
     if let Err(error) = &outcome {
@@ -57,6 +57,12 @@ pub(crate) async fn run(settings: Settings, status: SharedStatus) {
         }
         sleep(PAUSE).await;
         outcome = checker.round(&settings).await;
+    }
+}
+
+async fn until_awaited(status: &SharedStatus) {
+    while !status.measurements().awaits_checks {
+        sleep(FIRST_DELAY / 20).await;
     }
 }
 

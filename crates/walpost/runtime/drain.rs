@@ -79,6 +79,7 @@ async fn until_settled(status: &SharedStatus, end: Option<Lsn>) {
 async fn await_checks(status: &SharedStatus) {
     const LIMIT: Duration = Duration::from_secs(20);
     let deadline = Instant::now() + LIMIT;
+    status.measurements().awaits_checks = true;
     while !status.measurements().has_checked && Instant::now() < deadline {
         sleep(Duration::from_millis(10)).await;
     }

@@ -66,6 +66,8 @@ pub(crate) struct Measurements {
     pub(crate) findings: Findings,
     /// Whether the first round of the relay's checks has ended.
     pub(crate) has_checked: bool,
+    /// Whether a drain has ended, and waits only for that round.
+    pub(crate) awaits_checks: bool,
     /// While the relay streams, its progress, and the process that serves the stream.
     pub(crate) progress: Option<Report>,
     pub(crate) walsender: Option<Walsender>,
