@@ -10,7 +10,8 @@ const ROUNDS: u32 = 1_000;
 /// The rounds in which the allocator and the buffers reach their size.
 const WARM_UP: u32 = 200;
 
-/// Less than 4 kB for each later round.
+/// Less than 4 kB for each later round. Each destroyed Kafka client leaves 192 bytes of a queue that librdkafka created,
+/// and a reconnect with exactly once destroys eight.
 const GROWTH: u64 = 3 * MB;
 
 fn rig(label: &str, is_exactly_once: bool) -> Rig {
