@@ -42,7 +42,7 @@ pub mod outbox_records {
 
 /// The replacement of an outbox by another table.
 pub mod replacement {
-    pub use crate::replacement::is_seamless;
+    pub use crate::replacement::{is_dropped, is_seamless};
 }
 
 /// How each relay last published.

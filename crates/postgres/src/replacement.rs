@@ -30,3 +30,11 @@ pub async fn is_seamless(session: &Session, old: &Entry, new: &Entry) -> Result<
     }
     session.query_value(WAS_ADDED_WITH_ITS_NAME, &[&old.members, &new.members]).await
 }
+
+/// Returns whether the table of an entry has been dropped.
+///
+/// # Errors
+/// The session has ended.
+pub async fn is_dropped(session: &Session, entry: &Entry) -> Result<bool, Error> {
+    session.query_value("SELECT NOT EXISTS (SELECT FROM pg_class WHERE oid = $1)", &[&entry.relation]).await
+}

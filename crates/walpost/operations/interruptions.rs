@@ -55,7 +55,12 @@ async fn may_have_skipped(
             }
         }
     }
-    // Until the first event, an empty replacement is only a part of the setup.
+    for old in before.entries(table) {
+        if !replacement::is_dropped(sql, old).await? {
+            return Ok(true);
+        }
+    }
+    // Until the first event, dropping the table and creating an empty one is only a part of the setup.
     Ok(may_have_published(settings).await || records(sql, settings).was_written(table).await?)
 }
 
