@@ -66,7 +66,7 @@ const COALESCE: Duration = Duration::from_millis(1);
 /// Extra time for the client's threads to exit, beyond the timeout passed to `close`.
 const CLOSE_GRACE: Duration = Duration::from_secs(5);
 
-/// A client keeps about 5 kB for each topic until it is destroyed, so it is replaced once this many are deleted.
+/// The number of deleted topics at which the client is replaced. A client never frees a topic, which takes about 5 kB.
 const MAX_DELETED_TOPICS: usize = 100;
 
 /// A Kafka producer that reports the delivery of each record.

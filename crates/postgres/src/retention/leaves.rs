@@ -106,7 +106,7 @@ impl Leaf {
         self.attached_xid.max(self.relogged_xid).is_some_and(|changed| changed >= xid)
     }
 
-    /// Returns whether ALTER TABLE has rewritten it in this transaction or a later one, as a part of the outbox.
+    /// Returns whether ALTER TABLE has rewritten it in this transaction or a later one, after its last attachment.
     pub(super) fn was_rewritten_in_place_since(&self, xid: i64) -> bool {
         self.relogged_xid >= Some(xid) && self.relogged_xid > self.attached_xid
     }

@@ -191,7 +191,7 @@ impl<'a> Ranges<'a> {
         Ok(gaps)
     }
 
-    /// Returns whether a leaf with rows looks as if it was made logged again during the period. The next
+    /// Returns whether `SET LOGGED` may have rewritten a non-empty table or partition during the period. The next
     /// [update](Self::update) removes that evidence.
     ///
     /// # Errors

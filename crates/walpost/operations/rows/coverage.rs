@@ -265,8 +265,8 @@ pub(crate) async fn formerly_unlogged<'a>(
     Ok(found)
 }
 
-/// Records a gap for each [formerly unlogged](formerly_unlogged) outbox. Its new ranges keep the relay from recording
-/// the same gap again.
+/// Records a gap for each [formerly unlogged](formerly_unlogged) outbox. It also begins the outbox's new ranges, or
+/// the relay would record the same gap again.
 pub(crate) async fn record_unlogged(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
     let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(()) };
     for (outbox, subject) in formerly_unlogged(sql, settings).await? {

@@ -27,7 +27,8 @@ use crate::telemetry::upkeep::Upkeep;
 const INTERVAL: Duration = Duration::from_secs(5);
 const IDLE_INTERVAL: Duration = Duration::from_mins(1);
 
-/// A sample reads the catalog of every table and partition. So each further set of this many adds one [`INTERVAL`].
+/// A sample reads the catalog of every table and partition. The interval therefore grows with their number, by
+/// one [`INTERVAL`] for this many.
 const TABLES_PER_INTERVAL: usize = 100;
 
 /// How often to check whether the relay has passed the sample. The first check waits too, for the first events.
