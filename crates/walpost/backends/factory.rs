@@ -32,6 +32,12 @@ pub fn store(settings: &Settings) -> AnyStore {
     store_of(settings, settings.checkpoint().store())
 }
 
+/// Returns the stored checkpoint, or `None` if there is none or the store cannot be read.
+pub(crate) async fn readable_checkpoint(settings: &Settings) -> Option<Checkpoint> {
+    let (stored, _) = store(settings).peek().await.ok()?;
+    stored
+}
+
 /// Returns a checkpoint store of the given kind for this relay.
 #[must_use]
 pub fn store_of(settings: &Settings, kind: &settings::Store) -> AnyStore {

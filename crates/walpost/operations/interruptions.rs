@@ -12,13 +12,14 @@ use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::preflight::{Change, Coverage};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::replacement;
 
 use super::added_outboxes::{Skipped, records};
 use super::observed;
-use super::rows::{coverage, origin};
+use super::rows::{coverage, gaps, origin};
 use crate::backends::factory;
 use crate::config::Settings;
 
@@ -65,8 +66,7 @@ async fn may_have_skipped(
 }
 
 async fn may_have_published(settings: &Settings) -> bool {
-    let stored = factory::store(settings).peek().await;
-    !stored.is_ok_and(|(checkpoint, _)| checkpoint.is_some_and(|checkpoint| checkpoint.commit_time.is_none()))
+    factory::readable_checkpoint(settings).await.is_none_or(|checkpoint| checkpoint.commit_time.is_some())
 }
 
 /// Records a gap for each outbox that is published again, and stores its new entries. `last_intact` is when the caller
@@ -78,13 +78,13 @@ pub(crate) async fn record(
     last_intact: Option<Timestamp>,
 ) -> Result<(), PostgresError> {
     let Some(before) = observed::publications(sql, settings, now).await? else { return Ok(()) };
-    let gaps = changes(sql, settings, &before, now).await?;
+    let relevant = changes(sql, settings, &before, now).await?;
     for (table, _) in now.changes_since(&before) {
         // The gap of an unpublished outbox has not ended, so nothing could send its rows yet.
         if now.entries(table).is_empty() {
             continue;
         }
-        if gaps.contains(&(table.clone(), Change::Broken)) {
+        if relevant.contains(&(table.clone(), Change::Broken)) {
             mark(sql, settings, table, last_intact).await?;
         }
         observed::store_entries(sql, settings, table, now.entries(table)).await?;
@@ -94,17 +94,24 @@ pub(crate) async fn record(
 
 /// Like [`record`], for a command that has not read the catalog.
 pub(crate) async fn look(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    record(sql, settings, &current(sql, settings).await?, None).await?;
-    coverage::record_unlogged(sql, settings).await
+    let publications = coverage::publications(sql, settings).await?;
+    record(sql, settings, &entries_in(&publications, settings), None).await?;
+    for (outbox, subject) in coverage::formerly_unlogged(sql, settings, &publications).await? {
+        gaps::record(sql, settings, outbox, None).await?;
+        // Otherwise the relay would record the same gap again.
+        coverage::begin_new_ranges(sql, settings, &subject).await?;
+    }
+    Ok(())
 }
 
 /// Returns the gaps that the next [`look`] will find. It writes nothing.
 pub(crate) async fn unrecorded(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
     let mut tables = BTreeSet::new();
-    for (_, subject) in coverage::formerly_unlogged(sql, settings).await? {
+    let publications = coverage::publications(sql, settings).await?;
+    for (_, subject) in coverage::formerly_unlogged(sql, settings, &publications).await? {
         tables.insert(subject.period.table);
     }
-    let now = current(sql, settings).await?;
+    let now = entries_in(&publications, settings);
     if let Some(before) = observed::publications(sql, settings, &now).await? {
         for (table, change) in changes(sql, settings, &before, &now).await? {
             if change == Change::Broken && !now.entries(&table).is_empty() {
@@ -112,16 +119,16 @@ pub(crate) async fn unrecorded(sql: &sql::Session, settings: &Settings) -> Resul
             }
         }
     }
-    let mut gaps = Vec::new();
+    let mut found = Vec::new();
     for table in tables {
-        let since = coverage::earliest_start_of_gap(sql, settings, &table).await?;
-        gaps.push(Skipped { table, since, is_ongoing: false });
+        let since = gaps::earliest_start(sql, settings, &table).await?;
+        found.push(Skipped { table, since, is_ongoing: false });
     }
-    Ok(gaps)
+    Ok(found)
 }
 
-async fn current(sql: &sql::Session, settings: &Settings) -> Result<Coverage, PostgresError> {
-    Ok(Coverage::of(&coverage::publications(sql, settings).await?, &factory::subject(settings)))
+fn entries_in(publications: &[Publication], settings: &Settings) -> Coverage {
+    Coverage::of(publications, &factory::subject(settings))
 }
 
 /// Records a gap for an outbox whose inserts miss the stream now, if the relay has streamed it before.
@@ -160,7 +167,8 @@ pub(crate) async fn start_over(sql: &sql::Session, settings: &Settings) -> Resul
 
 /// Stores the current entries for a new slot, so that a gap before the relay's first start is found too.
 pub(crate) async fn begin(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    observed::store_publications(sql, settings, Some(&current(sql, settings).await?)).await
+    let publications = coverage::publications(sql, settings).await?;
+    observed::store_publications(sql, settings, Some(&entries_in(&publications, settings))).await
 }
 
 async fn mark(
@@ -170,9 +178,5 @@ async fn mark(
     last_intact: Option<Timestamp>,
 ) -> Result<(), PostgresError> {
     let Some(outbox) = outbox::of_table(settings.all_outboxes(), table) else { return Ok(()) };
-    let since = match last_intact {
-        Some(time) => time,
-        None => coverage::earliest_start_of_gap(sql, settings, table).await?,
-    };
-    records(sql, settings).mark_interrupted(outbox, since).await
+    gaps::record(sql, settings, outbox, last_intact).await
 }

@@ -35,6 +35,7 @@ use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::added_outboxes::Skipped;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 use crate::operations::rows::dead_letters::DeadLetters;
@@ -94,7 +95,8 @@ pub(crate) async fn targets(
     let side_effects = SideEffects::watch(sql, &outboxes).await?;
     let server = inspect::server_state(sql, settings.connection()).await?;
     let now = repair::now(sql).await?;
-    let inspector = Inspector { sql, settings, request, settled, prover, side_effects, server, now };
+    let gaps = if request.includes_unproven { unproven_rows::open_gaps(sql, settings).await? } else { Vec::new() };
+    let inspector = Inspector { sql, settings, request, settled, prover, side_effects, gaps, server, now };
     let mut targets = Vec::new();
     for outbox in settings.outboxes().iter().filter(|outbox| request.outbox.is_none_or(|only| *only == outbox.table)) {
         targets.push(inspector.target(outbox).await.map_err(CommandError::from));
@@ -231,6 +233,8 @@ struct Inspector<'a> {
     settled: &'a Settled,
     prover: Prover<'a>,
     side_effects: SideEffects,
+    /// The open gaps, if the request includes unproven rows.
+    gaps: Vec<Skipped>,
     server: ServerState,
     now: Timestamp,
 }
@@ -261,7 +265,7 @@ impl Inspector<'_> {
         criteria.dead_letters = self.dead_letters(table, other_relays.first()).await?;
         let mut state = proven.clone();
         if request.includes_unproven {
-            unproven_rows::ensure_removable(sql, settings, table, &criteria).await?;
+            unproven_rows::ensure_removable(sql, table, &criteria, &self.gaps).await?;
             state = Proof::waived().state(settled.confirmed);
         }
 

@@ -72,7 +72,7 @@ pub(crate) async fn confirmed(sql: &sql::Session, settings: &Settings) -> Result
 pub(crate) async fn last_stored(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
     let server = inspect::server_state(sql, settings.connection()).await?;
     // Only the progress of an earlier release needs the checkpoint, and proves nothing without it.
-    let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
+    let checkpoint = factory::readable_checkpoint(settings).await;
     let horizon = origin::horizon(sql, settings, &server, checkpoint.as_ref()).await?;
     Ok(horizon.map(|horizon| Confirmed::before(horizon.xid)))
 }

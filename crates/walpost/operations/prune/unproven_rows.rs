@@ -6,6 +6,7 @@ use std::time::Duration;
 use walpost_core::internal::Diagnostic;
 use walpost_core::internal::{Hint, codes};
 use walpost_core::table::TableName;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention;
 use walpost_postgres::retention::Criteria;
@@ -14,18 +15,24 @@ use walpost_postgres::snapshot::{Table, Time};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
+use crate::operations::added_outboxes::Skipped;
 use crate::operations::error::SetupError;
 use crate::operations::{added_outboxes, interruptions};
 
-/// Fails if a gap is open, or if a row may be in the DLQ under another ID.
-pub(super) async fn ensure_removable(
-    sql: &sql::Session,
-    settings: &Settings,
-    table: &Table,
-    criteria: &Criteria,
-) -> Result<(), SetupError> {
+/// Returns the open gaps of all outboxes, also those that no relay has recorded yet.
+pub(super) async fn open_gaps(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
     let mut gaps = added_outboxes::skipped(sql, settings).await?;
     gaps.extend(interruptions::unrecorded(sql, settings).await?);
+    Ok(gaps)
+}
+
+/// Fails if the table has one of the [open gaps](open_gaps), or if a row may be in the DLQ under another ID.
+pub(super) async fn ensure_removable(
+    sql: &sql::Session,
+    table: &Table,
+    criteria: &Criteria,
+    gaps: &[Skipped],
+) -> Result<(), SetupError> {
     if gaps.iter().any(|rows| rows.table == table.name) {
         let hint = Hint::new("send or accept the gap first; for the commands, run: ").walpost("status");
         return Err(refusal(&table.name, "some of them may have missed the stream (outbox_rows_skipped)", hint));

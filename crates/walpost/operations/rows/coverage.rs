@@ -28,16 +28,10 @@ use walpost_postgres::retention::coverage::{Period, Periods};
 
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::rows::tables;
+use crate::operations::rows::{gaps, tables};
 
 /// How long one update may spend on listing unproven rows, because it can delay the start of the stream.
 const LISTING_LIMIT: Duration = Duration::from_secs(5);
-
-/// A relay may publish other rows for this long before it notices that an outbox has left its publication.
-const NOTICED_WITHIN: Duration = Duration::from_secs(30);
-
-/// The start of a gap about which nothing is known, in microseconds since 2000.
-const EARLIEST: i64 = 24 * 3600 * 1_000_000;
 
 /// The reason for updating the periods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,7 +218,7 @@ async fn update_ranges(
             deadline,
         };
         if ranges.may_have_been_unlogged(&subject).await? {
-            mark_skipped(sql, settings, outbox).await?;
+            gaps::record(sql, settings, outbox, None).await?;
         }
         for gap in ranges.update(&subject, update).await? {
             report_gap(&outbox.table, &gap);
@@ -249,14 +243,14 @@ async fn update_ranges(
 pub(crate) async fn formerly_unlogged<'a>(
     sql: &sql::Session,
     settings: &'a Settings,
+    publications: &[Publication],
 ) -> Result<Vec<(&'a Outbox, Subject)>, PostgresError> {
     let mut found = Vec::new();
     let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(found) };
-    let publications = publications(sql, settings).await?;
     for period in periods(sql, settings).await? {
         if let Some(outbox) = settings.outboxes().iter().find(|outbox| outbox.table == period.table)
-            && let Some(subject) = subject(sql, settings, &publications, outbox, period).await?
-            && is_unchanged(sql, settings, &publications, outbox, &subject.period).await?
+            && let Some(subject) = subject(sql, settings, publications, outbox, period).await?
+            && is_unchanged(sql, settings, publications, outbox, &subject.period).await?
             && ranges.may_have_been_unlogged(&subject).await?
         {
             found.push((outbox, subject));
@@ -265,38 +259,18 @@ pub(crate) async fn formerly_unlogged<'a>(
     Ok(found)
 }
 
-/// Records a gap for each [formerly unlogged](formerly_unlogged) outbox. It also begins the outbox's new ranges, or
-/// the relay would record the same gap again.
-pub(crate) async fn record_unlogged(sql: &sql::Session, settings: &Settings) -> Result<(), PostgresError> {
-    let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(()) };
-    for (outbox, subject) in formerly_unlogged(sql, settings).await? {
-        mark_skipped(sql, settings, outbox).await?;
-        let attachments = &Attachments::of_any_stream(sql).await?;
-        let deadline = Instant::now() + LISTING_LIMIT;
-        ranges
-            .update(&subject, Update { attachments, horizon: None, dormant: None, is_new_period: false, deadline })
-            .await?;
-    }
-    Ok(())
-}
-
-async fn mark_skipped(sql: &sql::Session, settings: &Settings, outbox: &Outbox) -> Result<(), PostgresError> {
-    let since = earliest_start_of_gap(sql, settings, &outbox.table).await?;
-    OutboxRecords { session: sql, slot: settings.slot() }.mark_interrupted(outbox, since).await
-}
-
-/// Returns a time before which a gap cannot have begun, because the relay would have noticed it.
-pub(crate) async fn earliest_start_of_gap(
+/// Begins new ranges for the rewritten leaves of an outbox, from a command that does not stream.
+pub(crate) async fn begin_new_ranges(
     sql: &sql::Session,
     settings: &Settings,
-    table: &TableName,
-) -> Result<Timestamp, PostgresError> {
-    let checkpoint = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
-    if let Some(last_commit) = checkpoint.and_then(|checkpoint| checkpoint.commit_time) {
-        return Ok(last_commit.before(NOTICED_WITHIN));
-    }
-    let period = periods(sql, settings).await?.into_iter().find(|period| period.table == *table);
-    Ok(period.map_or(Timestamp::from_postgres_micros(EARLIEST), |period| period.since))
+    subject: &Subject,
+) -> Result<(), PostgresError> {
+    let Some(ranges) = Ranges::open(sql, settings.name()).await? else { return Ok(()) };
+    let attachments = &Attachments::of_any_stream(sql).await?;
+    let deadline = Instant::now() + LISTING_LIMIT;
+    let update = Update { attachments, horizon: None, dormant: None, is_new_period: false, deadline };
+    ranges.update(subject, update).await?;
+    Ok(())
 }
 
 fn report_gap(table: &TableName, gap: &Gap) {

@@ -180,7 +180,7 @@ pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError
     let sql = sql::Session::connect(connection, connection.connect_timeout()).await?;
     let server = inspect::server_state(&sql, connection).await?;
     // A checkpoint that cannot be read may be replaced too.
-    let stored = factory::store(settings).peek().await.ok().and_then(|(stored, _)| stored);
+    let stored = factory::readable_checkpoint(settings).await;
     claim(&sql, settings, &server, stored.as_ref()).await?;
     coverage::end_all(&sql, settings).await
 }
