@@ -289,7 +289,27 @@ mod tests {
     use rdkafka::producer::BaseRecord;
 
     use super::*;
+    use crate::client::Client;
     use crate::{Limits, Settings};
+
+    /// The mock cluster does not describe settings, so the test can only compare the two results.
+    #[test]
+    fn ping_survives_a_cluster_that_lists_no_brokers() {
+        let host: BaseProducer = rdkafka::ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
+        // SAFETY: the cluster and its list of servers live as long as `host`.
+        let cluster = unsafe { c::rd_kafka_handle_mock_cluster(host.client().native_ptr()) };
+        let servers = unsafe { CStr::from_ptr(c::rd_kafka_mock_cluster_bootstraps(cluster)) }.to_str().unwrap();
+        let limits = Limits { records: 10, bytes: 16 << 20 };
+        let settings = Settings::from_properties([("bootstrap.servers", servers)], limits).unwrap();
+        let client = Client::new(&settings, Context::new(&settings)).unwrap();
+        let limit = Duration::from_secs(60);
+        client.client().fetch_metadata(None, limit).unwrap();
+        let before = client.raw().ping(1, "orders", limit);
+
+        // SAFETY: as above.
+        outcome(unsafe { c::rd_kafka_mock_broker_remove_from_metadata(cluster, 1) }).unwrap();
+        assert_eq!(client.raw().ping(1, "orders", limit), before);
+    }
 
     #[test]
     fn single_record_is_sent_without_a_flush() {
