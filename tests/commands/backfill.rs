@@ -132,6 +132,7 @@ fn selects_rows_with_where_and_dead_letters_bad_ones() {
     rig.catch_up();
     assert_eq!(ids(&records(&rig)), ["3", "5"]);
     assert_eq!(rig.sql("SELECT event_id, cause FROM walpost.dead_letter ORDER BY id"), [["4", "row"], ["6", "parked"]]);
+    rig.call(&["explain", "--id", "3"]).assert_said(0, &["3  unproven:", "the backfill may send it"]);
 }
 
 #[test]

@@ -15,7 +15,11 @@ fn names_the_dead_letter_that_parks_a_row(mode: &'static str) {
     assert_eq!([&dead["state"], &parked["state"]], ["dead", "parked"]);
     assert!(dead["dead_letter"].is_i64() && parked["blocked_by"] == dead["dead_letter"], "{json:?}");
     assert_eq!(parked["topic"], rig.topic("first"));
-    assert!(json.log.says("[explain_scans]"), "{json:?}");
+    assert!(!json.log.says("[explain_scans]"), "{json:?}");
+    // The rolled-back rows make the table large.
+    rig.sql("ALTER TABLE events SET (autovacuum_enabled = off)");
+    rig.sql("BEGIN; INSERT INTO events (payload) SELECT repeat('x', 1000) FROM generate_series(1, 12000); ROLLBACK");
+    assert!(call(&rig, "explain --key dead").log.says("[explain_scans]"));
     let text = call(&rig, "explain --id parked");
     text.assert_said(0, &["parked  parked:", &format!("dlq show {}", dead["dead_letter"])]);
     assert!(!text.log.says("[explain_scans]") && !json.output.contains("secret"), "{text:?}");

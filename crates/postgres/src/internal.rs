@@ -98,7 +98,7 @@ pub mod scan {
 /// The checks that the released preflight lacks.
 pub mod checks {
     pub use crate::admin::functions::denied_functions;
-    pub use crate::admin::table_costs::table_costs;
+    pub use crate::admin::table_costs::{is_slow_to_scan, table_costs};
     pub use crate::admin::writers::roles_with_asynchronous_commits;
     pub use crate::wal::slot::two_phase_finding;
 }

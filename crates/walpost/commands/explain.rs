@@ -16,6 +16,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::checks::is_slow_to_scan;
 use walpost_postgres::internal::long_reads::mark;
 use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 
@@ -29,11 +30,16 @@ use crate::operations::rows::dead_letters::may_be_of;
 use crate::operations::rows::state::{Evidence, States, TableStates};
 use crate::operations::rows::tables::{self, Readable};
 use crate::operations::rows::{discarded, order};
-use crate::operations::{destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy};
+use crate::operations::{
+    backfill, destination, history, long_reads, orphaned_dlq, patterns, preview, selection, slot_copy,
+};
 use crate::output;
 
 const DELETE_DOES_NOT_WITHDRAW: &str =
     "a deleted row is still published from the WAL, unless you withdraw it (see docs/changes.md)";
+
+const WHAT_A_BACKFILL_PROVES: &str =
+    "the backfill may send it, but proves that only once it has finished, and only if it has no `where`";
 
 /// The options of `walpost explain`.
 #[derive(Debug)]
@@ -182,7 +188,8 @@ impl<'a> Explainer<'a> {
             let mut query = selection::query(outbox, readable);
             let filter = query.table.filter.take();
             query.state = states.in_table(outbox, readable).await?.filtered(filter.as_deref());
-            if !query.restrict_to_value(self.sql, &path, value).await? && reports_scan {
+            let is_indexed = query.restrict_to_value(self.sql, &path, value).await?;
+            if reports_scan && !is_indexed && is_slow_to_scan(self.sql, &outbox.table).await? {
                 scanned.entry(path).or_default().push(&outbox.table);
             }
             queries.push((table, query));
@@ -291,6 +298,9 @@ impl<'a> Explainer<'a> {
         answer.topic.clone_from(&row.topic);
         answer.r#type.clone_from(&row.event_type);
         answer.time = row.time.map(Timestamp::to_rfc3339);
+        if reason == Reason::NotFollowed && backfill::is_configured(self.settings, &row.table.outbox.table) {
+            answer.reason = format!("{}; {WHAT_A_BACKFILL_PROVES}", answer.reason);
+        }
         match reason {
             Reason::Unconfirmed | Reason::BehindUnconfirmed | Reason::Ready => answer.next = Some(command("status")),
             _ if reason.state() == State::Unproven => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Finding, Severity};
+use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
@@ -213,16 +213,22 @@ impl Preparation {
     pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<String> {
         let mut warnings = Vec::new();
         let added = &self.plan.added_tables;
+        let gaps = added_outboxes::skipped(&self.sql, settings).await.unwrap_or_default();
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
             let rows = match inspect::count_rows(&self.sql, table).await {
                 Ok(0) => continue,
                 Ok(rows) => format!("the table holds {rows}"),
                 Err(_) => "they could not be counted".to_owned(),
             };
-            let message = format!(
-                "[rows_before_publication] rows committed to {table} before it was added to the publication are not \
-                 published ({rows}); {}",
+            // A backfill would also repeat all the rows that were published before the gap.
+            let hint = if gaps.iter().any(|gap| gap.table == *table) {
+                Hint::new("for the commands that send or accept them, run: ").walpost("status")
+            } else {
                 backfill::suggestion()
+            };
+            let message = format!(
+                "[rows_before_publication] rows committed to {table} while it was outside the publication are not \
+                 published ({rows}); {hint}"
             );
             warnings.push(message);
         }

@@ -25,6 +25,19 @@ WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) A
   AND (SELECT max(pg_total_relation_size(relid))
        FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) >= $3";
 
+const TOTAL_BYTES: &str = "
+SELECT coalesce(sum(pg_total_relation_size(relid)), 0)::int8
+FROM (SELECT $1::text::regclass AS relid UNION SELECT relid FROM pg_partition_tree($1::text::regclass)) AS tables";
+
+/// Returns whether a table, with all its partitions, is so large that a user would notice a scan.
+///
+/// # Errors
+/// The statement failed.
+pub async fn is_slow_to_scan(session: &Session, table: &TableName) -> Result<bool, Error> {
+    let bytes: i64 = session.query_value(TOTAL_BYTES, &[&quote_table(table)]).await?;
+    Ok(bytes >= MIN_BYTES)
+}
+
 /// Returns a note for each random ID, and for a time column without an index.
 ///
 /// # Errors

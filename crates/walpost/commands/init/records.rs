@@ -25,7 +25,9 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
     let entry = Audit::new(&settings, None, &[]).begin(RETIRE, &table.to_string()).await;
     records(&sql, &settings).remove(&table).await?;
     entry.finish(0).await;
-    report!("retired {table}; an instance whose file lacks it skips its rows");
+    report!(
+        "retired {table}; an instance whose file lacks it skips its rows, including any that are not published yet"
+    );
     if settings.dead_letter().defers {
         let drop = command(&format!("dlq drop --outbox {} --yes", quoted(&table.to_string())));
         report!("any deferred rows stay in the DLQ; to discard them, run: {drop}");

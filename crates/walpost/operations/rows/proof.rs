@@ -81,7 +81,10 @@ async fn followed(
             "checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot",
             Hint::new("choose another store"),
         ),
-        None => ("walpost.coverage has no record of the table, or the role cannot read and write it", set_up_hint()),
+        None => (
+            "walpost.coverage has no record of the table, or the role cannot read and write it",
+            Hint::new("if an error or a repair has stopped the relay, start it. Otherwise, ").append(set_up_hint()),
+        ),
         Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
             ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", start)
         }
