@@ -220,12 +220,10 @@ impl Preparation {
                 Ok(rows) => format!("the table holds {rows}"),
                 Err(_) => "they could not be counted".to_owned(),
             };
-            // A backfill would also repeat all the rows that were published before the gap.
-            let hint = if gaps.iter().any(|gap| gap.table == *table) {
-                Hint::new("for the commands that send or accept them, run: ").walpost("status")
-            } else {
-                backfill::suggestion()
-            };
+            let mut hint = backfill::suggestion();
+            if gaps.iter().any(|gap| gap.table == *table) {
+                hint = hint.also(Hint::new("to replay or accept them instead, see: ").walpost("status"));
+            }
             let message = format!(
                 "[rows_before_publication] rows committed to {table} while it was outside the publication are not \
                  published ({rows}); {hint}"

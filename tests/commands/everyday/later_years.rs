@@ -306,14 +306,13 @@ fn wait_reports_a_gap_that_no_relay_has_seen_yet() {
 }
 
 #[test]
-fn init_suggests_no_backfill_for_a_gap() {
+fn init_and_a_drain_point_to_a_gap() {
     let shop = prepare(Mode::Wal);
     call(&shop, "run --drain").assert_success();
     shop.sql(Role::Owner, "ALTER PUBLICATION walpost DROP TABLE outbox").unwrap();
     shop.insert(ROUTE, "1", "1").unwrap();
     let init = shop.call_as(Role::Administrator, &["init"]).unwrap();
     init.assert_said(0, &["[rows_before_publication]", "walpost status"]);
-    assert!(!init.output.says("[outbox.backfill]") && !init.log.says("[outbox.backfill]"), "{init:?}");
     call(&shop, "run --drain").assert_said(0, &["[outbox_rows_skipped]"]);
 }
 
