@@ -32,7 +32,9 @@ const PROPERTIES: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
     ("share.coordinator.state.topic.num.partitions", "1"),
-    // Tests write records with old timestamps, which retention would delete at its next check.
+    // Tests write records with old timestamps, which retention would delete at its next check. The first check has its
+    // own delay, 30 seconds by default.
+    ("log.initial.task.delay.ms", "0"),
     ("log.retention.check.interval.ms", "86400000"),
     ("num.network.threads", "2"),
     ("num.io.threads", "4"),
