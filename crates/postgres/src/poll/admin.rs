@@ -5,7 +5,7 @@ use std::time::Duration;
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{Sql, array};
+use super::sql::{NO_SORT, Sql, array};
 use super::time::TimeColumn;
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
@@ -107,16 +107,20 @@ impl PolledTable {
     /// The statement failed.
     pub async fn count_pending(&self, session: &Session) -> Result<u64, Error> {
         let Sql { table, bucket, is_ready, is_timed, may_block, columns, statuses, .. } = &self.sql;
-        let Columns { status, attempt_count, .. } = columns;
+        let Columns { status, attempt_count, next_attempt_at: next, .. } = columns;
         let is_due = self.sql.is_due("now()");
-        // A claim ends within one lease. With that bound and all buckets, the index skips the scheduled rows.
+        // A claim ends within one lease. With that bound and all buckets, the index skips the scheduled rows. The order
+        // keeps the planner from taking an application's index on the status, which also has all the ready rows.
         let lease = self.options.settings.lease.as_millis();
         let is_near = self.sql.is_due(&format!("(now() + interval '{lease} milliseconds')"));
         let buckets: Vec<String> = (0..BUCKETS).map(|bucket| bucket.to_string()).collect();
         let count = format!(
-            "SELECT (SELECT count(*) FROM {table} WHERE {is_ready})
-                  + (SELECT count(*) FROM {table} WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
-                       AND ({is_due} OR {attempt_count} > 0 OR {status} <> {}))
+            "{NO_SORT};
+             SELECT (SELECT count(*) FROM {table} WHERE {is_ready})
+                  + (SELECT count(*) FROM (
+                         SELECT FROM {table} WHERE {is_timed} AND {bucket} = ANY ('{{{}}}') AND {is_near}
+                           AND ({is_due} OR {attempt_count} > 0 OR {status} <> {})
+                         ORDER BY {bucket}, {next}) AS near)
                   + (SELECT count(*) FROM {table} WHERE ({may_block}) AND {is_timed} AND {attempt_count} > 0
                        AND ({is_near}) IS NOT TRUE)",
             buckets.join(","),
