@@ -54,17 +54,26 @@ fn mistakes_in_tls_that_nginx_answers_with_400_are_outages() {
     assert_outage(&shop, "needs a client certificate");
 
     shop.use_certificates(SECTION, &certificates);
-    let expire = "openssl x509 -req -in client-walpost.csr -CA ca.crt -CAkey ca.key -days 0 -out client-walpost.crt";
-    let mut openssl = Command::new("sh");
-    assert!(openssl.args(["-c", expire]).current_dir(shop.rig.walpost.folder()).output().unwrap().status.success());
+    renew_certificate(&shop, 0);
     // OpenSSL rejects the certificate during its last second, but walpost reports the expiry only after that second.
     sleep_for(Duration::from_secs(1));
     shop.call("check").assert_said(5, &["[destination_denied] … expired on"]);
     assert_outage(&shop, "expired on");
 
-    let _relay = shop.rig.start();
-    certificates.client(USER).unwrap();
+    let relay = shop.rig.start();
+    relay.wait_for_log("[destination_unreachable] … expired on", LIMIT).unwrap();
+    renew_certificate(&shop, 1);
     shop.expect(&receiver, 40);
+}
+
+/// Replaces the client's certificate in one step, and keeps its key, so that the relay never reads a mismatched pair.
+fn renew_certificate(shop: &Shop, days: u32) {
+    let script = format!(
+        "openssl x509 -req -in client-walpost.csr -CA ca.crt -CAkey ca.key -days {days} -out renewed.crt \
+         && mv renewed.crt client-walpost.crt"
+    );
+    let mut openssl = Command::new("sh");
+    assert!(openssl.args(["-c", &script]).current_dir(shop.rig.walpost.folder()).output().unwrap().status.success());
 }
 
 #[test]
