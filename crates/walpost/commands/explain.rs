@@ -39,7 +39,7 @@ const DELETE_DOES_NOT_WITHDRAW: &str =
     "a deleted row is still published from the WAL, unless you withdraw it (see docs/changes.md)";
 
 const WHAT_A_BACKFILL_PROVES: &str =
-    "the backfill may send it, but proves that only once it has finished, and only if it has no `where`";
+    "the backfill may send it, but older rows count as published only after a complete backfill without `where`";
 
 /// The options of `walpost explain`.
 #[derive(Debug)]

@@ -213,7 +213,6 @@ impl Preparation {
     pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<String> {
         let mut warnings = Vec::new();
         let added = &self.plan.added_tables;
-        let gaps = added_outboxes::skipped(&self.sql, settings).await.unwrap_or_default();
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
             let rows = match inspect::count_rows(&self.sql, table).await {
                 Ok(0) => continue,
@@ -221,6 +220,7 @@ impl Preparation {
                 Err(_) => "they could not be counted".to_owned(),
             };
             let mut hint = backfill::suggestion();
+            let gaps = added_outboxes::skipped(&self.sql, settings).await.unwrap_or_default();
             if gaps.iter().any(|gap| gap.table == *table) {
                 hint = hint.also(Hint::new("to replay or accept them instead, see: ").walpost("status"));
             }
