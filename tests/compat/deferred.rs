@@ -5,9 +5,11 @@ use walpost_testkit::destinations::{Server as _, Webhook};
 
 use super::relocation::{dump, restore, rig_with_outbox};
 use super::{fixtures, save_json};
+use crate::support::events::stop;
 use crate::support::rig::{Rig, eventually};
 
 const FILE: &str = "deferred.json";
+const FILE_OF_SENT_ROWS: &str = "sent_deferred.json";
 
 /// Gives the stored rows and records the identifiers and positions of the test's cluster.
 const MOVE_RECORDS: &str = "
@@ -114,4 +116,41 @@ fn deferred_rows_recorded_from_this_build_go_out() {
     save_json(FILE, &fixture);
     assert_rows_wait_for_their_topic(&fixture);
     assert_added_outboxes_are_known(&fixture);
+}
+
+/// Defers two rows and then sends them, which leaves their entries without a payload.
+fn record_sent_rows() -> Fixture {
+    let mut rig = rig_with_outbox();
+    let receiver = start_receiver(&mut rig);
+    rig.init();
+    write(&rig, "outbox", 1);
+    write(&rig, "outbox", 2);
+    rig.catch_up();
+    receiver.create_topic("outbox.event.outbox").unwrap();
+    let relay = rig.start_streaming();
+    eventually("the sent entries", || rig.value("SELECT count(ended_at) FROM walpost.dead_letter") == "2");
+    stop(relay);
+    Fixture { database: dump(&rig) }
+}
+
+fn assert_sent_entries_open_and_stay_sent(fixture: &Fixture) {
+    let mut rig = restore(&fixture.database);
+    rig.sql("UPDATE walpost.dead_letter SET system_identifier = (SELECT system_identifier FROM pg_control_system())");
+    let receiver = start_receiver(&mut rig);
+    rig.call(&["dlq", "show", "1"]).assert_said(0, &["sent", "outbox.event.outbox"]);
+    write(&rig, "outbox", 3);
+    assert_eq!(release(&rig, &receiver, "outbox", 1), ["3"]);
+}
+
+#[test]
+fn released_entries_of_sent_rows_open_and_stay_sent() {
+    fixtures(FILE_OF_SENT_ROWS).iter().for_each(assert_sent_entries_open_and_stay_sent);
+}
+
+#[test]
+#[ignore = "slow: records a fixture; run it with WALPOST_RECORD set to keep it"]
+fn entries_of_sent_rows_recorded_from_this_build_open() {
+    let fixture = record_sent_rows();
+    save_json(FILE_OF_SENT_ROWS, &fixture);
+    assert_sent_entries_open_and_stay_sent(&fixture);
 }

@@ -5,11 +5,13 @@
 mod archives;
 mod catalog;
 mod deferred;
+mod gaps;
 mod interface;
 mod messages;
 mod numbers;
 mod polling;
 mod progress;
+mod progress_report;
 mod published_column;
 mod relay_records;
 mod relocation;
