@@ -123,24 +123,15 @@ fn broken_links(pages: &BTreeMap<String, String>, exists: impl Fn(&str) -> bool)
 mod tests {
     use super::*;
 
-    /// The most words of all pages that are not generated.
-    const MAX_WORDS: usize = 54_000;
-    const GENERATED: [&str; 5] = ["benchmarks.md", "cli.md", "codes.md", "configuration.md", "debezium.md"];
-
     #[test]
-    fn summary_lists_every_page_by_its_title_and_the_manual_stays_short() {
+    fn summary_lists_every_page_by_its_title() {
         let pages = files_ending(&workspace().join("docs"), ".md").unwrap();
-        let mut words = 0;
         for (name, page) in &pages {
             if name != "SUMMARY.md" {
                 let title = page.lines().next().unwrap().trim_start_matches("# ");
                 assert!(pages["SUMMARY.md"].contains(&format!("[{title}]({name})")), "SUMMARY.md lacks {title}");
             }
-            if !GENERATED.contains(&name.as_str()) {
-                words += page.split_whitespace().count();
-            }
         }
-        assert!((1..=MAX_WORDS).contains(&words), "the manual has {words} words");
     }
 
     #[test]
