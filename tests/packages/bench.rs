@@ -34,6 +34,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("other-wal-live", 1, &["cpu_percent", "slot_behind_seconds"]),
     ("network", 2, &["events_per_second", "peak_mb", "full_speed_ms"]),
     ("network-latency", 3, LATENCY_METRICS),
+    ("cluster", 2, &["p50_ms", "p99_ms", "clients", "broker_cpu_percent", "idle_cpu_percent"]),
     ("contracts", 10, DRAIN_METRICS),
     ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),
@@ -61,7 +62,7 @@ fn small_run_reports_every_metric_of_every_workload() {
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
-        let mode = if ["destinations", "database", "fill"].contains(name) { &report[name] } else { mode };
+        let mode = if ["cluster", "destinations", "database", "fill"].contains(name) { &report[name] } else { mode };
         let separate = [&report["contracts"]["contest"], &report["deferral"]["contest"]];
         let further = report["further"]["contests"].as_array().unwrap();
         let mut contests = mode["contests"].as_array().unwrap().iter().chain(further).chain(separate);

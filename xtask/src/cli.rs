@@ -9,8 +9,8 @@ Benchmark options:
   --only A,B         Run only these workloads: singles, fifties, 2kb, 20kb, other-wal,
                      one-transaction, 20-topics, 500-topics, shards, table, kill, latency-500,
                      latency-5000, other-wal-live, bulk-load, bulk-load-all-tables, network,
-                     network-latency, instructions, contracts, deferral, database, fill, destinations,
-                     poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
+                     network-latency, cluster, instructions, contracts, deferral, database, fill,
+                     destinations, poll-drain, poll-10-keys, poll-sent-rows, poll-latency, poll-idle;
                      poll selects the last five, and readme those of the README's figures
   --contestants A,B  Run only these contestants: pg-recvlogical, producer, null, kafka, deferring,
                      exactly-once, unstreamed, two-shards, backfill, reconcile, replay, debezium,
@@ -18,14 +18,17 @@ Benchmark options:
                      protobuf, json-schema, cloudevents-binary, cloudevents-structured, mask, hash,
                      encrypt, wrk, webhook, load-tool, rabbitmq, nats, redis, sqs, baseline,
                      poll-baseline, debezium-server
-  --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20]
-  --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240]
+  --round-trips A,B  Milliseconds to the broker in the network workloads [default: 0,2,5,20],
+                     and in cluster [default: 2 or 10, by the load]
+  --partitions A,B   Partitions in the network workloads [default: 3,240,1000; for latency, 240],
+                     and in cluster [default: 60,240]
   --runs N           Number of rounds per workload
   --peer-runs N      Number of rounds that include Debezium and namastack
-                     [default: 3 for singles and latency-500, else 1]
+                     [default: 3 for singles, latency-500 and cluster, else 1]
   --scale F          Multiply all sizes and durations by this factor [default: 1]
   --walpost PATH     Measure this binary instead of building walpost
-  --baseline PATH    Also measure this binary in singles, fifties, database, destinations and poll-drain
+  --baseline PATH    Also measure this binary in singles, fifties, latency-500, network, cluster,
+                     database, fill, destinations and poll-drain
   --out DIR          Output directory [default: target/bench]
   --publish          Also write to docs/; each section's results are replaced separately
   --render FILE      Render the page and charts from this results file instead of measuring";

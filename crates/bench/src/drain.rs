@@ -59,9 +59,15 @@ pub(crate) fn whole(
     let cost = |cpu: Duration| cpu.as_secs_f64() * 1e6 / f64::from(events);
     // A replay reads all rows before its first event.
     let start = if contestant == Contestant::Replay { Duration::ZERO } else { first };
-    let rates = Measurements::default()
+    let mut rates = Measurements::default()
         .with(Metric::EventsPerSecond, rate(events, start))
         .with(Metric::SecondHalfPerSecond, middle.map(|middle| rate(events / 2, middle)));
+    if testbed.is_cluster() {
+        rates = rates
+            .with(Metric::BrokerCpuPercent, reading.utilization.broker_percent)
+            .with(Metric::IdleCpuPercent, reading.utilization.idle_percent)
+            .with(Metric::Clients, contestant.is_walpost().then(|| log.most_clients()));
+    }
     if contestant.is_peer() && network.is_some() {
         return Ok(rates);
     }

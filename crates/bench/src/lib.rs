@@ -8,6 +8,7 @@
 //! Each turn verifies the events that were published, and fails if any are missing.
 
 mod bulk;
+mod cluster;
 mod contestant;
 mod contracts;
 mod database;
@@ -73,57 +74,96 @@ pub fn run(options: &Options) -> Result<()> {
     Ok(())
 }
 
+/// A run in progress.
+struct Run<'a> {
+    options: &'a Options,
+    since: Instant,
+    report: Report,
+    /// The names of the workloads that have failed.
+    failures: Vec<String>,
+}
+
+impl Run<'_> {
+    /// Measures a plan, and writes the results so far.
+    fn measure(&mut self, testbed: &Testbed, plan: &Plan) -> Result<()> {
+        match run_workload(testbed, plan) {
+            Ok(contest) => self.report.add(contest, testbed, self.since.elapsed()),
+            Err(error) => {
+                println!("    FAILED: {error:#}");
+                self.failures.push(plan.workload.to_string());
+            }
+        }
+        self.report.write(&self.options.out())
+    }
+}
+
 fn measure(options: &Options) -> Result<Report> {
-    let walpost = options.walpost()?;
+    // A missing binary should fail before the downloads.
+    options.walpost()?;
     install(&options.needs())?;
     let since = Instant::now();
-    println!("==> Starting a temporary PostgreSQL server and Kafka broker");
-    let mut testbed = Testbed::start(walpost, options.scale)?;
+    let (on_cluster, on_one_broker): (Vec<Plan>, Vec<Plan>) =
+        options.plans().partition(|plan| plan.workload == Workload::Cluster);
+    let mut testbed = start_testbed(options, if on_one_broker.is_empty() { cluster::BROKERS } else { 1 })?;
+    let mut run = Run { options, since, report: Report::new(options, &testbed)?, failures: Vec::new() };
+    measure_on_one_broker(&mut run, &testbed, &on_one_broker)?;
+    if !on_cluster.is_empty() {
+        if !testbed.is_cluster() {
+            drop(testbed);
+            testbed = start_testbed(options, cluster::BROKERS)?;
+        }
+        let has_debezium = on_cluster.iter().any(|plan| plan.contestants.contains(&Contestant::DebeziumTuned));
+        cluster::warm_up(&testbed, has_debezium, options.scale.min(1.0)).context("cannot warm up the cluster")?;
+        for plan in &on_cluster {
+            run.measure(&testbed, plan)?;
+        }
+    }
+    run.failures.dedup();
+    ensure!(
+        run.failures.is_empty(),
+        "some workloads failed (see above); rerun them with --only {} --out DIR",
+        run.failures.join(",")
+    );
+    Ok(run.report)
+}
+
+fn start_testbed(options: &Options, brokers: i32) -> Result<Testbed> {
+    let kafka = if brokers == 1 { "broker" } else { "cluster" };
+    println!("==> Starting a temporary PostgreSQL server and Kafka {kafka}");
+    let mut testbed = Testbed::start(options.walpost()?, brokers, options.scale)?;
     testbed.baseline =
         options.baseline.as_deref().map(Path::canonicalize).transpose().context("cannot find the baseline")?;
-    let mut report = Report::new(options, &testbed)?;
-    let is_only_polling = options.plans().all(|plan| plan.workload.is_polling());
+    Ok(testbed)
+}
+
+fn measure_on_one_broker(run: &mut Run<'_>, testbed: &Testbed, plans: &[Plan]) -> Result<()> {
+    let options = run.options;
+    let is_only_polling = plans.iter().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
-    if options
-        .plans()
-        .any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill))
-    {
-        warm_up(&testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
+    if plans.iter().any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill)) {
+        warm_up(testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     }
-    let (mut failures, mut is_warm_for_network) = (Vec::new(), false);
+    let mut is_warm_for_network = false;
     let mut was_steady = false;
-    for plan in options.plans() {
+    for plan in plans {
         if plan.workload == Workload::Shards && !testbed.has_row_filters()? {
             println!("==> Skipping the shards workload, which requires PostgreSQL 15 or later");
             continue;
         }
         if plan.network.is_some() && !std::mem::replace(&mut is_warm_for_network, true) {
-            warm_up_for_network(&testbed, &plan, options.scale).context("cannot warm up for the network")?;
+            warm_up_for_network(testbed, plan, options.scale).context("cannot warm up for the network")?;
         }
         if let (Workload::ManyTopics, Task::Drain(shape)) = (plan.workload, plan.task) {
-            warm_up_for_many_topics(&testbed, shape).context("cannot warm up for many topics")?;
+            warm_up_for_many_topics(testbed, shape).context("cannot warm up for many topics")?;
         }
         let is_steady = matches!(plan.task, Task::Steady(_) | Task::Deferral(_) | Task::Database(_));
         if is_steady && !was_steady {
-            warm_up_for_small_requests(&testbed, options.scale).context("cannot warm up the broker")?;
+            warm_up_for_small_requests(testbed, options.scale).context("cannot warm up the broker")?;
         }
         was_steady = is_steady;
-        match run_workload(&testbed, &plan) {
-            Ok(contest) => report.add(contest, &testbed, since.elapsed()),
-            Err(error) => {
-                println!("    FAILED: {error:#}");
-                failures.push(plan.workload.to_string());
-            }
-        }
-        report.write(&options.out())?;
+        run.measure(testbed, plan)?;
     }
-    failures.dedup();
-    ensure!(
-        failures.is_empty(),
-        "some workloads failed (see above); rerun them with --only {} --out DIR",
-        failures.join(",")
-    );
-    Ok(report)
+    Ok(())
 }
 
 /// Runs unmeasured turns. A new broker must JIT-compile its code for large and small requests, allocate its first

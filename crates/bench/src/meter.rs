@@ -47,6 +47,7 @@ pub(crate) struct Reading {
     pub(crate) peak_mb: f64,
     /// The average number of CPUs busy with other work, including the meter.
     pub(crate) busy_elsewhere: f64,
+    pub(crate) utilization: Utilization,
 }
 
 impl<'a> Meter<'a> {
@@ -105,13 +106,22 @@ impl<'a> Meter<'a> {
             broker_cpu,
             peak_mb: self.peaks_mb.iter().sum(),
             busy_elsewhere: elsewhere.div_duration_f64(wall),
+            utilization: after.utilization_since(&self.before),
         };
         Ok((reading, log))
     }
 }
 
+/// How the CPUs were used during an interval, in percent of one CPU.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Utilization {
+    pub(crate) broker_percent: f64,
+    pub(crate) idle_percent: f64,
+}
+
 /// Cumulative CPU times of the machine and the servers.
-struct CpuTimes {
+pub(crate) struct CpuTimes {
+    at: Instant,
     machine: Duration,
     /// The total of the PostgreSQL sessions that have exited.
     sessions: Duration,
@@ -119,15 +129,26 @@ struct CpuTimes {
 }
 
 impl CpuTimes {
-    fn until_now(testbed: &Testbed) -> Result<Self> {
+    pub(crate) fn utilization_since(&self, before: &Self) -> Utilization {
+        let elapsed = self.at.duration_since(before.at);
+        let cpus = thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let busy = self.machine.saturating_sub(before.machine).div_duration_f64(elapsed);
+        Utilization {
+            broker_percent: 100.0 * self.broker.saturating_sub(before.broker).div_duration_f64(elapsed),
+            idle_percent: 100.0 * (cpus as f64 - busy).max(0.0),
+        }
+    }
+
+    pub(crate) fn until_now(testbed: &Testbed) -> Result<Self> {
         Ok(Self {
+            at: Instant::now(),
             machine: fs::read_to_string("/proc/stat")
                 .ok()
                 .as_deref()
                 .and_then(busy)
                 .context("cannot read /proc/stat")?,
             sessions: Stat::of(testbed.postmaster()?.pid())?.children_cpu,
-            broker: cpu_of(testbed.broker()?.pid())?,
+            broker: testbed.broker_cpu()?,
         })
     }
 }

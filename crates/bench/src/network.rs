@@ -27,9 +27,10 @@ impl Network {
         Duration::from_millis(self.round_trip_ms.into())
     }
 
-    /// Returns the largest divisor of the partitions that is at most 12.
+    /// Returns the largest divisor of the partitions that is at most 12. From 60 partitions on, it leaves ten topics.
     pub(crate) fn partitions_per_topic(self) -> u32 {
-        (1..=12).rfind(|count| self.partitions.is_multiple_of(*count)).unwrap_or(1)
+        let most = if self.partitions >= 60 { (self.partitions / 10).min(12) } else { 12 };
+        (1..=most).rfind(|count| self.partitions.is_multiple_of(*count)).unwrap_or(1)
     }
 
     pub(crate) fn topics(self) -> u32 {
@@ -50,6 +51,6 @@ mod tests {
     #[test]
     fn splits_partitions_into_equal_topics() {
         let topics = |partitions| Network { round_trip_ms: 0, partitions }.topics();
-        assert_eq!([3, 240, 1_000, 13].map(topics), [1, 20, 100, 13]);
+        assert_eq!([3, 60, 240, 1_000, 13].map(topics), [1, 10, 20, 100, 13]);
     }
 }

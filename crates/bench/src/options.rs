@@ -10,6 +10,7 @@ use clap::builder::PossibleValuesParser;
 use clap::{Parser, ValueEnum};
 use walpost_testkit::servers::Need;
 
+use crate::cluster;
 use crate::contestant::Contestant;
 use crate::destinations;
 use crate::network::{self, Network};
@@ -34,16 +35,16 @@ pub struct Options {
     /// Run only these contestants, in the workloads that include them
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     contestants: Vec<Contestant>,
-    /// Round trips to the broker in the network workloads, in milliseconds
+    /// Round trips to the broker in the network and cluster workloads, in milliseconds
     #[arg(long, value_delimiter = ',', value_name = "A,B")]
     round_trips: Vec<u32>,
-    /// Partition counts in the network workloads
+    /// Partition counts in the network and cluster workloads
     #[arg(long, value_delimiter = ',', value_name = "A,B", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     partitions: Vec<u32>,
     /// Number of rounds per workload
     #[arg(long, value_name = "N")]
     runs: Option<NonZeroUsize>,
-    /// Number of rounds that include Debezium and namastack [default: 3 for singles and latency-500, else 1]
+    /// Number of rounds that include Debezium and namastack [default: 3 for singles, latency-500 and cluster, else 1]
     #[arg(long, value_name = "N")]
     peer_runs: Option<usize>,
     /// Multiply all sizes and durations by this factor
@@ -52,7 +53,7 @@ pub struct Options {
     /// The walpost binary to measure [default: the one next to this binary]
     #[arg(long, value_name = "PATH")]
     walpost: Option<PathBuf>,
-    /// Another walpost binary, which singles, fifties, database, fill, destinations and poll-drain also measure
+    /// Another walpost binary, to measure in the same rounds
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Output directory [default: target/bench]
@@ -103,10 +104,8 @@ impl Options {
             }
             Workload::Database => return crate::database::plans(self.scale),
             Workload::Fill => return crate::fill::plans(self.scale),
-            Workload::Singles | Workload::Fifties => {
-                let mut plan = workload.plan(self.scale);
-                plan.contestants.push(Contestant::Baseline);
-                return vec![plan];
+            Workload::Cluster => {
+                return cluster::plans(&or(&self.partitions, &cluster::PARTITIONS), &self.round_trips, self.scale);
             }
             _ => return vec![workload.plan(self.scale)],
         };
@@ -117,6 +116,9 @@ impl Options {
 
     /// Applies the options for contestants and rounds.
     fn adjust(&self, mut plan: Plan) -> Plan {
+        if plan.workload.adds_baseline() {
+            plan.contestants.push(Contestant::Baseline);
+        }
         plan.contestants.retain(|contestant| !contestant.is_baseline() || self.baseline.is_some());
         plan.contestants.retain(|contestant| match self.contestants.as_slice() {
             [] => self.peers || !contestant.is_peer(),

@@ -3,6 +3,7 @@
 //! The page and the charts depend only on the JSON, so they can be rendered again without measuring.
 
 mod chart;
+mod cluster;
 mod contracts;
 mod database;
 mod deferral;
@@ -21,6 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use cluster::Cluster;
 use contracts::Contracts;
 use database::Database;
 use deferral::Deferral;
@@ -57,6 +59,8 @@ pub(crate) struct Report {
     budget_bytes: u32,
     /// The README's workloads of WAL mode.
     contests: Vec<Contest>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<Cluster>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     further: Option<Further>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,6 +114,12 @@ impl Report {
                 (polling.minutes, polling.peer) = (self.minutes, testbed.namastack.get().cloned());
                 polling.contests.push(contest);
             }
+            _ if contest.workload == Workload::Cluster => {
+                let empty = Cluster { command: self.command.clone(), facts: self.facts.clone(), ..Cluster::default() };
+                let cluster = self.cluster.get_or_insert(empty);
+                cluster.peer = testbed.peer.get().cloned();
+                cluster.contests.push(contest);
+            }
             _ if contest.workload == Workload::Contracts => {
                 self.contracts = Some(Contracts { command: self.command.clone(), facts: self.facts.clone(), contest });
             }
@@ -153,6 +163,7 @@ impl Report {
             contracts,
             deferral,
             database,
+            cluster: self.cluster.take().or(published.cluster.take()),
             further: self.further.take().or(published.further.take()),
             fill: self.fill.take().or(published.fill.take()),
             destinations,

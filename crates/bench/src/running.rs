@@ -117,11 +117,20 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the largest number of Kafka clients that the relay has sent through.
+    pub(crate) fn most_clients(&self) -> f64 {
+        self.numbers("kafka_client_added", "clients").into_iter().max().unwrap_or(1) as f64
+    }
+
+    /// Returns a numeric field of each log event with this code.
+    fn numbers(&self, code: &str, field: &str) -> Vec<u64> {
+        let lines = self.0.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        lines.filter(|line| line["code"] == code).filter_map(|line| line[field].as_u64()).collect()
+    }
+
     /// Returns a numeric field of the only log event with this code.
     fn number(&self, code: &str, field: &str) -> Result<u64> {
-        let lines = self.0.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        let numbers: Vec<u64> =
-            lines.filter(|line| line["code"] == code).filter_map(|line| line[field].as_u64()).collect();
+        let numbers = self.numbers(code, field);
         let [number] = numbers[..] else { bail!("expected exactly one {code} event:\n{}", self.0) };
         Ok(number)
     }

@@ -50,11 +50,14 @@ impl<'a> Setup<'a> {
     ) -> Result<Self> {
         static TURNS: AtomicU32 = AtomicU32::new(0);
         let name = format!("turn{}", TURNS.fetch_add(1, Ordering::Relaxed));
-        let partitions =
-            network.map_or(if topics <= MAX_MULTI_PARTITION_TOPICS { 3 } else { 1 }, Network::partitions_per_topic);
+        let partitions = match network {
+            Some(network) => network.partitions_per_topic(),
+            None if topics <= MAX_MULTI_PARTITION_TOPICS => 3,
+            None => 1,
+        };
         let create = || Topics::create(testbed.kafka.endpoint(), &name, topics, partitions.cast_signed());
         let topics = contestant.needs_broker().then(create).transpose()?;
-        testbed.delay.set_round_trip(network.map_or(Duration::ZERO, Network::round_trip));
+        testbed.kafka.set_round_trip(network.map_or(Duration::ZERO, Network::round_trip));
         let mut setup = Self { testbed, outbox, contestant, network, name, topics, relays: Vec::new() };
         let publications: &[&str] = match contestant {
             Contestant::Producer => &[],
@@ -83,8 +86,8 @@ impl<'a> Setup<'a> {
     /// Returns the broker's address for contestants, which in the network workloads is that of the delaying proxy.
     pub(crate) fn bootstrap(&self) -> String {
         match self.network {
-            Some(_) => self.testbed.delay.address().to_string(),
-            None => self.testbed.kafka.bootstrap().to_owned(),
+            Some(_) => self.testbed.kafka.delayed_bootstrap(),
+            None => self.testbed.kafka.endpoint().bootstrap().to_owned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Measures latency from just before the INSERT to the consumer, at a steady rate of single-event transactions.
+//! Measures latency from just before the INSERT to the consumer, at a steady rate of transactions.
 //!
 //! Absolute latency means little on a machine that the servers share. The baseline is therefore a direct producer,
 //! which publishes the same payload right after the same INSERT commits. The difference is the latency that a relay
@@ -20,12 +20,12 @@ use traffic::Traffic;
 
 use crate::contestant::Contestant;
 use crate::joined;
-use crate::meter::{Load, peak_mb_of};
+use crate::meter::{CpuTimes, Load, peak_mb_of};
 use crate::network::Network;
 use crate::outbox::Outbox;
 use crate::poll::table;
 use crate::report::{Measurements, Metric};
-use crate::running::Running;
+use crate::running::{Log, Running};
 use crate::setup::Setup;
 use crate::testbed::Testbed;
 use crate::workload::Pace;
@@ -48,7 +48,8 @@ pub(crate) fn turn(
     // Warm-up events are not measured.
     let is_new_jvm = contestant.is_peer() && network.is_none();
     let first = if is_new_jvm { warm_up_peer(&setup, &running, pace)? } else { 0 };
-    let warm_up = pace.events / 4;
+    // On a cluster, walpost adds a client each second until its requests no longer queue.
+    let warm_up = if testbed.is_cluster() { pace.events } else { pace.events / 4 };
     let (topics, counted_from, pids) = (setup.topics()?, first + warm_up, running.pids());
     let traffic = Traffic::new(&setup, first, Pace { events: warm_up + pace.events, ..pace })?;
     thread::scope(|scope| {
@@ -57,15 +58,19 @@ pub(crate) fn turn(
         // The warm-up ends when the first measured event is due.
         thread::sleep(traffic.due(counted_from).saturating_duration_since(Instant::now()));
         let relay = pids.first().copied().map(Load::of).transpose()?;
-        let broker = Load::of(testbed.broker()?.pid())?;
+        let before = CpuTimes::until_now(testbed)?;
         let lag = (pace.other_rows > 0).then(|| slot::max_lag(&setup, || writers.is_finished())).transpose()?;
         let mut written = joined(writers)?;
-        let (relay, broker) = (relay.map(Load::percent).transpose()?, broker.percent()?);
+        let relay = relay.map(Load::percent).transpose()?;
+        let utilization = CpuTimes::until_now(testbed)?.utilization_since(&before);
+        let has_pool = testbed.is_cluster() && contestant.is_walpost();
         let consumed = joined(consumer).with_context(|| running.log())?.without_duplicates()?;
         written.retain(|written| written.number >= counted_from);
         Ok(latency::measure(&written, &consumed.arrivals)
             .with(Metric::CpuPercent, relay)
-            .with(Metric::BrokerCpuPercent, broker)
+            .with(Metric::BrokerCpuPercent, utilization.broker_percent)
+            .with(Metric::IdleCpuPercent, testbed.is_cluster().then_some(utilization.idle_percent))
+            .with(Metric::Clients, has_pool.then(|| Log(running.log()).most_clients()))
             .with(Metric::PeakMb, pids.first().copied().and_then(peak_mb_of))
             .with(Metric::SlotBehindSeconds, lag.map(|lag| lag.as_secs_f64())))
     })

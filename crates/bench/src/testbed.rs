@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context as _, Result};
-use walpost_testkit::delay::Delay;
+use walpost_testkit::distant::DistantBrokers;
 use walpost_testkit::servers::{Debezium, Identity, Kafka, Postgres, wait_until};
 
 use crate::contestant::Contestant;
@@ -37,9 +37,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The servers and the walpost binary under test. Dropping it stops the servers and removes their data.
 pub(crate) struct Testbed {
     pub(crate) postgres: Postgres,
-    pub(crate) kafka: Kafka,
-    /// The path to the broker in the network workloads.
-    pub(crate) delay: Delay,
+    /// One broker, or three in the cluster workload. Only that and the network workloads use the delay.
+    pub(crate) kafka: DistantBrokers,
     pub(crate) walpost: PathBuf,
     pub(crate) baseline: Option<PathBuf>,
     pub(crate) contracts: Fixtures,
@@ -53,21 +52,18 @@ pub(crate) struct Testbed {
 }
 
 impl Testbed {
-    pub(crate) fn start(walpost: PathBuf, scale: f64) -> Result<Self> {
+    pub(crate) fn start(walpost: PathBuf, brokers: i32, scale: f64) -> Result<Self> {
         let postgres =
             POSTGRES_SETTINGS.iter().fold(Postgres::builder(), |builder, (name, value)| builder.setting(name, value));
         let kafka =
             KAFKA_PROPERTIES.iter().fold(Kafka::builder(), |builder, (name, value)| builder.property(name, value));
-        let delay = Delay::start().context("cannot start the delaying proxy")?;
-        let kafka = kafka.jvm(KAFKA_JVM).proxied_by(delay.address().port());
-        let (postgres, kafka) = (postgres.fsync(true).start()?, kafka.start()?);
-        delay.set_upstream(kafka.proxied_port().context("the broker has no listener for the proxy")?);
+        let postgres = postgres.fsync(true).start()?;
+        let kafka = DistantBrokers::start(brokers, &kafka.jvm(KAFKA_JVM))?;
         let (worker, peer, idle_timeout) = (OnceCell::new(), OnceCell::new(), IDLE_TIMEOUT.mul_f64(scale));
         let contracts = Fixtures::create()?;
         Ok(Self {
             postgres,
             kafka,
-            delay,
             walpost,
             baseline: None,
             contracts,
@@ -87,8 +83,22 @@ impl Testbed {
         self.postgres.identity().context("PostgreSQL has exited")
     }
 
+    /// Returns the process of the first broker.
     pub(crate) fn broker(&self) -> Result<Identity> {
-        self.kafka.identity().context("Kafka has exited")
+        self.kafka.brokers().first().and_then(Kafka::identity).context("Kafka has exited")
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.kafka.brokers().len() > 1
+    }
+
+    /// Returns the CPU time of all brokers so far.
+    pub(crate) fn broker_cpu(&self) -> Result<Duration> {
+        let mut cpu = Duration::ZERO;
+        for broker in self.kafka.brokers() {
+            cpu += meter::cpu_of(broker.identity().context("Kafka has exited")?.pid())?;
+        }
+        Ok(cpu)
     }
 
     /// Returns the value of a PostgreSQL setting.
@@ -102,12 +112,12 @@ impl Testbed {
 
     /// Waits for background work such as JIT compilation and topic deletion, so that it does not slow the next turn.
     pub(crate) fn wait_until_idle(&self) -> Result<()> {
-        let (broker, since) = (self.broker()?.pid(), Instant::now());
+        let since = Instant::now();
         while since.elapsed() + IDLE_INTERVAL <= self.idle_timeout {
-            let before = meter::cpu_of(broker)?;
+            let before = self.broker_cpu()?;
             // CPU usage can be measured only over an interval.
             thread::sleep(IDLE_INTERVAL);
-            if meter::cpu_of(broker)? <= before + IDLE_INTERVAL / 10 {
+            if self.broker_cpu()? <= before + IDLE_INTERVAL / 10 {
                 break;
             }
         }

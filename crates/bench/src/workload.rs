@@ -55,6 +55,7 @@ pub(crate) enum Workload {
     PollSentRows,
     PollLatency,
     PollIdle,
+    Cluster,
 }
 
 /// The definition of a workload for one run.
@@ -131,7 +132,7 @@ pub(crate) struct Shape {
     pub(crate) other_rows: u32,
 }
 
-/// The write rate of a steady workload. Each event has its own transaction.
+/// The write rate of a steady workload.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Pace {
     pub(crate) per_second: u32,
@@ -139,6 +140,9 @@ pub(crate) struct Pace {
     pub(crate) events: u32,
     /// The number of rows written to another table between two events, each in its own transaction.
     pub(crate) other_rows: u32,
+    /// The number of events in each transaction. With more than one, there are no other rows.
+    #[serde(default = "Pace::single_event")]
+    pub(crate) per_transaction: u32,
 }
 
 impl Workload {
@@ -151,6 +155,11 @@ impl Workload {
         self.is_polling() || matches!(self, Self::Singles | Self::Kill | Self::Latency | Self::BulkLoad)
     }
 
+    /// Returns whether the binary of `--baseline` joins its usual contestants.
+    pub(crate) fn adds_baseline(self) -> bool {
+        matches!(self, Self::Singles | Self::Fifties | Self::Latency | Self::Network)
+    }
+
     pub(crate) fn plan(self, scale: f64) -> Plan {
         Plan {
             workload: self,
@@ -158,7 +167,7 @@ impl Workload {
             network: None,
             contestants: self.contestants(),
             rounds: self.rounds(),
-            peer_rounds: if matches!(self, Self::Singles | Self::Latency) { 3 } else { 1 },
+            peer_rounds: if matches!(self, Self::Singles | Self::Latency | Self::Cluster) { 3 } else { 1 },
         }
     }
 
@@ -186,6 +195,7 @@ impl Workload {
             Self::ManyTopics => drain(Shape { topics: 500, ..Shape::fifties(200_000) }),
             Self::Shards => Task::Shards(Shape::singles(150_000).scaled(scale)),
             Self::Kill => Task::Kill(Shape::singles(200_000).scaled(scale)),
+            Self::Cluster => drain(Shape::fifties(600_000)),
             Self::Network => drain(Shape::fifties(400_000)),
             Self::Latency | Self::NetworkLatency | Self::PollLatency => steady(Pace::new(500, 8)),
             Self::BusyLatency => steady(Pace::new(5_000, 6)),
@@ -227,6 +237,7 @@ impl Workload {
             }
             Self::OtherWalLive => vec![Kafka],
             Self::Network => vec![Kafka, ExactlyOnce, DebeziumTuned, Debezium],
+            Self::Cluster => vec![Kafka, Contestant::Baseline, DebeziumTuned],
             Self::Instructions => vec![Null, Kafka],
             Self::Contracts => vec![
                 Kafka,
@@ -256,6 +267,7 @@ impl Workload {
             Self::PollDrain => 7..=7,
             Self::Singles | Self::Fifties => 3..=5,
             Self::Shards
+            | Self::Cluster
             | Self::VeryLarge
             | Self::ManyTopics
             | Self::Latency
@@ -374,18 +386,25 @@ impl fmt::Display for Rows {
 
 impl Pace {
     pub(crate) fn new(per_second: u32, seconds: u32) -> Self {
-        Self { per_second, events: per_second * seconds, other_rows: 0 }
+        Self { per_second, events: per_second * seconds, other_rows: 0, per_transaction: Self::single_event() }
+    }
+
+    fn single_event() -> u32 {
+        1
     }
 
     /// Scales the duration and keeps the rate.
     pub(crate) fn scaled(self, scale: f64) -> Self {
-        Self { events: scaled(self.events, scale), ..self }
+        Self { events: scaled(self.events, scale).next_multiple_of(self.per_transaction), ..self }
     }
 }
 
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} events at {} per second", number(self.events, 0), number(self.per_second, 0))?;
+        if self.per_transaction > 1 {
+            write!(f, ", {} per transaction", self.per_transaction)?;
+        }
         write_others(f, self.other_rows, "transactions")
     }
 }

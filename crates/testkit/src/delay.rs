@@ -4,9 +4,9 @@
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -26,6 +26,17 @@ struct Shared {
     upstream: AtomicU16,
     one_way_micros: AtomicU64,
     is_dropped: AtomicBool,
+    is_refusing: AtomicBool,
+    /// The client's side of each open connection, and when it was accepted.
+    connections: Mutex<Vec<(Instant, Weak<TcpStream>)>>,
+}
+
+impl Shared {
+    fn connections(&self) -> MutexGuard<'_, Vec<(Instant, Weak<TcpStream>)>> {
+        let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        connections.retain(|(_, stream)| stream.strong_count() > 0);
+        connections
+    }
 }
 
 impl Delay {
@@ -58,6 +69,23 @@ impl Delay {
         self.shared.upstream.store(port, Ordering::SeqCst);
     }
 
+    /// Makes the proxy close each new connection, or accept them again. Open connections are unaffected.
+    pub fn set_refusing(&self, is_refusing: bool) {
+        self.shared.is_refusing.store(is_refusing, Ordering::SeqCst);
+    }
+
+    /// Closes the connections that were accepted after this time.
+    pub fn cut_newer_than(&self, time: Instant) {
+        for (accepted_at, stream) in self.shared.connections().iter() {
+            if *accepted_at > time
+                && let Some(stream) = stream.upgrade()
+            {
+                // The connection may be closed already.
+                let _ = stream.shutdown(Shutdown::Both);
+            }
+        }
+    }
+
     /// Sets the round trip of all connections. Each direction gets half of it.
     pub fn set_round_trip(&self, round_trip: Duration) {
         let micros = u64::try_from((round_trip / 2).as_micros()).unwrap_or(u64::MAX);
@@ -74,9 +102,15 @@ impl Drop for Delay {
 }
 
 fn connect(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
+    if shared.is_refusing.load(Ordering::SeqCst) {
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
     let upstream = Some(shared.upstream.load(Ordering::SeqCst)).filter(|port| *port != 0);
     let server = TcpStream::connect((Ipv4Addr::LOCALHOST, upstream.ok_or(io::ErrorKind::NotConnected)?))?;
-    for (from, to) in [(client.try_clone()?, server.try_clone()?), (server, client)] {
+    let server = Arc::new(server);
+    let client = Arc::new(client);
+    shared.connections().push((Instant::now(), Arc::downgrade(&client)));
+    for (from, to) in [(Arc::clone(&client), Arc::clone(&server)), (server, client)] {
         to.set_nodelay(true)?;
         forward(from, to, Arc::clone(shared));
     }
@@ -84,11 +118,11 @@ fn connect(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
 }
 
 /// Forwards one direction. When either side ends, the whole connection closes.
-fn forward(mut from: TcpStream, mut to: TcpStream, shared: Arc<Shared>) {
+fn forward(from: Arc<TcpStream>, to: Arc<TcpStream>, shared: Arc<Shared>) {
     let (sender, chunks) = sync_channel::<(Instant, Vec<u8>)>(CHUNKS);
     thread::spawn(move || {
         let mut buffer = vec![0; BUFFER];
-        while let Ok(count @ 1..) = from.read(&mut buffer) {
+        while let Ok(count @ 1..) = from.as_ref().read(&mut buffer) {
             let due = Instant::now() + Duration::from_micros(shared.one_way_micros.load(Ordering::SeqCst));
             if sender.send((due, buffer[..count].to_vec())).is_err() {
                 return;
@@ -98,7 +132,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, shared: Arc<Shared>) {
     thread::spawn(move || {
         for (due, bytes) in chunks {
             thread::sleep(due.saturating_duration_since(Instant::now()));
-            if to.write_all(&bytes).is_err() {
+            if to.as_ref().write_all(&bytes).is_err() {
                 break;
             }
         }

@@ -22,6 +22,8 @@ pub mod delay;
 #[cfg(feature = "clients")]
 pub mod destinations;
 #[cfg(feature = "clients")]
+pub mod distant;
+#[cfg(feature = "clients")]
 pub mod exposition;
 #[cfg(feature = "clients")]
 pub mod failure;

@@ -66,7 +66,7 @@ pub(super) fn turn(prepared: &Prepared<'_>, contestant: Contestant, sink: Sink, 
     let per_second = if is_queue { 2 * QUOTA } else { 2000 };
     let _relay = walpost.start()?;
     let since = Instant::now();
-    Traffic::of_one_topic(outbox.database.url(), Pace { per_second, events, other_rows: 0 }, None).write()?;
+    Traffic::of_one_topic(outbox.database.url(), Pace { events, ..Pace::new(per_second, 0) }, None).write()?;
     while lock(&state).events.len() < events as usize && since.elapsed() < TIME_LIMIT {
         thread::sleep(WORK);
     }

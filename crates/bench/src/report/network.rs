@@ -5,7 +5,7 @@ use std::fmt;
 use super::page::{cell, table};
 use super::spread::Spread;
 use super::{Contest, Metric, number};
-use crate::contestant::Contestant::{self, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Producer};
+use crate::contestant::Contestant::{self, Baseline, Debezium, DebeziumTuned, ExactlyOnce, Kafka, Producer};
 use crate::workload::{Shape, Task};
 
 /// What a column shows about a contestant.
@@ -53,6 +53,10 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, grid: &[Contest]) -> fmt::Result
         task => (task, LATENCY),
     };
     writeln!(f, "### Over a network: {task}\n")?;
+    let mut columns = columns.to_vec();
+    if first.contestants().contains(&Baseline) {
+        columns.push(("baseline events/s", Baseline, RATE));
+    }
     let name = format!("`{}` partitions", first.workload);
     let headings = [name.as_str(), "round trip ms"].into_iter().chain(columns.iter().map(|(heading, ..)| *heading));
     let row = |contest: &Contest| {

@@ -15,6 +15,8 @@ const BEGIN_SUMMARY: &str = "<!-- Begin generated summary. Do not edit. -->";
 const END_SUMMARY: &str = "<!-- End generated summary. -->";
 const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
 const END: &str = "<!-- End generated results. -->";
+const BEGIN_CLUSTER: &str = "<!-- Begin generated cluster results. Do not edit. -->";
+const END_CLUSTER: &str = "<!-- End generated cluster results. -->";
 const BEGIN_FURTHER: &str = "<!-- Begin generated further results. Do not edit. -->";
 const END_FURTHER: &str = "<!-- End generated further results. -->";
 const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
@@ -43,6 +45,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
     let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
+    let cluster = report.cluster.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_CLUSTER, END_CLUSTER, &cluster)?;
     let further = report.further.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_FURTHER, END_FURTHER, &further)?;
     let destinations = report.destinations.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
@@ -80,7 +84,9 @@ impl fmt::Display for Report {
         }
         let further = self.further.iter().flat_map(|further| &further.contests);
         let polling = self.polling.iter().flat_map(|polling| &polling.contests);
-        let turns = self.contests.iter().chain(further).chain(polling).flat_map(|contest| &contest.turns);
+        let cluster = self.cluster.iter().flat_map(|cluster| &cluster.contests);
+        let turns =
+            self.contests.iter().chain(cluster).chain(further).chain(polling).flat_map(|contest| &contest.turns);
         let metrics: BTreeSet<Metric> = turns.flat_map(|turn| turn.figures.known()).collect();
         let columns = metrics.into_iter().map(|metric| (metric.heading(), metric.description()));
         let rows = iter::once(RATIO).chain(columns).map(|(heading, meaning)| vec![heading.into(), meaning.into()]);
@@ -153,6 +159,7 @@ mod tests {
         let markers = [
             (BEGIN_SUMMARY, END_SUMMARY),
             (BEGIN, END),
+            (BEGIN_CLUSTER, END_CLUSTER),
             (BEGIN_FURTHER, END_FURTHER),
             (BEGIN_POLLING, END_POLLING),
             (BEGIN_CONTRACTS, END_CONTRACTS),

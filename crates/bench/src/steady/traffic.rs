@@ -55,6 +55,8 @@ impl Traffic {
         let publisher = (setup.contestant == Contestant::Producer).then(|| producer(setup, topic_count)).transpose()?;
         let insert = if setup.contestant.polls() {
             table::insert(setup.contestant, Rows::MANY_KEYS, NUMBER) + " RETURNING 1"
+        } else if pace.per_transaction > 1 {
+            insert_several(pace.per_transaction, topic_count)
         } else {
             insert_into(TABLE, topic_count)
         };
@@ -86,12 +88,31 @@ impl Traffic {
 
     /// Writes all events and returns their timestamps.
     pub(crate) fn write(&self) -> Result<Vec<InsertTimes>> {
+        if self.pace.per_transaction > 1 {
+            return block_on(self.write_bursts());
+        }
         let count = (self.pace.per_second * self.stride()).div_ceil(MAX_RATE_PER_WRITER);
         thread::scope(|scope| {
             let shares = (0..count).map(|writer| (writer..self.pace.events * self.stride()).step_by(count as usize));
             let writers: Vec<_> = shares.map(|share| scope.spawn(|| block_on(self.write_share(share)))).collect();
             Ok(writers.into_iter().map(joined).collect::<Result<Vec<_>>>()?.concat())
         })
+    }
+
+    /// Writes the transactions of several events, on one connection.
+    async fn write_bursts(&self) -> Result<Vec<InsertTimes>> {
+        let client = connect(&self.url).await?;
+        let insert = client.prepare(&self.insert).await?;
+        let size = self.pace.per_transaction;
+        let mut written = Vec::new();
+        for first in (self.first..self.first + self.pace.events).step_by(size as usize) {
+            tokio::time::sleep_until(self.due(first).into()).await;
+            let began = Instant::now();
+            client.execute(&insert, &[&first.cast_signed()]).await.context("an INSERT failed")?;
+            let committed = Instant::now();
+            written.extend((first..first + size).map(|number| InsertTimes { number, began, committed }));
+        }
+        Ok(written)
     }
 
     async fn write_share(&self, transactions: impl Iterator<Item = u32>) -> Result<Vec<InsertTimes>> {
@@ -137,6 +158,12 @@ fn producer(setup: &Setup<'_>, topic_count: u32) -> Result<Publisher> {
         let record = BaseRecord::to(&names[number as usize % names.len()]).key(key).payload(payload);
         producer.send(record).map_err(|(error, _)| error).context("cannot publish")
     }))
+}
+
+/// Returns the INSERT of `count` events, whose parameter is the number of the first.
+fn insert_several(count: u32, topics: u32) -> String {
+    let numbers = format!("generate_series($1::int, $1::int + {count} - 1) AS n");
+    format!("INSERT INTO {TABLE} ({COLUMNS}) SELECT {} FROM {numbers}", row(Shape::PAYLOAD_BYTES, topics))
 }
 
 fn insert_into(table: &str, topics: u32) -> String {
