@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 type Setting<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Kafka 4.0 removed this setting (KIP-724).
-pub(crate) fn is_before_4_0(setting: Setting<'_>) -> bool {
+fn is_before_4_0(setting: Setting<'_>) -> bool {
     setting("message.format.version").is_some()
 }
 
@@ -33,6 +33,9 @@ pub(crate) fn min_in_sync(setting: Setting<'_>) -> Option<usize> {
 }
 
 /// Reports a topic that can never have as many in-sync replicas as it requires.
+///
+/// From 3.7 on, Kafka requires at most the replicas that exist (KAFKA-15583). The settings do not distinguish 3.6 from
+/// 3.7, so the finding is an error only for older releases.
 pub(crate) fn too_few_replicas(
     settings: &Settings,
     topic: &str,
@@ -44,10 +47,12 @@ pub(crate) fn too_few_replicas(
     let lower = alter_command(settings, topic, &format!("min.insync.replicas={replicas}"));
     let hint = Hint::new("add replicas with kafka-reassign-partitions.sh, or run: ").shell(lower);
     let code = codes::TOPIC_TOO_FEW_REPLICAS;
-    Some(if is_before_4_0(setting) {
+    Some(if is_before_3_6(setting) {
         Finding::error(code, subject_of(topic), format!("{facts}, so the topic takes no record"), hint)
     } else {
-        let message = format!("{facts}. Kafka 4 then waits only for those replicas, and other brokers take no record");
+        let message = format!(
+            "{facts}. Kafka 3.7 and later then wait only for the existing replicas, and older brokers take no record"
+        );
         Finding::warning(code, subject_of(topic), message, hint)
     })
 }
@@ -86,12 +91,16 @@ mod tests {
     }
 
     #[test]
-    fn too_few_replicas_are_an_error_before_kafka_4() {
+    fn too_few_replicas_are_an_error_only_where_the_release_is_known_to_refuse_records() {
         let limits = Limits { records: 1000, bytes: 1 << 20 };
         let settings = Settings::from_properties([("bootstrap.servers", "127.0.0.1:9092")], limits).unwrap();
-        for (names, replicas, expected) in
-            [(KAFKA_3_6, 1, Some(Severity::Error)), (KAFKA_4_0, 1, Some(Severity::Warning)), (KAFKA_3_6, 2, None)]
-        {
+        for (names, replicas, expected) in [
+            (KAFKA_3_5, 1, Some(Severity::Error)),
+            (KAFKA_3_6, 1, Some(Severity::Warning)),
+            (&["message.format.version"], 1, Some(Severity::Warning)),
+            (KAFKA_4_0, 1, Some(Severity::Warning)),
+            (KAFKA_3_6, 2, None),
+        ] {
             let finding = too_few_replicas(&settings, "orders", replicas, &described(names));
             assert_eq!(finding.map(|finding| finding.severity), expected, "{names:?} {replicas}");
         }
