@@ -7,6 +7,7 @@ mod backlog;
 mod large_rows;
 mod long_life;
 mod payloads;
+mod replicated;
 mod standby;
 mod table_reads;
 

@@ -1,6 +1,7 @@
 //! The relay as a Kafka client: it leaves topics alone, reports an outage, and follows changed TLS files.
 
 mod old_records;
+mod pool;
 
 use std::fs;
 use std::time::Duration;
@@ -44,6 +45,41 @@ fn an_idle_relay_recreates_no_deleted_topic() {
     assert_eq!(topics(), [""; 0]);
     wait_until_ready(&relay);
     relay.stop(LIMIT).unwrap().assert_success();
+}
+
+#[test]
+#[ignore = "slow: starts a broker that creates topics automatically"]
+fn idle_relay_lists_and_creates_no_topics() {
+    let kafka = Kafka::builder().property("auto.create.topics.enable", "true").start().unwrap();
+    let endpoint = kafka.endpoint();
+    let mut rig = Rig::ready_on(shared_postgres(), endpoint, "sparse_probe", &["public.outbox"]);
+    rig.configure(|config| {
+        config
+            .set("sink.kafka", "allow.auto.create.topics", "'true'")
+            .set("sink.kafka", "topic.metadata.refresh.interval.ms", "'1000'")
+            .set("sink.kafka", "debug", "'metadata'")
+            .set("log", "level", "'info,librdkafka=debug'")
+    });
+    let relay = rig.start_streaming();
+    rig.insert("key", 0, 1);
+    rig.assert_delivered(Repeats::Forbidden);
+    let listing = "Request metadata for all topics";
+    relay.wait_for_log(listing, LIMIT).unwrap();
+    let before = relay.log().matches(listing).count();
+    for seq in 1..=4 {
+        rig.insert("key", seq, 1);
+        sleep_for(Duration::from_secs(3));
+    }
+    assert!(relay.log().matches(listing).count() <= before + 1, "{}", relay.log());
+
+    // Neither the probe nor a refresh recreates the topic, but the next event does.
+    let topic = rig.topic("0.order");
+    endpoint.delete_topic(&topic).unwrap();
+    sleep_for(Duration::from_secs(8));
+    assert!(!endpoint.topics().unwrap().contains(&topic));
+    rig.insert("key", 5, 1);
+    wait_for_value(&relay, "walpost_delivered_records_total", &[], 6.0);
+    assert!(!relay.log().contains("topic_missing"), "{}", relay.log());
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The Kafka sink. Records wait in [per-partition queues](batching), go to librdkafka in batches, and each gets one
-//! delivery report.
+//! The Kafka sink. Records wait in [per-partition queues](batching), go to a [pool] of librdkafka clients in
+//! batches, and each gets one delivery report.
 //!
 //! This does not use rdkafka's `FutureProducer`, whose sends overtake each other when the queue is full. A record's
 //! place in its batch travels as its opaque pointer, so it needs no allocation.
@@ -15,9 +15,11 @@ mod cause;
 mod closed_topics;
 pub(crate) mod partition_counts;
 pub(crate) mod partitioner;
+mod pool;
 pub(crate) mod probe;
 pub(crate) mod record;
 mod retention;
+mod sender;
 mod sending;
 mod size_limit;
 mod topic_creation;
@@ -27,12 +29,13 @@ use std::time::Duration;
 
 use cause::PurgeCause;
 use partition_counts::PartitionCounts;
+use pool::Pool;
 use rdkafka::producer::{Producer as _, PurgeConfig};
 use rdkafka::types::RDKafkaErrorCode as Code;
 pub(crate) use record::is_legal_topic;
 use retention::RetentionWatch;
 use sending::send_is_due;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::{debug, info, warn};
 use walpost_core::diagnostics::failure::{Class, Failure};
@@ -44,9 +47,8 @@ use crate::client::context::Context;
 use crate::client::inbox::{DeliveryError, Report, Slot};
 use crate::client::message::Message;
 use crate::client::reload::Reload;
-use crate::client::{Client, creation_error_message, raw};
+use crate::client::{Client, creation_error_message};
 use crate::producer::batching::Batcher;
-use crate::producer::by_topic::ByTopic;
 use crate::producer::partitioner::Partitioner;
 use crate::producer::probe::Probe;
 use crate::settings::Settings;
@@ -74,9 +76,7 @@ const MAX_DELETED_TOPICS: usize = 100;
 /// Shut it down with [`close`](Self::close). Dropping it abandons in-flight records and blocks for up to a second.
 pub struct Producer {
     settings: Settings,
-    pub(crate) client: Client,
-    /// Topic handles of the current client. They keep that client alive.
-    topics: Box<ByTopic<raw::Topic>>,
+    pool: Box<Pool>,
     counts: Box<PartitionCounts>,
     /// Whether a record was refused until a lookup ends.
     awaits_lookup: bool,
@@ -84,6 +84,8 @@ pub struct Producer {
     partitioner: Partitioner,
     /// `message.max.bytes`.
     max_record_bytes: usize,
+    /// `allow.auto.create.topics`.
+    creates_topics: bool,
     /// The buffer that receives the inbox's reports.
     collected: Vec<Report>,
     /// Collected reports that have not been returned to the caller.
@@ -93,12 +95,6 @@ pub struct Producer {
     deferred: Vec<Delivery>,
     /// When to collect the reports in the inbox. `None` while the inbox may be empty.
     collect_at: Option<Instant>,
-    /// Whether the client's batch size is one record.
-    sends_at_once: bool,
-    /// Whether the client holds back a record until the next flush.
-    is_unflushed: bool,
-    /// Completes when all flushes so far have ended.
-    flush: Option<JoinHandle<bool>>,
     /// When a stalled partition was last logged.
     stall_logged_at: Option<Instant>,
     /// The subject of the finding about that partition, until its stall ends.
@@ -121,6 +117,24 @@ pub struct Producer {
 pub(crate) struct Reported {
     pub(crate) ticket: Ticket,
     pub(crate) outcome: Result<(), Box<DeliveryError>>,
+}
+
+/// Which records a purge takes from the clients.
+#[derive(Debug, Clone, Copy)]
+enum Purge {
+    /// Those that are in no request. The others still get their response.
+    Queued,
+    All,
+}
+
+impl Purge {
+    /// Blocks until every thread of the client has released its records.
+    fn apply(self, client: &Client) {
+        client.purge(match self {
+            Self::Queued => PurgeConfig::default().queue(),
+            Self::All => PurgeConfig::default().queue().inflight(),
+        });
+    }
 }
 
 impl std::fmt::Debug for Producer {
@@ -150,17 +164,14 @@ impl Producer {
             reload: Box::new(Reload::new(&settings)),
             size_limit: Box::default(),
             retention: Box::default(),
+            creates_topics: settings.creates_topics(),
+            pool: Box::new(Pool::new(&settings, client)),
             settings,
-            client,
-            topics: Box::default(),
             collected: Vec::new(),
             reports: Vec::new(),
             defers_closed_routes: false,
             deferred: Vec::new(),
             collect_at: None,
-            sends_at_once: false,
-            is_unflushed: false,
-            flush: None,
             stall_logged_at: None,
             stalled_topic: None,
             last: None,
@@ -181,22 +192,27 @@ impl Producer {
                 "some records were not delivered before shutdown; they will be sent after the next start"
             );
         }
-        let purged = self.purge(PurgeConfig::default().queue().inflight(), deadline + CLOSE_GRACE).await;
+        let purged = self.purge(Purge::All, deadline + CLOSE_GRACE).await;
         if let Err(failure) = purged {
             warn!(code = "kafka_close_failed", "{failure}");
         }
         self.collect_until(deadline + CLOSE_GRACE).await;
         let mut deliveries = Vec::new();
         self.drain_reports(&mut deliveries);
-        // Topic handles and partition count lookups would keep the client alive.
-        drop((self.topics, self.counts, self.watchdog));
-        let client = self.client;
-        let ended = tokio::task::spawn_blocking(move || drop(client));
-        if timeout_at(deadline + 2 * CLOSE_GRACE, ended).await.is_err() {
+        // Partition count lookups and the watchdog would keep the clients alive.
+        drop((self.counts, self.watchdog));
+        let senders = self.pool.into_senders().into_iter();
+        let closing = senders.map(|sender| spawn_blocking(move || drop(sender))).collect();
+        if !all_finish(closing, deadline + 2 * CLOSE_GRACE).await {
             warn!(code = "kafka_close_failed", "the Kafka client did not shut down in time; abandoning it");
         }
         self.retention.finish().await;
         deliveries
+    }
+
+    /// Returns the pool's first client.
+    pub(crate) fn client(&self) -> &Client {
+        self.pool.first()
     }
 
     /// Returns the number of accepted records whose reports have not been collected.
@@ -219,14 +235,14 @@ impl Producer {
             }
             self.purge_if_fatal();
             let send_at = self.next_send_at();
-            let inbox = self.client.context().inbox();
+            let inbox = self.pool.first().context().inbox();
             tokio::select! {
                 biased;
                 () = inbox.arrived() => {}
                 () = sleep_until(deadline) => return,
-                () = send_is_due(send_at, &mut self.flush, self.batcher.has_waiting()) => {}
-                (topic, count) = self.counts.next() => self.on_lookup(topic, count),
-                never = self.probe.run(&self.client, true) => match never {},
+                () = send_is_due(send_at, self.pool.flush_ended(), self.batcher.has_waiting()) => {}
+                (topic, partitions) = self.counts.next() => self.on_lookup(topic, partitions),
+                never = self.probe.run(self.pool.first(), true) => match never {},
             }
         }
     }
@@ -236,7 +252,7 @@ impl Producer {
         self.probe.on_wait_start();
         tokio::select! {
             answer = answer => answer,
-            never = self.probe.run(&self.client, true) => match never {},
+            never = self.probe.run(self.pool.first(), true) => match never {},
         }
     }
 
@@ -247,7 +263,8 @@ impl Producer {
             self.probe.on_answer();
         }
         let mut cause = None;
-        let client = &self.client;
+        let pool = &self.pool;
+        let client = pool.first();
         let last = self.last;
         let size_limit = &self.size_limit;
         into.extend(self.reports.drain(..).map(|report| {
@@ -256,7 +273,7 @@ impl Producer {
                 let record = Undelivered { timestamp_ms, ..error.record() };
                 match error.code {
                     Code::PurgeQueue | Code::PurgeInflight | Code::Fatal => {
-                        cause.get_or_insert_with(|| PurgeCause::of(client)).failure(client, error.code, &record)
+                        cause.get_or_insert_with(|| PurgeCause::of(pool)).failure(client, error.code, &record)
                     }
                     Code::MessageSizeTooLarge => {
                         client.context().too_large_for_topic(&record, size_limit.of(record.topic))
@@ -268,32 +285,29 @@ impl Producer {
         }));
     }
 
-    /// Withdraws the waiting records, and purges records from the client. Returns once every client thread has released
-    /// its records.
-    async fn purge(&mut self, config: PurgeConfig, deadline: Instant) -> Result<(), Failure> {
+    /// Withdraws the waiting records, and purges records from the clients. Returns once every client has released them.
+    async fn purge(&mut self, purge: Purge, deadline: Instant) -> Result<(), Failure> {
         self.withdraw_waiting();
-        let client = self.client.clone();
-        let purge = tokio::task::spawn_blocking(move || client.purge(config));
-        match timeout_at(deadline, purge).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(Failure::new(
-                Class::Sink,
-                "[kafka_reset_failed] cannot purge the Kafka client's pending records; retrying",
-            )),
+        if all_finish(self.start_purge(purge), deadline).await {
+            return Ok(());
         }
+        Err(Failure::new(Class::Sink, "[kafka_reset_failed] cannot purge the Kafka client's pending records; retrying"))
+    }
+
+    fn start_purge(&self, purge: Purge) -> Vec<JoinHandle<()>> {
+        self.pool.clients().cloned().map(|client| spawn_blocking(move || purge.apply(&client))).collect()
     }
 
     /// Purges all records after a fatal login error, because they would otherwise never be reported.
     fn purge_if_fatal(&mut self) {
-        if !self.is_purged && self.outstanding() > 0 && self.client.context().fatal_login_error().is_some() {
+        if !self.is_purged && self.outstanding() > 0 && self.client().context().fatal_login_error().is_some() {
             self.withdraw_all();
         }
     }
 
     fn withdraw_all(&mut self) {
         self.is_purged = true;
-        let client = self.client.clone();
-        tokio::task::spawn_blocking(move || client.purge(PurgeConfig::default().queue().inflight()));
+        self.start_purge(Purge::All);
     }
 
     /// Switches to a new client if a TLS file has changed.
@@ -308,16 +322,16 @@ impl Producer {
         if self.is_purged || (is_in_use && is_working) {
             return;
         }
-        let Some(fresh) = self.reload.poll(&self.settings, &self.client) else { return };
+        let Some(fresh) = self.reload.poll(&self.settings, self.pool.first()) else { return };
         info!(
             code = "kafka_tls_files_reloaded",
             "a Kafka TLS or password file has changed; recreating the Kafka client"
         );
         if self.outstanding() > 0 {
             // The withdrawn records make the caller reset the producer, which reads the files again.
-            self.client.context().shut();
+            self.client().context().shut();
             self.withdraw_all();
-            tokio::task::spawn_blocking(move || drop(fresh));
+            spawn_blocking(move || drop(fresh));
             return;
         }
         self.replace_idle_client(fresh);
@@ -330,7 +344,7 @@ impl Producer {
             return;
         }
         // This fails if a TLS file is being replaced, and the old client then stays.
-        if let Ok(fresh) = connect(&self.settings, self.client.context().successor()) {
+        if let Ok(fresh) = connect(&self.settings, self.client().context().successor()) {
             info!(code = "kafka_client_renewed", topics, "recreating the Kafka client, to forget its deleted topics");
             self.replace_idle_client(fresh);
         }
@@ -339,24 +353,21 @@ impl Producer {
     /// Switches to `fresh` without a reset by the caller.
     fn replace_idle_client(&mut self, fresh: Client) {
         // Only the holder of the slot may initialize transactions, so the caller has to do that first.
-        if self.settings.is_transactional() || self.client.context().is_shut() {
+        if self.settings.is_transactional() || self.client().context().is_shut() {
             fresh.context().shut();
         }
         self.replace_client(fresh);
     }
 
-    /// Switches to `fresh`. The old client must have no outstanding records.
+    /// Switches to `fresh`. The old clients must have no outstanding records.
     fn replace_client(&mut self, fresh: Client) {
-        let old = std::mem::replace(&mut self.client, fresh);
-        *self.topics = ByTopic::default();
-        self.sends_at_once = false;
+        self.pool.replace(fresh);
         self.is_purged = false;
         self.is_fatal_signaled = false;
         self.probe.reset();
         self.counts.reset(&self.settings);
         *self.batcher = batcher(&self.settings);
         self.reload.cancel();
-        tokio::task::spawn_blocking(move || drop(old));
     }
 }
 
@@ -387,7 +398,7 @@ impl Sink for Producer {
             }
             let send_at = self.next_send_at();
             let collect_at = self.collect_at;
-            let inbox = self.client.context().inbox();
+            let inbox = self.pool.first().context().inbox();
             tokio::select! {
                 () = inbox.arrived(), if collect_at.is_none() => match outstanding {
                     1 => self.collect(),
@@ -397,13 +408,13 @@ impl Sink for Producer {
                     self.collect_at = None;
                     self.collect();
                 }
-                () = send_is_due(send_at, &mut self.flush, self.batcher.has_waiting()) => {}
-                (topic, count) = self.counts.next() => {
-                    self.on_lookup(topic, count);
+                () = send_is_due(send_at, self.pool.flush_ended(), self.batcher.has_waiting()) => {}
+                (topic, partitions) = self.counts.next() => {
+                    self.on_lookup(topic, partitions);
                     self.forget_deleted_topics();
                 }
                 () = self.reload.tick() => self.reload_files(),
-                never = self.probe.run(&self.client, outstanding > 0) => match never {},
+                never = self.probe.run(self.pool.first(), outstanding > 0) => match never {},
             }
         }
     }
@@ -417,7 +428,7 @@ impl Sink for Producer {
     }
 
     fn verdict(&self) -> Option<Failure> {
-        self.client.context().fatal_login_error()
+        self.client().context().fatal_login_error()
     }
 
     fn away(&self) -> Option<&str> {
@@ -432,10 +443,10 @@ impl Sink for Producer {
     /// order.
     async fn reset(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + RESET_LIMIT;
-        self.purge(PurgeConfig::default().queue(), deadline).await?;
+        self.purge(Purge::Queued, deadline).await?;
         self.collect_until(Instant::now() + RESET_GRACE).await;
         while self.outstanding() > 0 {
-            self.purge(PurgeConfig::default().queue().inflight(), deadline).await?;
+            self.purge(Purge::All, deadline).await?;
             self.collect_until(deadline.min(Instant::now() + PURGE_INTERVAL)).await;
             if self.outstanding() > 0 && Instant::now() >= deadline {
                 let reason = format!(
@@ -446,8 +457,8 @@ impl Sink for Producer {
             }
         }
         let settings = self.settings.clone();
-        let context = self.client.context().successor();
-        let fresh = timeout_at(deadline, tokio::task::spawn_blocking(move || connect(&settings, context))).await;
+        let context = self.client().context().successor();
+        let fresh = timeout_at(deadline, spawn_blocking(move || connect(&settings, context))).await;
         let Ok(Ok(fresh)) = fresh else {
             return Err(Failure::new(
                 Class::Sink,
@@ -460,6 +471,16 @@ impl Sink for Producer {
         debug!("recreated the Kafka client");
         Ok(())
     }
+}
+
+/// Returns whether all tasks end normally before the deadline.
+async fn all_finish(tasks: Vec<JoinHandle<()>>, deadline: Instant) -> bool {
+    for task in tasks {
+        if !matches!(timeout_at(deadline, task).await, Ok(Ok(()))) {
+            return false;
+        }
+    }
+    true
 }
 
 fn connect(settings: &Settings, context: Context) -> Result<Client, Failure> {

@@ -3,6 +3,7 @@
 //! Properties have librdkafka's names and are passed through unchanged. [`validation`] validates them.
 
 mod error;
+mod max_clients;
 pub(crate) mod properties;
 pub(crate) mod secret_files;
 mod security;
@@ -18,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use error::SettingError;
+pub(crate) use max_clients::MAX_CLIENTS;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 pub use topic_creation::TopicCreation;
 use walpost_core::port::Window;
@@ -309,9 +311,9 @@ impl Settings {
         self.properties.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
-    /// Returns the properties that librdkafka gets. walpost handles those of the token sources itself.
+    /// Returns the properties that librdkafka gets. walpost handles its own ones itself.
     pub(crate) fn native_properties(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.properties().filter(|(name, _)| !token_source::PROPERTIES.contains(name)).map(|property| match property {
+        self.properties().filter(|(name, _)| !properties::is_own(name)).map(|property| match property {
             (name @ "sasl.mechanism", token_source::MSK_MECHANISM) => (name, "OAUTHBEARER"),
             property => property,
         })

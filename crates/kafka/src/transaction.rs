@@ -135,7 +135,7 @@ impl Transactional {
         self.producer.reports.clear();
         self.clear_dlq();
         if self.may_fetch_metadata {
-            call::await_broker(self.producer.client.clone(), Arc::clone(&self.topic)).await;
+            call::await_broker(self.producer.client().clone(), Arc::clone(&self.topic)).await;
         }
         self.call(Call::Open, OPEN_TIMEOUT).await?;
         self.is_fenced = false;
@@ -148,7 +148,7 @@ impl Transactional {
     /// or the broker aborted a transaction that timed out. The caller can distinguish the two by checking the slot.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        let fatal = self.producer.client.client().fatal_error();
+        let fatal = self.producer.client().client().fatal_error();
         self.is_fenced || fatal.is_some_and(|(code, _)| call::is_fence(code))
     }
 
@@ -194,7 +194,7 @@ impl Transactional {
         self.take_dlq_reports()?;
         let is_acknowledged = self.take_checkpoint_report()?;
         if let Some(loss) = self.producer.reports.iter().find_map(|report| report.outcome.as_ref().err()) {
-            let context = self.producer.client.context();
+            let context = self.producer.client().context();
             return Err(self.fence_or(context.failure(loss.code, &loss.record())));
         }
         if !is_acknowledged || self.producer.outstanding() > 0 {
@@ -261,7 +261,7 @@ impl Transactional {
     /// the session never sees them.
     fn take_dlq_reports(&mut self) -> Result<(), Failure> {
         let Some(dlq) = &mut self.dlq else { return Ok(()) };
-        let context = self.producer.client.context();
+        let context = Arc::clone(self.producer.client().context());
         for report in self.producer.reports.extract_if(.., |report| report.ticket == DLQ_TICKET) {
             if let Err(loss) = report.outcome {
                 dlq.failed(context.failure(loss.code, &loss.record()));
@@ -278,7 +278,7 @@ impl Transactional {
     fn dlq_failure(&self) -> Option<Failure> {
         let dlq = self.dlq.as_ref()?;
         let failure = dlq.failure()?.clone();
-        let abortion = self.producer.client.context().abort_reason();
+        let abortion = self.producer.client().context().abort_reason();
         let abortion = abortion.filter(|_| failure.class == Class::Withdrawn);
         Some(abortion.map_or_else(|| failure.clone(), |why| dlq.withdrawn(&why)))
     }
@@ -339,7 +339,7 @@ impl Transactional {
         match self.producer.reports.remove(position).outcome {
             Ok(()) => Ok(true),
             Err(loss) => {
-                let context = self.producer.client.context();
+                let context = self.producer.client().context();
                 let failure = context.failure(loss.code, &loss.record());
                 Err(self.fence_or(self.checkpoint_failure(failure)))
             }
@@ -349,7 +349,7 @@ impl Transactional {
     /// Explains a failed checkpoint write. For a withdrawn record, uses the client's reason for aborting the
     /// transaction.
     fn checkpoint_failure(&self, failure: Failure) -> Failure {
-        let context = self.producer.client.context();
+        let context = self.producer.client().context();
         match context.abort_reason().filter(|_| failure.class == Class::Withdrawn) {
             Some(why) => call::withdrawn_checkpoint(&self.servers, &self.topic, &why),
             None => call::checkpoint_failure(failure, &self.topic, context.has_delivered()),
@@ -374,10 +374,10 @@ impl Transactional {
     }
 
     async fn call(&mut self, call: Call, limit: Duration) -> Result<(), Failure> {
-        let outcome = self.producer.wait_for(call::make(self.producer.client.clone(), call, limit)).await;
+        let outcome = self.producer.wait_for(call::make(self.producer.client().clone(), call, limit)).await;
         outcome.map_err(|failed| {
             self.is_fenced |= failed.is_fence();
-            let was_allowed = self.producer.client.context().has_delivered();
+            let was_allowed = self.producer.client().context().has_delivered();
             let failure = failed.into_failure(call, &self.id, &self.servers, self.timeout, was_allowed);
             match self.producer.away().filter(|_| failure.class == Class::Sink) {
                 Some(outage) => Failure::new(Class::Sink, format!("{outage}; {failure}")),

@@ -15,6 +15,8 @@ section! {
          or a slow broker.";
     KAFKA_CLIENT_STUCK = "kafka_client_stuck" (Passing):
         "Records did not reach a healthy partition, usually of a recreated topic. The relay replaces its client.";
+    KAFKA_CLIENT_NOT_ADDED = "kafka_client_not_added" (Passing):
+        "An extra Kafka client could not connect. Delivery continues with the others, but can be slower.";
     KAFKA_TOO_OLD = "kafka_too_old" (Lasting): "Exactly-once delivery needs Kafka 3.6 or later.";
     KAFKA_IDEMPOTENCE_REFUSED = "kafka_idempotence_refused" (Passing):
         "The cluster denies or lacks idempotent writes, which the relay needs.";
@@ -111,7 +113,7 @@ section! {
         "The principal may not describe the topic's settings. Grant `DescribeConfigs`.";
     TOPIC_SINGLE_REPLICA = "topic_single_replica" (Lasting): "The topic has one replica, so it can lose records.";
     TOPIC_TOO_FEW_REPLICAS = "topic_too_few_replicas" (Lasting):
-        "`min.insync.replicas` exceeds the replication factor. Before Kafka 4, the topic takes no record.";
+        "`min.insync.replicas` exceeds the replication factor. Before Kafka 3.7, the topic takes no record.";
     TOPIC_MIN_INSYNC_ONE = "topic_min_insync_one" (Lasting):
         "`min.insync.replicas` is 1, so the topic can lose records.";
     TOPIC_UNCLEAN_ELECTION = "topic_unclean_election" (Lasting):

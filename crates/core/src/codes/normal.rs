@@ -33,6 +33,8 @@ section! {
     KAFKA_RECOVERED = "kafka_recovered": "The brokers answer again.";
     KAFKA_TLS_FILES_RELOADED = "kafka_tls_files_reloaded":
         "The client was recreated after a TLS or password file changed.";
+    KAFKA_CLIENT_ADDED = "kafka_client_added": "Requests were queueing, so the relay sends through one more client.";
+    KAFKA_CLIENTS_CLOSED = "kafka_clients_closed": "The relay has returned to one Kafka client.";
     KAFKA_CLIENT_RENEWED = "kafka_client_renewed":
         "The client was recreated, because many of its topics were deleted. With exactly once, the relay then reconnects.";
     DLQ_TOPIC_CREATED = "dlq_topic_created": "The DLQ topic was created.";

@@ -4,7 +4,7 @@
 //! librdkafka logs many lines while a broker is unreachable. The first becomes a warning and the rest are debug lines.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rdkafka::bindings::RD_KAFKA_OFFSET_INVALID;
 use rdkafka::client::ClientContext;
@@ -19,7 +19,8 @@ use walpost_core::diagnostics::failure::{Class, Failure};
 use crate::bearer;
 use crate::client::classify;
 use crate::client::classify::Undelivered;
-use crate::client::inbox::{DeliveryError, Inbox, Report, Tag};
+use crate::client::inbox::{DeliveryError, Inbox, Report, Tag, Written};
+use crate::client::raw;
 use crate::client::throttle::Throttle;
 use crate::client::token::Token;
 use crate::settings::Settings;
@@ -31,13 +32,21 @@ pub(crate) struct Context {
     servers: String,
     /// The client's owner reports connection errors, so they are logged only for debugging.
     is_quiet: bool,
-    inbox: Inbox,
-    /// A record failed or every broker rejected the login, so the client accepts no more records.
-    is_shut: AtomicBool,
+    shared: Arc<Shared>,
     /// The last event was a success, so the delivery callback can skip the lock.
     is_healthy: AtomicBool,
     has_producer_id: AtomicBool,
     connectivity: Mutex<Connectivity>,
+}
+
+/// The state that all clients of one pool share. Connection errors are not part of it, because one client's success
+/// says nothing about another's connections.
+#[derive(Debug, Default)]
+struct Shared {
+    inbox: Inbox,
+    /// A record failed or every broker rejected the login, so no client accepts more records.
+    is_shut: AtomicBool,
+    /// A quota applies to a user or a `client.id`, and so to all clients together.
     throttle: Mutex<Throttle>,
 }
 
@@ -86,18 +95,24 @@ impl Context {
         }
     }
 
+    /// Returns the context for an extra client of the same pool. Its rejected login is never fatal, and only the first
+    /// client logs outages.
+    pub(crate) fn for_extra_client(&self) -> Self {
+        Self { is_quiet: true, shared: Arc::clone(&self.shared), ..self.successor() }
+    }
+
     pub(crate) fn inbox(&self) -> &Inbox {
-        &self.inbox
+        &self.shared.inbox
     }
 
     /// Whether the client rejects all further records, as it does after a record has failed.
     pub(crate) fn is_shut(&self) -> bool {
-        self.is_shut.load(Ordering::Relaxed)
+        self.shared.is_shut.load(Ordering::Relaxed)
     }
 
     /// Makes the client reject every record, so that the caller has to reset the producer.
     pub(crate) fn shut(&self) {
-        self.is_shut.store(true, Ordering::Relaxed);
+        self.shared.is_shut.store(true, Ordering::Relaxed);
     }
 
     /// Returns a configuration error if every broker rejects the login and none has ever accepted it.
@@ -159,12 +174,12 @@ impl Context {
     }
 
     pub(crate) fn on_throttle(&self, broker: i32, pause_ms: u64) {
-        self.throttle.lock().unwrap_or_else(PoisonError::into_inner).on_pause(broker, pause_ms);
+        self.shared.throttle.lock().unwrap_or_else(PoisonError::into_inner).on_pause(broker, pause_ms);
     }
 
     /// Whether a quota explains why requests time out.
     pub(crate) fn is_throttled(&self) -> bool {
-        self.throttle.lock().unwrap_or_else(PoisonError::into_inner).is_active()
+        self.shared.throttle.lock().unwrap_or_else(PoisonError::into_inner).is_active()
     }
 
     fn connectivity(&self) -> std::sync::MutexGuard<'_, Connectivity> {
@@ -185,7 +200,7 @@ impl Context {
         // The first delivery must take the slow path, which sets `has_delivered`.
         self.is_healthy.store(connectivity.has_delivered, Ordering::Relaxed);
         drop(connectivity);
-        if was_unreachable {
+        if was_unreachable && !self.is_quiet {
             info!(code = "kafka_recovered", "Kafka is reachable again");
         }
     }
@@ -316,10 +331,10 @@ impl ProducerContext for Context {
                     self.connectivity().has_delivered = true;
                     self.on_answer();
                 }
-                Ok(partition)
+                Ok(Written { partition, leader: raw::broker_of(message) })
             }
             Some(code) => {
-                self.is_shut.store(true, Ordering::Relaxed);
+                self.shared.is_shut.store(true, Ordering::Relaxed);
                 Err(Box::new(DeliveryError {
                     code,
                     topic: message.topic().to_owned(),
@@ -329,7 +344,7 @@ impl ProducerContext for Context {
                 }))
             }
         };
-        self.inbox.put(Report { slot, outcome });
+        self.shared.inbox.put(Report { slot, outcome });
     }
 }
 
@@ -411,8 +426,8 @@ impl ClientContext for Context {
             ErrorKind::Other => warn!(?code, "[kafka_client_error] {reason}"),
         }
         if is_fatal {
-            self.is_shut.store(true, Ordering::Relaxed);
-            self.inbox.wake();
+            self.shared.is_shut.store(true, Ordering::Relaxed);
+            self.shared.inbox.wake();
         }
     }
 }
@@ -425,7 +440,7 @@ mod tests {
 
     use super::*;
     use crate::client::inbox::Slot;
-    use crate::client::{Client, message, raw};
+    use crate::client::{Client, message};
     use crate::settings::Limits;
 
     /// Bypasses the batcher, so that a broker that does not know the producer gets two requests at once.
@@ -530,6 +545,21 @@ mod tests {
         assert_eq!(context.fatal_login_error(), None);
         assert!(!context.is_shut());
         assert_eq!(context.last_error().as_deref(), Some("invalid credentials"));
+    }
+
+    #[test]
+    fn clients_of_a_pool_share_failures_and_quotas_but_not_connection_errors() {
+        let first = Context::default();
+        first.on_answer();
+        let extra = first.for_extra_client();
+        first.error(KafkaError::Global(Code::Authentication), "invalid credentials");
+        extra.on_answer();
+        assert_eq!(first.last_error().as_deref(), Some("invalid credentials"));
+
+        extra.on_throttle(1, 60_000);
+        extra.shut();
+        assert!(first.is_throttled() && first.is_shut());
+        assert!(!first.successor().is_shut());
     }
 
     #[test]

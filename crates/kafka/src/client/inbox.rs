@@ -1,4 +1,4 @@
-//! Passes delivery reports from the client's event thread to the relay.
+//! Passes delivery reports from the clients' event threads to the relay.
 //!
 //! A report allocates only if the record failed, and wakes the relay only if the inbox was empty.
 
@@ -55,8 +55,15 @@ impl Tag {
 #[derive(Debug)]
 pub(crate) struct Report {
     pub(crate) slot: Slot,
-    /// The partition that the record was written to, or the error.
-    pub(crate) outcome: Result<i32, Box<DeliveryError>>,
+    pub(crate) outcome: Result<Written, Box<DeliveryError>>,
+}
+
+/// Where a record was written.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Written {
+    pub(crate) partition: i32,
+    /// The broker that acknowledged the record.
+    pub(crate) leader: i32,
 }
 
 /// Why a record was not delivered, with the facts that the error message needs.
@@ -134,7 +141,7 @@ mod tests {
     use super::*;
 
     fn report(queue: usize) -> Report {
-        Report { slot: Slot { queue, position: 0 }, outcome: Ok(0) }
+        Report { slot: Slot { queue, position: 0 }, outcome: Ok(Written { partition: 0, leader: 1 }) }
     }
 
     fn queues(reports: &[Report]) -> Vec<usize> {

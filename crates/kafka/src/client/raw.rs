@@ -15,6 +15,7 @@ use bytes::Bytes;
 use rdkafka::IntoOpaque;
 use rdkafka::bindings::rd_kafka_vtype_t::*;
 use rdkafka::bindings::{self as c};
+use rdkafka::message::BorrowedMessage;
 use rdkafka::producer::{BaseProducer, Producer as _};
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::record::Header;
@@ -120,7 +121,14 @@ impl Handle {
         self.set_limit(c"batch.num.messages", records);
     }
 
-    /// Changes an integer property of the running client. The limit must be within the property's range.
+    /// Sets `allow.auto.create.topics`, which the client reads for each metadata request.
+    ///
+    /// The test `idle_relay_lists_and_creates_no_topics` fails if a new version of librdkafka ignores the change.
+    pub(crate) fn allow_topic_creation(&self, is_allowed: bool) {
+        self.set_limit(c"allow.auto.create.topics", usize::from(is_allowed));
+    }
+
+    /// Changes an integer or boolean property of the running client. The limit must be within the property's range.
     fn set_limit(&self, name: &CStr, limit: usize) {
         let value = format!("{limit}\0");
         let mut text = [0; 128];
@@ -249,6 +257,12 @@ impl Drop for Topic {
         // references.
         unsafe { c::rd_kafka_topic_destroy(self.topic.as_ptr()) };
     }
+}
+
+/// Returns the ID of the broker that acknowledged a record.
+pub(crate) fn broker_of(record: &BorrowedMessage<'_>) -> i32 {
+    // SAFETY: the message is valid while it is borrowed, and the function only reads a field.
+    unsafe { c::rd_kafka_message_broker_id(record.ptr()) }
 }
 
 /// Returns a native header list of exactly the needed size, which the caller owns, or null if there are no headers.

@@ -200,7 +200,7 @@ mod tests {
         let withdrawn = drive(&mut producer, |_, deliveries| !deliveries.is_empty()).await;
         assert_eq!(withdrawn[0].outcome.as_ref().unwrap_err().class, Class::Withdrawn);
         producer.reset().await.unwrap();
-        assert_eq!(*producer.client.file_versions(), FileVersions::read(&settings));
+        assert_eq!(*producer.client().file_versions(), FileVersions::read(&settings));
         cluster.broker_up(-1).unwrap();
         producer.publish(Ticket(1), &record()).unwrap();
         assert_eq!(drive(&mut producer, |_, deliveries| !deliveries.is_empty()).await[0].outcome, Ok(()));
@@ -216,7 +216,7 @@ mod tests {
         std::fs::write(&path, "renewed").unwrap();
         let renewed = FileVersions::read(&settings);
 
-        drive(&mut producer, |producer, _| *producer.client.file_versions() == renewed).await;
+        drive(&mut producer, |producer, _| *producer.client().file_versions() == renewed).await;
         let refused = producer.publish(Ticket(0), &record());
         assert!(matches!(&refused, Err(Refusal::Failed(failure)) if failure.class == Class::Withdrawn), "{refused:?}");
         std::fs::remove_file(path).unwrap();

@@ -116,7 +116,7 @@ impl DlqWriter {
     fn producer(&mut self) -> Result<&mut Producer, Failure> {
         Ok(match &mut self.producer {
             Some(producer) => producer,
-            none => none.insert(Producer::new(self.settings.clone())?),
+            none => none.insert(Producer::new(self.settings.with_one_client())?),
         })
     }
 

@@ -15,8 +15,13 @@
 //!
 //! A broker that has forgotten the producer can accept a request after rejecting an earlier one, so a batch is sized to
 //! fit in one request. librdkafka can still split it if a thread is suspended at that moment.
+//!
+//! One batcher serves all clients of the [pool](super::pool), which it knows by their numbers. The first rule keeps the
+//! order between them too.
 
+mod congestion;
 mod pacing;
+mod placement;
 mod queue;
 #[cfg(test)]
 mod simulation;
@@ -29,16 +34,25 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::time::Duration;
 
+use congestion::Congestion;
+pub(crate) use congestion::Traffic;
 use pacing::Pacing;
 pub(crate) use queue::Entry;
-use queue::Queue;
+use queue::{Acknowledgement, Queue};
 use throughput::Throughput;
 use tokio::time::Instant;
-pub(crate) use topic::Destination;
 use topic::Topic;
+pub(crate) use topic::{Destination, Partitions};
 use walpost_core::port::{Ticket, Window};
 
-use crate::client::inbox::Slot;
+use crate::client::inbox::{Slot, Written};
+use crate::settings::MAX_CLIENTS;
+
+/// The number of the client that a pool always has.
+pub(crate) const FIRST_CLIENT: usize = 0;
+
+/// For each client, whether it is flushing.
+pub(crate) type Flushing = [bool; MAX_CLIENTS];
 
 /// The most batches in flight that are not overdue. This allows 5,000 requests per second at a round trip of 20 ms.
 pub(crate) const MAX_BATCHES: usize = 100;
@@ -46,7 +60,13 @@ pub(crate) const MAX_BATCHES: usize = 100;
 /// A batch is overdue after this time without an acknowledgement.
 const OVERDUE: Duration = Duration::from_millis(200);
 
-/// A partition is stalled once its batch has been in flight this long, and a newer batch was acknowledged.
+/// With this many records in flight, a further batch has at most [`SMALL_BATCH`] records. librdkafka's copies double the
+/// memory of a record, so the records that have collected during a stall must not all reach it at once.
+const MANY_SENT_RECORDS: usize = 16_000;
+const SMALL_BATCH: usize = 60;
+
+/// A partition is stalled once its batch has been the oldest in flight for this long, and a newer batch was
+/// acknowledged. Until it is the oldest, it may only be waiting for its turn.
 const STALLED: Duration = Duration::from_secs(1);
 
 /// The settings that batching depends on.
@@ -67,6 +87,7 @@ pub(crate) struct Options {
 pub(crate) struct Batch<T> {
     /// The queue to name in each record's [`Slot`].
     pub(crate) queue: usize,
+    pub(crate) client: usize,
     pub(crate) topic: usize,
     /// `None` if the client has to find the partition.
     pub(crate) partition: Option<i32>,
@@ -80,19 +101,30 @@ struct Load {
     bytes: usize,
 }
 
-/// The queues of one client. `T` is the record type.
+/// The queues and batches of one client.
+#[derive(Debug, Default)]
+struct ClientState {
+    /// The queues that have records and no batch in flight, by their oldest record. May contain outdated entries.
+    ready: BinaryHeap<Reverse<(Instant, usize)>>,
+    batches_in_flight: usize,
+    records_in_flight: usize,
+}
+
+/// The queues of one producer. `T` is the record type.
 #[derive(Debug)]
 pub(crate) struct Batcher<T> {
     options: Options,
     pacing: Pacing,
     pub(super) throughput: Throughput,
+    pub(super) congestion: Congestion,
     topics: Vec<Topic>,
     queues: Vec<Queue<T>>,
-    /// The queues that have records and no batch in flight, by their oldest record. May contain outdated entries.
-    ready: BinaryHeap<Reverse<(Instant, usize)>>,
+    clients: [ClientState; MAX_CLIENTS],
     /// The queues that have a batch in flight, oldest batch first. The first `overdue` of them are overdue.
     in_flight: VecDeque<usize>,
     overdue: usize,
+    /// When a batch last ended that was the oldest in flight.
+    oldest_ended_at: Instant,
     /// The number of batches sent so far, and the number of the newest one that was acknowledged.
     batches: u64,
     newest_acknowledged: u64,
@@ -112,11 +144,13 @@ impl<T> Batcher<T> {
             options,
             pacing: Pacing::new(options, now),
             throughput: Throughput::new(now),
+            congestion: Congestion::default(),
             topics: Vec::new(),
             queues: Vec::new(),
-            ready: BinaryHeap::new(),
+            clients: Default::default(),
             in_flight: VecDeque::new(),
             overdue: 0,
+            oldest_ended_at: now,
             batches: 0,
             newest_acknowledged: 0,
             waiting: Load::default(),
@@ -141,9 +175,18 @@ impl<T> Batcher<T> {
         self.options.max_batch.records
     }
 
-    /// Returns whether no partition has more than one record in flight.
-    pub(crate) fn has_only_single_records_in_flight(&self) -> bool {
-        self.sent.records == self.in_flight.len()
+    /// Returns whether no partition of this client has more than one record in flight.
+    pub(crate) fn has_only_single_records_in_flight(&self, client: usize) -> bool {
+        self.clients[client].records_in_flight == self.clients[client].batches_in_flight
+    }
+
+    pub(crate) fn has_batches_in_flight(&self, client: usize) -> bool {
+        self.clients[client].batches_in_flight > 0
+    }
+
+    /// Returns the client that has a queue's batch in flight.
+    pub(crate) fn sender_of(&self, queue: usize) -> Option<usize> {
+        Some(self.queues[queue].batch()?.client)
     }
 
     /// Returns whether a failure has been reported, or no record is in flight.
@@ -174,6 +217,17 @@ impl<T> Batcher<T> {
         Some((queue.topic(), queue.partition()?, queue.batch()?.sent_at))
     }
 
+    /// Returns the client of the oldest batch in flight and when it was sent, even if the batch has no partition.
+    pub(crate) fn oldest_sender(&self) -> Option<(usize, Instant)> {
+        let batch = self.queues[*self.in_flight.front()?].batch()?;
+        Some((batch.client, batch.sent_at))
+    }
+
+    /// Returns a topic's partition count, if it is known.
+    pub(crate) fn partition_count(&self, topic: usize) -> Option<usize> {
+        self.topics[topic].count()
+    }
+
     /// Registers a topic, whose partition count is not known yet. Topics are numbered from 0.
     pub(crate) fn add_topic(&mut self) {
         self.topics.push(Topic::new(self.queues.len()));
@@ -182,9 +236,9 @@ impl<T> Batcher<T> {
 
     /// Applies the result of a partition count lookup. The caller must start a lookup for each new topic, and
     /// whenever it sends a batch that has no partition.
-    pub(crate) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
-        if let Some(count) = count {
-            self.topics[topic].set_partitions(topic, count, &mut self.queues);
+    pub(crate) fn on_lookup(&mut self, topic: usize, partitions: Option<Partitions>) {
+        if let Some(partitions) = partitions {
+            self.topics[topic].set_partitions(topic, partitions, &mut self.queues);
         }
         let unassigned = self.topics[topic].unassigned();
         self.queues[unassigned].on_lookup();
@@ -225,9 +279,10 @@ impl<T> Batcher<T> {
         self.append(queue, entry, now);
     }
 
-    /// Registers a record that the caller has passed to the client itself, as position 0 of an idle queue.
+    /// Registers a record that the caller has passed to the first client itself, as position 0 of an idle queue.
     pub(crate) fn on_sent_alone(&mut self, queue: usize, ticket: Ticket, bytes: usize, now: Instant) {
         self.pacing.on_record();
+        self.assign(queue, FIRST_CLIENT);
         self.on_sent(queue, [ticket].into_iter(), bytes, now);
     }
 
@@ -247,37 +302,44 @@ impl<T> Batcher<T> {
 
     /// Returns the next batch that is due, and counts it as in flight.
     ///
-    /// While the client `is_flushing`, it sends records as fast as they are passed in, which would split a batch. A
+    /// While a client is flushing, it sends records as fast as they are passed in, which would split a batch. A
     /// batch of several records therefore waits for the flush to end.
-    pub(crate) fn next_batch(&mut self, now: Instant, is_flushing: bool) -> Option<Batch<T>> {
-        self.next_due_at(is_flushing).filter(|due_at| now >= *due_at)?;
-        let Reverse((_, index)) = self.ready.pop()?;
+    pub(crate) fn next_batch(&mut self, now: Instant, flushing: Flushing) -> Option<Batch<T>> {
+        let (due_at, client) = self.next_due(flushing)?;
+        if now < due_at {
+            return None;
+        }
+        let Reverse((_, index)) = self.clients[client].ready.pop()?;
+        let limit = self.batch_limit();
         let queue = &mut self.queues[index];
         let is_first_write = !self.options.is_transactional && !queue.is_open(now);
         let (entries, bytes) = match is_first_write || queue.partition().is_none() {
             true => queue.take(Window { records: 1, bytes: 0 }),
-            false => queue.take(self.options.max_batch),
+            false => queue.take(limit),
         };
         let topic = queue.topic();
         let partition = queue.partition();
         self.waiting.records -= entries.len();
         self.waiting.bytes -= bytes;
         self.on_sent(index, entries.iter().map(|entry| entry.ticket), bytes, now);
-        Some(Batch { queue: index, topic, partition, entries })
+        Some(Batch { queue: index, client, topic, partition, entries })
     }
 
     /// Returns when [`next_batch`](Self::next_batch) or [`window`](Self::window) may change, unless a report, a lookup
     /// or the end of a flush comes first.
-    pub(crate) fn deadline(&mut self, is_flushing: bool) -> Option<Instant> {
+    pub(crate) fn deadline(&mut self, flushing: Flushing) -> Option<Instant> {
         let overdue_at = self.next_overdue_at().filter(|_| self.is_saturated());
         let stalled_at = self.stalled_at().filter(|_| !self.is_stalled);
-        self.next_due_at(is_flushing).into_iter().chain(overdue_at).chain(stalled_at).min()
+        let due_at = self.next_due(flushing).map(|(due_at, _)| due_at);
+        [due_at, overdue_at, stalled_at].into_iter().flatten().min()
     }
 
     /// Applies a delivery report and returns the record's ticket. `written_to` is `None` if the record failed.
-    pub(crate) fn on_report(&mut self, slot: Slot, written_to: Option<i32>, now: Instant) -> Option<Ticket> {
+    pub(crate) fn on_report(&mut self, slot: Slot, written_to: Option<Written>, now: Instant) -> Option<Ticket> {
         let queue = self.queues.get_mut(slot.queue)?;
+        let client = queue.batch()?.client;
         let (ticket, is_last) = queue.on_report(slot.position)?;
+        self.clients[client].records_in_flight -= 1;
         self.sent.records -= 1;
         self.has_failed |= written_to.is_none();
         if is_last {
@@ -315,31 +377,54 @@ impl<T> Batcher<T> {
             return queue.push(entry);
         }
         if queue.start(entry, now()) {
-            self.pacing.on_new_partition();
+            self.pacing.on_new_partition(self.topics[queue.topic()].is_replicated());
         }
         self.mark_if_ready(index);
     }
 
-    fn mark_if_ready(&mut self, queue: usize) {
-        self.ready.extend(self.queues[queue].ready_since().map(|since| Reverse((since, queue))));
+    fn mark_if_ready(&mut self, index: usize) {
+        let queue = &self.queues[index];
+        if let Some(since) = queue.ready_since() {
+            self.clients[queue.assigned_client()].ready.push(Reverse((since, index)));
+        }
     }
 
-    /// Returns when the first ready queue is due, or `None` if it cannot send.
-    fn next_due_at(&mut self, is_flushing: bool) -> Option<Instant> {
+    /// Returns when the next batch is due and its client, or `None` if no client can send.
+    fn next_due(&mut self, flushing: Flushing) -> Option<(Instant, usize)> {
         if self.has_failed || self.is_saturated() {
             return None;
         }
-        let (since, queue) = loop {
-            let Reverse((since, index)) = *self.ready.peek()?;
-            if self.queues[index].ready_since() == Some(since) {
-                break (since, &self.queues[index]);
+        let mut oldest = None;
+        for (client, is_flushing) in flushing.into_iter().enumerate() {
+            let Some((since, queue)) = self.first_ready(client) else { continue };
+            let may_send = !is_flushing || self.queues[queue].len() == 1;
+            if may_send && oldest.is_none_or(|(oldest_since, _)| since < oldest_since) {
+                oldest = Some((since, client));
             }
-            self.ready.pop();
-        };
+        }
+        let (since, client) = oldest?;
         let Window { records, bytes } = self.pacing.waiting_limit();
         let is_full = self.waiting.records >= records || self.waiting.bytes >= bytes;
         let due_at = if self.is_urgent || is_full { since } else { self.pacing.due_at(since) };
-        (!is_flushing || queue.len() == 1).then_some(due_at)
+        Some((due_at, client))
+    }
+
+    /// Returns the first entry of a client's ready queues, after removing the outdated ones before it.
+    fn first_ready(&mut self, client: usize) -> Option<(Instant, usize)> {
+        let ready = &mut self.clients[client].ready;
+        loop {
+            let Reverse((since, index)) = *ready.peek()?;
+            let queue = &self.queues[index];
+            if queue.ready_since() == Some(since) && queue.assigned_client() == client {
+                return Some((since, index));
+            }
+            ready.pop();
+        }
+    }
+
+    fn batch_limit(&self) -> Window {
+        let records = MANY_SENT_RECORDS.saturating_sub(self.sent.records).max(SMALL_BATCH);
+        self.options.max_batch.within(Window { records, ..Window::UNLIMITED })
     }
 
     fn is_saturated(&self) -> bool {
@@ -353,7 +438,7 @@ impl<T> Batcher<T> {
     /// Returns when the oldest batch makes its partition count as stalled, if a newer batch was acknowledged.
     fn stalled_at(&self) -> Option<Instant> {
         let oldest = self.queues[*self.in_flight.front()?].batch()?;
-        (oldest.number < self.newest_acknowledged).then(|| oldest.sent_at + STALLED)
+        (oldest.number < self.newest_acknowledged).then(|| oldest.sent_at.max(self.oldest_ended_at) + STALLED)
     }
 
     fn on_sent(&mut self, index: usize, tickets: impl ExactSizeIterator<Item = Ticket>, bytes: usize, now: Instant) {
@@ -362,25 +447,38 @@ impl<T> Batcher<T> {
         self.sent.bytes += bytes;
         self.in_flight.push_back(index);
         let queue = &mut self.queues[index];
+        let client = &mut self.clients[queue.assigned_client()];
+        client.batches_in_flight += 1;
+        client.records_in_flight += tickets.len();
         queue.on_sent(self.batches, tickets.collect(), bytes, now);
         self.topics[queue.topic()].on_sent(index);
     }
 
-    fn finish_batch(&mut self, index: usize, written_to: Option<i32>, now: Instant) {
+    fn finish_batch(&mut self, index: usize, written_to: Option<Written>, now: Instant) {
         if let Some(position) = self.in_flight.iter().position(|queue| *queue == index) {
             self.in_flight.remove(position);
             self.overdue -= usize::from(position < self.overdue);
+            if position == 0 {
+                self.oldest_ended_at = now;
+            }
         }
         let queue = &mut self.queues[index];
         let topic = queue.topic();
         let is_unassigned = queue.partition().is_none();
         let Some(batch) = queue.finish() else { return };
         self.sent.bytes -= batch.bytes;
-        let Some(partition) = written_to else { return };
+        self.clients[batch.client].batches_in_flight -= 1;
+        let Some(Written { partition, leader }) = written_to else { return };
         self.newest_acknowledged = self.newest_acknowledged.max(batch.number);
         self.throughput.on_acknowledged(batch.bytes, now);
         self.pacing.on_round_trip(now.saturating_duration_since(batch.sent_at));
-        self.topics[topic].on_acknowledged(topic, partition, now, &mut self.queues);
+        // Without replication, requests queue only when the broker is overloaded, and more clients would not help.
+        if self.topics[topic].is_replicated() {
+            let queue_time = self.congestion.on_acknowledged(leader, batch.client, batch.sent_at, now);
+            self.pacing.on_queue_time(queue_time, now);
+        }
+        let acknowledgement = Acknowledgement { at: now, leader, client: batch.client };
+        self.topics[topic].on_acknowledged(topic, partition, acknowledgement, &mut self.queues);
         if is_unassigned {
             self.assign_partitions(topic);
         }

@@ -4,6 +4,7 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::Failure;
 
+use super::pool::Pool;
 use crate::client::classify::Undelivered;
 use crate::client::{Client, classify};
 
@@ -13,19 +14,24 @@ pub(super) enum PurgeCause {
     Other,
     /// Every broker rejects the login.
     LoginFailed(Failure),
-    /// The client has raised a fatal error.
+    /// A client has raised a fatal error.
     Fatal(Code),
 }
 
 impl PurgeCause {
-    pub(super) fn of(client: &Client) -> Self {
-        if let Some(failure) = client.context().fatal_login_error() {
+    /// A failure of any client stops the whole pool, so it is the cause for the records of all.
+    pub(super) fn of(pool: &Pool) -> Self {
+        if let Some(failure) = pool.first().context().fatal_login_error() {
             return Self::LoginFailed(failure);
         }
-        match client.client().fatal_error() {
-            Some((code, _)) if code != Code::GaplessGuarantee => Self::Fatal(code),
-            _ => Self::Other,
+        for client in pool.clients() {
+            if let Some((code, _)) = client.client().fatal_error()
+                && code != Code::GaplessGuarantee
+            {
+                return Self::Fatal(code);
+            }
         }
+        Self::Other
     }
 
     pub(super) fn failure(&self, client: &Client, code: Code, record: &Undelivered<'_>) -> Failure {

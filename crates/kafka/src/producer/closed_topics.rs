@@ -23,7 +23,7 @@ impl Producer {
         let Some(entries) = self.batcher.withdraw_unassigned(topic) else { return false };
         let name = self.counts.name(topic);
         for entry in entries {
-            let cause = self.client.context().failure(code, &entry.record.error(code, name).record());
+            let cause = self.client().context().failure(code, &entry.record.error(code, name).record());
             let failure = Failure::new(Class::Route, deferral::reason(name, None, &cause.reason));
             self.deferred.push(Delivery { ticket: entry.ticket, outcome: Err(failure) });
         }

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use walpost_core::internal::lasting::{Lifetime, raise};
 use walpost_core::internal::{Finding, codes};
 
+use super::batching::Partitions;
 use super::topic_creation;
 use crate::client::Client;
 use crate::settings::{SeenPartitions, Settings};
@@ -34,11 +35,11 @@ const CURRENT_FOR: Duration = Duration::from_secs(1);
 /// How often, and how many times, to look for a topic that was just created.
 const CREATION_POLLS: (Duration, usize) = (Duration::from_millis(50), 100);
 
-/// A topic's index, and its partition count if the lookup succeeded.
-pub(super) type Answer = (usize, Option<usize>);
+/// A topic's index, and its partitions if the lookup succeeded.
+pub(super) type Answer = (usize, Option<Partitions>);
 
 /// A topic's index, and the result of its lookup.
-type Lookup = (usize, Result<usize, Code>);
+type Lookup = (usize, Result<Partitions, Code>);
 
 #[derive(Debug, Clone)]
 struct Topic {
@@ -120,7 +121,12 @@ impl PartitionCounts {
         self.request(index);
     }
 
-    pub(super) fn name(&self, topic: usize) -> &str {
+    /// Returns the number of registered topics.
+    pub(super) fn len(&self) -> usize {
+        self.topics.len()
+    }
+
+    pub(super) fn name(&self, topic: usize) -> &Arc<str> {
         &self.topics[topic].name
     }
 
@@ -210,7 +216,8 @@ impl PartitionCounts {
     }
 
     fn on_answer(&mut self, (index, result): Lookup) -> Answer {
-        let count = result.ok();
+        let found = result.ok();
+        let count = found.map(|partitions| partitions.count);
         self.running -= 1;
         let topic = &mut self.topics[index];
         self.running_for_new -= usize::from(topic.count.is_none());
@@ -226,7 +233,7 @@ impl PartitionCounts {
             let finding = partitions_changed(&topic.name, before, partitions);
             raise!(finding, Lifetime::HOUR, topic = %topic.name, before, partitions);
         }
-        (index, count)
+        (index, found)
     }
 }
 
@@ -243,33 +250,42 @@ fn partitions_changed(topic: &str, before: usize, now: usize) -> Finding {
 /// Looks up one topic after another, until the receiver is dropped.
 fn look_up(client: &Client, creator: Option<&Settings>, topics: Vec<Topic>, answers: &UnboundedSender<Lookup>) {
     for Topic { index, name: topic, is_needed, .. } in topics {
-        let count = match (fetch_count(client, &topic), creator.filter(|_| is_needed)) {
+        let found = match (fetch_partitions(client, &topic), creator.filter(|_| is_needed)) {
             (Err(Code::UnknownTopicOrPartition), Some(settings)) if topic_creation::create(settings, &topic) => {
-                await_count(client, &topic).ok_or(Code::Unknown)
+                await_partitions(client, &topic).ok_or(Code::Unknown)
             }
-            (count, _) => count,
+            (found, _) => found,
         };
-        if answers.send((index, count)).is_err() {
+        if answers.send((index, found)).is_err() {
             return;
         }
     }
 }
 
 /// Polls for a new topic, because Kafka does not signal when all brokers have learned of it.
-fn await_count(client: &Client, topic: &str) -> Option<usize> {
+fn await_partitions(client: &Client, topic: &str) -> Option<Partitions> {
     let (interval, polls) = CREATION_POLLS;
     let poll = |_| {
         std::thread::sleep(interval);
-        fetch_count(client, topic)
+        fetch_partitions(client, topic)
     };
-    (0..polls).map(poll).find(|count| *count != Err(Code::UnknownTopicOrPartition))?.ok()
+    (0..polls).map(poll).find(|found| *found != Err(Code::UnknownTopicOrPartition))?.ok()
 }
 
 pub(crate) fn fetch_count(client: &Client, topic: &str) -> Result<usize, Code> {
+    fetch_partitions(client, topic).map(|partitions| partitions.count)
+}
+
+fn fetch_partitions(client: &Client, topic: &str) -> Result<Partitions, Code> {
     let metadata = client.client().fetch_metadata(Some(topic), TIMEOUT).map_err(|_| Code::Unknown)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic).ok_or(Code::Unknown)?;
-    match found.error() {
-        Some(error) => Err(error.into()),
-        None => Some(found.partitions().len()).filter(|count| *count > 0).ok_or(Code::Unknown),
+    if let Some(error) = found.error() {
+        return Err(error.into());
     }
+    let partitions = found.partitions();
+    if partitions.is_empty() {
+        return Err(Code::Unknown);
+    }
+    let are_replicated = partitions.iter().any(|partition| partition.replicas().len() > 1);
+    Ok(Partitions { count: partitions.len(), are_replicated })
 }

@@ -6,7 +6,10 @@
 //!
 //! A producer with pending records names the topic of a recent one, which librdkafka requests anyway. An idle producer
 //! names a topic that it could describe before, because any other name would fill the broker's log with denials. It
-//! lists all topics if it knows none, or if it may create topics, because librdkafka would then recreate a deleted one.
+//! lists all topics only if it knows none.
+//!
+//! A client never forgets a topic that it has named. With `allow.auto.create.topics`, it could later recreate another
+//! team's deleted topic, so it names only its own topics and Kafka's internal ones. While idle, it creates none.
 //!
 //! The admin API's metadata requests are no alternative. librdkafka aborts the process if their response has an error
 //! such as `REBOOTSTRAP_REQUIRED`, or lists nothing (`rd_kafka_admin_response_parse`).
@@ -40,8 +43,20 @@ const LISTING_PAUSE: Duration = Duration::from_secs(10);
 /// The delay after a failed probe.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A topic that the response describes without an error, if there is one.
-type Answer = Result<Option<Arc<str>>, KafkaError>;
+/// Kafka's internal topics, which nobody deletes.
+const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+
+type Answer = Result<Described, KafkaError>;
+
+/// What a response describes without an error.
+#[derive(Debug)]
+enum Described {
+    /// A topic that the next probe may name.
+    Topic(Arc<str>),
+    /// Only topics that the probe must not name.
+    OtherTopics,
+    Nothing,
+}
 
 /// The probe's schedule and its last result.
 #[derive(Debug)]
@@ -118,7 +133,9 @@ impl Probe {
                 sleep_until(self.next_at).await;
                 let client = client.clone();
                 let topic = self.topic.clone().filter(|_| awaits_answer).or_else(|| self.idle_topic.clone());
-                let probe = move || send_probe(&client, topic.as_deref());
+                let may_name_any = !self.creates_topics;
+                let own_topic = self.topic.clone();
+                let probe = move || send_probe(&client, topic.as_deref(), may_name_any, own_topic.as_deref());
                 self.request = Some(tokio::task::spawn_blocking(probe));
                 continue;
             };
@@ -127,10 +144,11 @@ impl Probe {
             match answer {
                 Ok(Ok(described)) => {
                     self.on_answer();
-                    if !self.creates_topics {
-                        self.idle_topic = described;
-                    } else if described.is_some() && !awaits_answer {
-                        self.next_at = Instant::now() + LISTING_PAUSE;
+                    self.idle_topic = None;
+                    match described {
+                        Described::Topic(topic) => self.idle_topic = Some(topic),
+                        Described::OtherTopics if !awaits_answer => self.next_at = Instant::now() + LISTING_PAUSE,
+                        Described::OtherTopics | Described::Nothing => {}
                     }
                     if !awaits_answer {
                         client.context().on_answer();
@@ -161,7 +179,8 @@ impl Probe {
     }
 }
 
-fn send_probe(client: &Client, topic: Option<&str>) -> Answer {
+/// Describes `topic`, or else all topics.
+fn send_probe(client: &Client, topic: Option<&str>, may_name_any: bool, own_topic: Option<&str>) -> Answer {
     let metadata = match client.client().fetch_metadata(topic, TIMEOUT) {
         // A connected broker may need longer for the topics of a large cluster.
         Err(KafkaError::MetadataFetch(Code::OperationTimedOut)) if topic.is_none() => {
@@ -169,6 +188,14 @@ fn send_probe(client: &Client, topic: Option<&str>) -> Answer {
         }
         answer => answer?,
     };
-    let described = metadata.topics().iter().find(|topic| topic.error().is_none());
-    Ok(described.map(|topic| topic.name().into()))
+    let mut described = Described::Nothing;
+    for found in metadata.topics().iter().filter(|found| found.error().is_none()) {
+        let name = found.name();
+        let is_known = topic == Some(name) || own_topic == Some(name);
+        if may_name_any || is_known || INTERNAL_TOPICS.contains(&name) {
+            return Ok(Described::Topic(name.into()));
+        }
+        described = Described::OtherTopics;
+    }
+    Ok(described)
 }

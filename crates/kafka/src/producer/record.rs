@@ -1,13 +1,11 @@
 //! Converts a record for the client, and rejects records that can never be sent.
 
-use rdkafka::types::RDKafkaErrorCode as Code;
 use walpost_core::diagnostics::failure::Failure;
 use walpost_core::internal::topic_name;
 use walpost_core::record::Record;
 
-use crate::client::classify::Undelivered;
+use crate::client::classify::{self, Undelivered};
 use crate::client::message::Message;
-use crate::client::{Client, classify, raw};
 
 pub(super) fn undelivered(record: &Record) -> Undelivered<'_> {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
@@ -18,12 +16,6 @@ pub(super) fn undelivered(record: &Record) -> Undelivered<'_> {
         timestamp_ms: Some(record.timestamp_ms),
         is_dated_by_row: record.is_dated_by_row,
     }
-}
-
-pub(super) fn topic_of(client: &Client, record: &Record) -> Result<raw::Topic, Failure> {
-    let name = &record.topic;
-    let topic = if is_legal_topic(name) { raw::Topic::new(client.raw(), name) } else { Err(Code::InvalidTopic) };
-    topic.map_err(|code| classify::failure(code, &undelivered(record)))
 }
 
 /// Returns the parts of a record that the client needs. A negative timestamp is a row error, as it is in Kafka's Java

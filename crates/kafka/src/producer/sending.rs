@@ -1,16 +1,11 @@
-//! Moves records from the caller to the [batcher](super::batching), and batches from there to the client.
-//!
-//! librdkafka has no call that takes a whole batch with headers. The producer passes the records in one by one while
-//! the client's `linger.ms` holds them back, and then flushes.
-//!
-//! A flush wakes two threads twice, which costs more than sending one record. So while every batch in flight is a single
-//! record, the producer lowers the client's batch size to one instead. The client then sends each record at once.
+//! Moves records from the caller to the [batcher](super::batching), and batches from there to the
+//! [clients](super::pool).
 
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
-use tokio::task::JoinHandle;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::internal::lasting::{self, Lifetime, raise};
@@ -18,18 +13,14 @@ use walpost_core::internal::{Finding, Severity, codes};
 use walpost_core::port::{Refusal, Ticket};
 use walpost_core::record::Record;
 
-use super::batching::{Batch, Entry};
+use super::batching::{Batch, Entry, FIRST_CLIENT, Partitions};
 use super::cause::PurgeCause;
-use super::record::{message_of, topic_of, undelivered};
+use super::record::{message_of, undelivered};
 use super::{Producer, Reported};
 use crate::client::classify::{self, Undelivered};
-use crate::client::inbox::{DeliveryError, Report, Slot, Tag};
+use crate::client::inbox::{DeliveryError, Report, Slot};
 use crate::client::message::Message;
 use crate::client::topic_configs::subject_of;
-
-/// How long a flush lasts if records stay unacknowledged. It has to outlast the wakeup of the client's threads and, in
-/// a transaction, the registration of new partitions. A record that misses it waits for the client's `linger.ms`.
-const FLUSH_LIMIT: Duration = Duration::from_millis(10);
 
 /// How long a partition must be stalled before it is logged.
 const STALL_LOG_DELAY: Duration = Duration::from_secs(5);
@@ -39,16 +30,11 @@ const STALL_LOG_INTERVAL: Duration = Duration::from_mins(1);
 impl Producer {
     /// Accepts a record. It is sent once the caller waits for reports.
     pub(crate) fn enqueue(&mut self, ticket: Ticket, record: &Record) -> Result<(), Refusal> {
-        if self.client.context().is_shut() {
+        if self.client().context().is_shut() {
             return Err(self.shut_reason(&undelivered(record)).into());
         }
         let message = message_of(record)?;
-        let topic = self.topics.index_of(&record.topic, |_| {
-            let handle = topic_of(&self.client, record)?;
-            self.batcher.add_topic();
-            self.counts.add_topic(record.topic.clone());
-            Ok::<_, Failure>(handle)
-        })?;
+        let topic = self.topic_of(record)?;
         let (data, bytes) = message.sizes();
         if data > self.max_record_bytes {
             return Err(self.refusal(Code::MessageSizeTooLarge, record));
@@ -81,7 +67,8 @@ impl Producer {
             return Err(Refusal::Full);
         }
         if may_be_rejected {
-            let produced = self.produce(topic, self.batcher.partition(queue), Slot { queue, position: 0 }, &message);
+            let partition = self.batcher.partition(queue);
+            let produced = self.produce(FIRST_CLIENT, topic, partition, Slot { queue, position: 0 }, &message);
             produced.map_err(|code| self.refusal(code, record))?;
             self.batcher.on_sent_alone(queue, ticket, bytes, Instant::now());
         } else {
@@ -97,6 +84,17 @@ impl Producer {
         Ok(())
     }
 
+    /// Returns the number of a record's topic, and registers a new topic.
+    fn topic_of(&mut self, record: &Record) -> Result<usize, Failure> {
+        let opened = self.pool.first_sender().open_topic(&record.topic);
+        let topic = opened.map_err(|code| classify::failure(code, &undelivered(record)))?;
+        if topic == self.counts.len() {
+            self.batcher.add_topic();
+            self.counts.add_topic(record.topic.clone());
+        }
+        Ok(topic)
+    }
+
     /// Sends all waiting records as soon as their partitions allow it.
     pub(crate) fn send_now(&mut self) {
         self.batcher.hurry();
@@ -109,50 +107,45 @@ impl Producer {
         self.apply_counts();
         self.batcher.tick(now);
         self.report_stall(now);
+        self.adjust_pool(now);
         self.watch_oldest_batch(now);
-        self.flush.take_if(|flush| flush.is_finished());
-        while !self.client.context().is_shut()
-            && let Some(batch) = self.batcher.next_batch(now, self.flush.is_some())
+        self.limit_topic_creation();
+        let flushing = self.pool.flushing();
+        while !self.client().context().is_shut()
+            && let Some(batch) = self.batcher.next_batch(now, flushing)
         {
             self.send(batch);
         }
         // The failure that shut the client must be reported first, because the caller may act on the first one alone.
-        if self.client.context().is_shut() && self.batcher.has_failed_or_drained() {
+        if self.client().context().is_shut() && self.batcher.has_failed_or_drained() {
             self.withdraw_waiting();
         }
-        self.counts.start_lookups(&self.client, now);
-        if std::mem::take(&mut self.is_unflushed) {
-            self.start_flush();
-        }
+        self.counts.start_lookups(self.pool.first(), now);
+        self.pool.flush();
     }
 
-    fn start_flush(&mut self) {
-        let client = self.client.clone();
-        let flush = tokio::task::spawn_blocking(move || client.raw().flush(FLUSH_LIMIT));
-        self.flush = Some(match self.flush.take() {
-            // An earlier flush may end later, and would split a batch that is passed in meanwhile.
-            Some(earlier) => tokio::spawn(async move {
-                let _ = earlier.await;
-                flush.await.unwrap_or(false)
-            }),
-            None => flush,
-        });
+    /// Applies `allow.auto.create.topics` only while records are pending. Otherwise the probe, or a refresh of the
+    /// metadata, would recreate a deleted topic that no event needs.
+    fn limit_topic_creation(&mut self) {
+        if !self.creates_topics {
+            return;
+        }
+        let has_records = self.outstanding() > 0;
+        for sender in self.pool.senders() {
+            sender.allow_topic_creation(has_records);
+        }
     }
 
     /// Returns when [`send_due`](Self::send_due) has work again, unless another event comes first.
     pub(super) fn next_send_at(&mut self) -> Option<Instant> {
-        self.batcher
-            .deadline(self.flush.is_some())
-            .into_iter()
-            .chain(self.counts.refresh_at())
-            .chain(self.watch_at())
-            .min()
+        let batch_at = self.batcher.deadline(self.pool.flushing());
+        [batch_at, self.counts.refresh_at(), self.watch_at(), self.adjust_pool_at()].into_iter().flatten().min()
     }
 
     /// Reports the records that have not reached the client as withdrawn.
     pub(super) fn withdraw_waiting(&mut self) {
         for (topic, ticket) in self.batcher.withdraw() {
-            let topic = self.counts.name(topic).to_owned();
+            let topic = self.counts.name(topic).to_string();
             let error =
                 DeliveryError { code: Code::PurgeQueue, topic, size: 0, partition: None, is_dated_by_row: false };
             self.reports.push(Reported { ticket, outcome: Err(Box::new(error)) });
@@ -162,14 +155,12 @@ impl Producer {
     /// Moves all reports from the inbox to `reports`.
     pub(super) fn collect(&mut self) {
         let now = Instant::now();
-        self.client.context().inbox().take(&mut self.collected);
+        let mut collected = std::mem::take(&mut self.collected);
+        self.client().context().inbox().take(&mut collected);
         let now_ms = classify::now_ms();
-        for Report { slot, mut outcome } in self.collected.drain(..) {
-            // The producer chose a partition that a recreated topic lacks. The next client looks up the new count.
+        for Report { slot, mut outcome } in collected.drain(..) {
             if let Err(error) = &mut outcome
-                && error.code == Code::UnknownPartition
-                && error.partition.is_none()
-                && self.batcher.partition(slot.queue) > Some(0)
+                && self.may_succeed_with_new_client(slot.queue, error)
             {
                 error.code = Code::PurgeQueue;
             }
@@ -182,42 +173,59 @@ impl Producer {
             let ticket = self.batcher.on_report(slot, outcome.as_ref().ok().copied(), now);
             self.reports.extend(ticket.map(|ticket| Reported { ticket, outcome: outcome.map(drop) }));
         }
+        self.collected = collected;
+    }
+
+    /// Returns whether an error may come from a client's outdated metadata. Such a record counts as withdrawn, and the
+    /// next client looks up its topic again.
+    fn may_succeed_with_new_client(&self, queue: usize, error: &DeliveryError) -> bool {
+        // A record without a partition follows a failed lookup, so its error is current.
+        let Some(partition) = self.batcher.partition(queue) else { return false };
+        let is_from_extra_client = self.batcher.sender_of(queue) != Some(FIRST_CLIENT);
+        match error.code {
+            Code::UnknownTopic | Code::UnknownPartition if is_from_extra_client => true,
+            // An idle client has seen that the topic was deleted. The next lookup creates it.
+            Code::UnknownTopic => self.creates_topics,
+            // The producer chose a partition that a recreated topic lacks.
+            Code::UnknownPartition => error.partition.is_none() && partition > 0,
+            _ => false,
+        }
     }
 
     /// Passes a batch to the client. If the client rejects a record, that record and all later ones fail.
     fn send(&mut self, batch: Batch<Message>) {
-        let Batch { queue, topic, partition, entries } = batch;
-        self.adjust_batch_size();
+        let Batch { queue, client, topic, partition, entries } = batch;
+        if let Some(sender) = self.pool.sender(client) {
+            let sends_at_once = self.batcher.has_only_single_records_in_flight(client);
+            sender.adjust_batch_size(sends_at_once, self.batcher.max_batch_records());
+        }
         let mut is_rejected = false;
         for (position, Entry { record: message, .. }) in entries.into_iter().enumerate() {
             let slot = Slot { queue, position };
-            let produced =
-                if is_rejected { Err(Code::PurgeQueue) } else { self.produce(topic, partition, slot, &message) };
+            let produced = if is_rejected {
+                Err(Code::PurgeQueue)
+            } else {
+                self.produce(client, topic, partition, slot, &message)
+            };
             if let Err(code) = produced {
                 is_rejected = true;
                 let error = message.error(code, self.counts.name(topic));
-                self.client.context().shut();
-                self.client.context().inbox().put(Report { slot, outcome: Err(Box::new(error)) });
+                self.client().context().shut();
+                self.client().context().inbox().put(Report { slot, outcome: Err(Box::new(error)) });
             }
         }
     }
 
-    /// Must run before the client gets a batch's first record, or it would split the batch into several requests.
-    fn adjust_batch_size(&mut self) {
-        let sends_at_once = self.batcher.has_only_single_records_in_flight();
-        if sends_at_once != self.sends_at_once {
-            self.sends_at_once = sends_at_once;
-            let records = if sends_at_once { 1 } else { self.batcher.max_batch_records() };
-            self.client.raw().set_records_per_request(records);
-        }
-    }
-
-    fn produce(&mut self, topic: usize, partition: Option<i32>, slot: Slot, message: &Message) -> Result<(), Code> {
-        let tag =
-            Tag { slot, asks_for_partition: message.partition.is_some(), is_dated_by_row: message.is_dated_by_row };
-        let handle = self.topics.get_mut(topic).ok_or(Code::UnknownTopic)?;
-        handle.produce(message, partition.or(message.partition), tag.to_opaque())?;
-        self.is_unflushed |= !self.sends_at_once;
+    fn produce(
+        &mut self,
+        client: usize,
+        topic: usize,
+        partition: Option<i32>,
+        slot: Slot,
+        message: &Message,
+    ) -> Result<(), Code> {
+        let sender = self.pool.sender(client).ok_or(Code::PurgeQueue)?;
+        sender.produce(self.counts.name(topic), partition, slot, message)?;
         self.retention.on_sent(slot, topic, message.timestamp_ms);
         if partition.is_none() {
             self.counts.request(topic);
@@ -237,7 +245,7 @@ impl Producer {
             return;
         }
         self.stall_logged_at = Some(now);
-        let topic = self.counts.name(topic);
+        let topic: &str = self.counts.name(topic);
         let subject = subject_of(topic);
         // A leader election can stall a partition for some seconds.
         let severity = if age < STALL_LOG_INTERVAL { Severity::Warning } else { Severity::Error };
@@ -252,15 +260,21 @@ impl Producer {
     }
 
     fn apply_counts(&mut self) {
-        while let Some((topic, count)) = self.counts.try_next() {
-            self.on_lookup(topic, count);
+        while let Some((topic, partitions)) = self.counts.try_next() {
+            self.on_lookup(topic, partitions);
         }
     }
 
-    pub(super) fn on_lookup(&mut self, topic: usize, count: Option<usize>) {
+    pub(super) fn on_lookup(&mut self, topic: usize, partitions: Option<Partitions>) {
         self.awaits_lookup = false;
+        // The lookup has updated only the first client's metadata.
+        if let Some(found) = partitions
+            && self.batcher.partition_count(topic).is_some_and(|known| known != found.count)
+        {
+            self.retire_extra_clients("a topic's number of partitions has changed");
+        }
         if !self.defer_topic(topic) {
-            self.batcher.on_lookup(topic, count);
+            self.batcher.on_lookup(topic, partitions);
         }
     }
 
@@ -269,15 +283,15 @@ impl Producer {
         let details = undelivered(record);
         match code {
             Code::MessageSizeTooLarge => classify::too_large_for_producer(&details, self.settings.message_max_bytes()),
-            Code::Fatal => PurgeCause::of(&self.client).failure(&self.client, Code::Fatal, &details),
-            code => self.client.context().failure(code, &details),
+            Code::Fatal => PurgeCause::of(&self.pool).failure(self.client(), Code::Fatal, &details),
+            code => self.client().context().failure(code, &details),
         }
         .into()
     }
 
     /// Returns the reason why the client no longer accepts records.
     fn shut_reason(&self, record: &Undelivered<'_>) -> Failure {
-        self.client.context().fatal_login_error().unwrap_or_else(|| {
+        self.client().context().fatal_login_error().unwrap_or_else(|| {
             Failure::new(
                 Class::Withdrawn,
                 format!(
@@ -290,12 +304,11 @@ impl Producer {
     }
 }
 
-/// Waits until `send_at`, or until the end of the flush if records are waiting. Cancel-safe.
-pub(super) async fn send_is_due(send_at: Option<Instant>, flush: &mut Option<JoinHandle<bool>>, has_waiting: bool) {
-    let is_flushed = tokio::select! {
-        _ = async { flush.as_mut()?.await.ok() }, if has_waiting && flush.is_some() => true,
-        () = async { sleep_until(send_at.unwrap_or_else(Instant::now)).await }, if send_at.is_some() => false,
+/// Waits until `send_at`, or until the end of a flush if records are waiting. Cancel-safe.
+pub(super) async fn send_is_due(send_at: Option<Instant>, flush_ended: &Notify, has_waiting: bool) {
+    tokio::select! {
+        () = flush_ended.notified(), if has_waiting => {}
+        () = async { sleep_until(send_at.unwrap_or_else(Instant::now)).await }, if send_at.is_some() => {}
         else => std::future::pending().await,
-    };
-    flush.take_if(|_| is_flushed);
+    }
 }

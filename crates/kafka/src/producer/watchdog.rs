@@ -3,18 +3,22 @@
 //! A recreated topic's leader epochs start again at 0. librdkafka takes them for outdated metadata
 //! (`rd_kafka_toppar_leader_update`), and retries the former leader forever. A new client can duplicate unacknowledged
 //! records, so a stall alone is no reason for one.
+//!
+//! An extra client of the pool can also be stuck because a broker refuses to let it connect again, or because it has
+//! [forgotten the brokers](crate::client::bootstrap). The checks therefore always go through the first client.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use rdkafka::producer::{Producer as _, PurgeConfig};
+use rdkafka::producer::Producer as _;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 use walpost_core::internal::Finding;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 
-use super::Producer;
+use super::batching::FIRST_CLIENT;
+use super::{Producer, Purge};
 use crate::client::Client;
 use crate::client::release;
 use crate::client::topic_configs::{self, value_of};
@@ -66,13 +70,23 @@ impl Producer {
         self.watchdog.take_if(|watchdog| watchdog.batch != batch);
         if self.watch_at().is_some_and(|at| now >= at) {
             let mut task = JoinSet::new();
-            task.spawn(watch(self.client.clone(), self.settings.clone(), self.counts.shared_name(topic), partition));
+            let extra = self.extra_client_of_oldest_batch();
+            let topic = self.counts.shared_name(topic);
+            task.spawn(watch(self.client().clone(), extra, self.settings.clone(), topic, partition));
             self.watchdog = Some(Watchdog { batch, _task: task });
+        }
+    }
+
+    fn extra_client_of_oldest_batch(&mut self) -> Option<Client> {
+        match self.batcher.oldest_sender()? {
+            (FIRST_CLIENT, _) => None,
+            (extra, _) => Some(self.pool.sender(extra)?.client().clone()),
         }
     }
 }
 
-async fn watch(client: Client, settings: Settings, topic: Arc<str>, partition: i32) {
+/// Watches a batch of the first `client`, or of an `extra` one.
+async fn watch(client: Client, extra: Option<Client>, settings: Settings, topic: Arc<str>, partition: i32) {
     let mut is_reported = false;
     let suspicion = loop {
         let replicas = await_answers(&client, &topic, partition).await;
@@ -87,12 +101,41 @@ async fn watch(client: Client, settings: Settings, topic: Arc<str>, partition: i
             }
         }
     };
+    if let Some(extra) = extra {
+        return withdraw_from_extra_client(extra, topic, partition).await;
+    }
     warn!(code = "kafka_client_stuck", %topic, partition, "{suspicion}; replacing the Kafka client");
     // The withdrawn records make the caller reset the producer. A purge misses them while they are being retried.
     client.context().shut();
     loop {
         let client = client.clone();
-        spawn_blocking(move || client.purge(PurgeConfig::default().queue()));
+        spawn_blocking(move || Purge::Queued.apply(&client));
+        sleep(INTERVAL).await;
+    }
+}
+
+/// The checks used another connection than the batch, so the leader may still be working on it. The extra client is
+/// stuck only if a purge finds records that are in no request. Their failure shuts the pool.
+async fn withdraw_from_extra_client(extra: Client, topic: Arc<str>, partition: i32) {
+    loop {
+        let extra = extra.clone();
+        let topic = Arc::clone(&topic);
+        // The report of the batch cancels this task, but not the blocking one.
+        spawn_blocking(move || {
+            let was_shut = extra.context().is_shut();
+            Purge::Queued.apply(&extra);
+            // This waits for the reports. The client has retired by now, so it gets no batch that a flush could split.
+            extra.raw().flush(INTERVAL / 2);
+            if !was_shut && extra.context().is_shut() {
+                warn!(
+                    code = "kafka_client_stuck",
+                    %topic,
+                    partition,
+                    cause = extra.context().last_error(),
+                    "the records of an extra Kafka client do not reach a healthy partition; replacing the Kafka clients"
+                );
+            }
+        });
         sleep(INTERVAL).await;
     }
 }
@@ -120,6 +163,8 @@ async fn diagnose(settings: &Settings, topic: &str, replicas: Replicas) -> Diagn
         if finding.is_error() {
             return Diagnosis::TooFewReplicas(finding);
         }
+        // Kafka 3.6 refuses these records, but looks like a later release.
+        lasting::show(finding, Lifetime::For(4 * CHECKS * INTERVAL));
         return Diagnosis::ClientMayBeStuck(
             "records do not reach a partition that has fewer replicas than min.insync.replicas, or whose topic was \
              recreated",

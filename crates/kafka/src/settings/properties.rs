@@ -239,9 +239,18 @@ pub(crate) fn is_secret(name: &str) -> bool {
         || name.contains("key.pem")
 }
 
+/// Returns the properties that walpost defines, and librdkafka does not get.
+fn own() -> impl Iterator<Item = &'static str> {
+    token_source::PROPERTIES.iter().copied().chain([super::max_clients::PROPERTY])
+}
+
+pub(super) fn is_own(name: &str) -> bool {
+    own().any(|own| own == name)
+}
+
 /// Returns the most similar producer property, if one is close enough to suggest.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
-    walpost_core::util::nearest::nearest(name, PRODUCER.iter().chain(token_source::PROPERTIES).copied())
+    walpost_core::util::nearest::nearest(name, PRODUCER.iter().copied().chain(own()))
 }
 
 #[cfg(test)]

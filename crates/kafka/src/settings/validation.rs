@@ -11,8 +11,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaConfRes;
 
 use super::error::SettingError;
-use super::token_source;
-use super::{KILOBYTES, TIMEOUT, TRANSACTION_TIMEOUT, number};
+use super::{KILOBYTES, TIMEOUT, TRANSACTION_TIMEOUT, max_clients, number};
 use crate::settings::properties;
 
 /// A property that a delivery guarantee depends on, with the values that it allows and the reason.
@@ -117,7 +116,10 @@ fn property_error(name: &str, value: &str) -> Option<String> {
     if name == "bootstrap.servers" && super::servers::has_url(value) {
         return Some("the value is a URL; write host:port, as in \"kafka-1:9092,kafka-2:9092\"".to_owned());
     }
-    if token_source::PROPERTIES.contains(&name) {
+    if name == max_clients::PROPERTY {
+        return max_clients::error(value);
+    }
+    if properties::is_own(name) {
         return None;
     }
     guarantee_error(name, value).or_else(|| librdkafka_error(name, value)).or_else(|| number_suffix_error(name, value))

@@ -4,7 +4,13 @@
 //! the records of one round trip. It is no larger than that, because a backlog fills it and it then sets the memory
 //! use.
 //!
+//! A replicated partition gets more room in both parts. Its requests wait for the followers and for each other, so
+//! the brokers take far fewer of them, and only larger batches can keep up the rate.
+//!
 //! The linger grows with the record rate and with the number of partitions. At a low rate it is zero.
+//!
+//! A Kafka transaction has only one client, and commits after its last request. Where requests queue, a second batch for
+//! a partition therefore delays all records, and it pays to linger until the transaction has them all.
 
 use std::time::Duration;
 
@@ -27,6 +33,17 @@ const LARGEST_WAITING_PART: usize = 27_000;
 const RECORDS_PER_MILLISECOND: usize = 200;
 const MAX_ROUND_TRIP_MILLIS: usize = 40;
 
+/// A replicated partition counts this many times in the waiting part, and in the limit of the linger.
+const REPLICATED_WEIGHT: usize = 3;
+
+/// The records in flight for each replicated partition in use.
+const SENT_PER_REPLICATED_PARTITION: usize = 150;
+
+/// Replication enlarges the two parts up to these sizes, which leave room for a full pool of clients within the bound in
+/// `limits.md`. With a pool, the first also replaces [`LARGEST_WAITING_PART`].
+const LARGEST_REPLICATED_WAITING_PART: usize = 12_000;
+const LARGEST_REPLICATED_SENT_PART: usize = 8_000;
+
 /// The round trip is unknown until this many batches were acknowledged. The first ones include connecting.
 const ROUND_TRIP_SAMPLES: u32 = 10;
 
@@ -34,7 +51,7 @@ const ROUND_TRIP_SAMPLES: u32 = 10;
 const LOW_RATE: u64 = 2_000;
 
 /// The linger at 5,000 records per second and the smallest window. It is proportional to the rate, and to the waiting
-/// part of the window.
+/// part of the window without the room for replication.
 const LINGER: Duration = Duration::from_millis(5);
 const LINGER_RATE: u64 = 5_000;
 
@@ -44,6 +61,15 @@ const LINGER_LIMITS: (Duration, Duration) = (Duration::from_millis(20), Duration
 /// Lingering ends when no record has arrived for this long.
 const QUIET: Duration = Duration::from_millis(10);
 
+/// A transaction's records linger for this fraction of the time that requests have lately queued, if that time is at
+/// least `MIN_QUEUE_TIME`. The same fraction of that linger replaces `QUIET`.
+const QUEUE_TIME_DIVISOR: u32 = 4;
+const MIN_QUEUE_TIME: Duration = Duration::from_millis(100);
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(1);
+
+/// How long a queue time counts. Under load, the next transaction starts within this time.
+const QUEUE_TIME_COUNTS_FOR: Duration = Duration::from_millis(500);
+
 /// The rate is sampled at this interval, and averaged over about twice as long.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -51,9 +77,16 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Pacing {
     options: Options,
     partitions: usize,
+    /// How many of them are replicated.
+    replicated_partitions: usize,
+    /// Whether there are several clients, which need memory of their own.
+    pub(super) has_pool: bool,
     /// The shortest time that a batch has taken, and the number of batches.
     round_trip: Duration,
     round_trips: u32,
+    /// The longest time that a recent batch has queued, and when that batch was acknowledged.
+    queue_time: Duration,
+    queued_at: Instant,
     /// Records per second.
     rate: u64,
     sample_start: Instant,
@@ -68,8 +101,12 @@ impl Pacing {
         Self {
             options,
             partitions: 0,
+            replicated_partitions: 0,
+            has_pool: false,
             round_trip: Duration::MAX,
             round_trips: 0,
+            queue_time: Duration::ZERO,
+            queued_at: now,
             rate: 0,
             sample_start: now,
             sample_records: 0,
@@ -83,13 +120,23 @@ impl Pacing {
         self.has_new_record = true;
     }
 
-    pub(super) fn on_new_partition(&mut self) {
+    pub(super) fn on_new_partition(&mut self, is_replicated: bool) {
+        self.replicated_partitions += usize::from(is_replicated);
         self.partitions += 1;
     }
 
     pub(super) fn on_round_trip(&mut self, time: Duration) {
         self.round_trip = self.round_trip.min(time);
         self.round_trips = self.round_trips.saturating_add(1);
+    }
+
+    /// Notes how long an acknowledged batch has waited behind other requests.
+    pub(super) fn on_queue_time(&mut self, time: Duration, now: Instant) {
+        let time = time.min(MAX_QUEUE_TIME);
+        if time >= self.queue_time || now >= self.queued_at + QUEUE_TIME_COUNTS_FOR {
+            self.queue_time = time;
+            self.queued_at = now;
+        }
     }
 
     pub(super) fn tick(&mut self, now: Instant) {
@@ -123,24 +170,56 @@ impl Pacing {
         if let Some(linger) = self.options.linger {
             return since + linger;
         }
+        self.due_at_for_rate(since).max(self.due_at_for_queueing(since))
+    }
+
+    fn due_at_for_queueing(&self, since: Instant) -> Instant {
+        let has_queued = self.queue_time >= MIN_QUEUE_TIME && since < self.queued_at + QUEUE_TIME_COUNTS_FOR;
+        if !self.options.is_transactional || !has_queued {
+            return since;
+        }
+        let linger = self.queue_time / QUEUE_TIME_DIVISOR;
+        (since + linger).min(self.last_record_at + linger / QUEUE_TIME_DIVISOR)
+    }
+
+    fn due_at_for_rate(&self, since: Instant) -> Instant {
         if self.rate < LOW_RATE {
             return since;
         }
-        let limit = Duration::from_millis(self.partitions as u64).clamp(LINGER_LIMITS.0, LINGER_LIMITS.1);
-        let factor = self.rate as f64 / LINGER_RATE as f64 * self.waiting_part() as f64 / SMALLEST_PART as f64;
+        let limit = Duration::from_millis(self.weighted_partitions() as u64).clamp(LINGER_LIMITS.0, LINGER_LIMITS.1);
+        let factor =
+            self.rate as f64 / LINGER_RATE as f64 * self.records_for_partitions() as f64 / SMALLEST_PART as f64;
         // Consumers see a transaction's records only when it commits, so sending them early gains nothing.
         let linger = if self.options.is_transactional { limit } else { LINGER.mul_f64(factor).min(limit) };
         (since + linger).min(self.last_record_at + QUIET)
     }
 
     fn waiting_part(&self) -> usize {
-        (self.partitions * RECORDS_PER_PARTITION).clamp(SMALLEST_PART, LARGEST_WAITING_PART)
+        let for_replication = (self.weighted_partitions() * RECORDS_PER_PARTITION).min(LARGEST_REPLICATED_WAITING_PART);
+        self.records_for_partitions().max(for_replication)
+    }
+
+    /// Returns the waiting part without the room for replication.
+    fn records_for_partitions(&self) -> usize {
+        let largest = if self.has_pool { LARGEST_REPLICATED_WAITING_PART } else { LARGEST_WAITING_PART };
+        (self.partitions * RECORDS_PER_PARTITION).clamp(SMALLEST_PART, largest)
+    }
+
+    fn weighted_partitions(&self) -> usize {
+        self.partitions + (REPLICATED_WEIGHT - 1) * self.replicated_partitions
     }
 
     fn sent_part(&self) -> usize {
+        self.records_for_distance().max(self.records_for_replication()).max(SMALLEST_PART)
+    }
+
+    fn records_for_replication(&self) -> usize {
+        (self.replicated_partitions * SENT_PER_REPLICATED_PARTITION).min(LARGEST_REPLICATED_SENT_PART)
+    }
+
+    fn records_for_distance(&self) -> usize {
         let round_trip = if self.round_trips >= ROUND_TRIP_SAMPLES { millis(self.round_trip) } else { 0 };
-        (usize::try_from(round_trip).unwrap_or(usize::MAX).min(MAX_ROUND_TRIP_MILLIS) * RECORDS_PER_MILLISECOND)
-            .max(SMALLEST_PART)
+        usize::try_from(round_trip).unwrap_or(usize::MAX).min(MAX_ROUND_TRIP_MILLIS) * RECORDS_PER_MILLISECOND
     }
 }
 

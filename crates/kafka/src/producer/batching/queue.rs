@@ -17,6 +17,11 @@
 //! safeguards cover this. The delivery callback treats an implicit acknowledgement as a failure, so nothing is lost.
 //! And where the broker is known to lack the state, the *first write* is a single record, which *opens* the partition.
 //! Transactions need no first write, because any failure aborts them.
+//!
+//! # Moving to another client
+//!
+//! Each client has its own producer ID, and a broker keeps no order between two IDs. A partition therefore moves only
+//! while it has no batch in flight. The move closes it, because the broker may not know the new ID on this partition.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +29,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use walpost_core::port::{Ticket, Window};
 
-use super::Destination;
+use super::{Destination, FIRST_CLIENT};
 
 /// A partition closes again after this long without an acknowledgement. Meanwhile its topic may have been recreated, or
 /// the broker may have forgotten the producer (`producer.id.expiration.ms`, one day by default).
@@ -44,10 +49,20 @@ pub(crate) struct Entry<T> {
 #[derive(Debug)]
 pub(super) struct SentBatch {
     pub(super) number: u64,
+    pub(super) client: usize,
     pub(super) sent_at: Instant,
     pub(super) bytes: usize,
     tickets: Vec<Ticket>,
     unreported: usize,
+}
+
+/// A broker's acknowledgement of a batch.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Acknowledgement {
+    pub(super) at: Instant,
+    pub(super) leader: i32,
+    /// The client that sent the batch.
+    pub(super) client: usize,
 }
 
 #[derive(Debug)]
@@ -59,7 +74,9 @@ pub(super) struct Queue<T> {
     /// When the queue last became non-empty. `None` if it has never had a record.
     since: Option<Instant>,
     batch: Option<SentBatch>,
-    acknowledged_at: Option<Instant>,
+    /// The client for the next batch.
+    assigned_client: usize,
+    last_acknowledgement: Option<Acknowledgement>,
     /// Whether unassigned records wait for the result of a partition count lookup.
     awaits_lookup: bool,
 }
@@ -73,7 +90,8 @@ impl<T> Queue<T> {
             waiting,
             since: None,
             batch: None,
-            acknowledged_at: None,
+            assigned_client: FIRST_CLIENT,
+            last_acknowledgement: None,
             awaits_lookup: partition.is_none(),
         }
     }
@@ -109,16 +127,30 @@ impl<T> Queue<T> {
         self.since.filter(|_| !self.waiting.is_empty() && self.batch.is_none() && !self.awaits_lookup)
     }
 
-    pub(super) fn is_open(&self, now: Instant) -> bool {
-        self.acknowledged_at.is_some_and(|acknowledged_at| now < acknowledged_at + OPEN_FOR)
+    pub(super) fn assigned_client(&self) -> usize {
+        self.assigned_client
     }
 
-    pub(super) fn open(&mut self, now: Instant) {
-        self.acknowledged_at = Some(now);
+    pub(super) fn assign(&mut self, client: usize) {
+        self.assigned_client = client;
+    }
+
+    pub(super) fn last_acknowledgement(&self) -> Option<Acknowledgement> {
+        self.last_acknowledgement
+    }
+
+    /// Returns whether the next batch needs no first write.
+    pub(super) fn is_open(&self, now: Instant) -> bool {
+        self.last_acknowledgement.is_some_and(|last| last.client == self.assigned_client && now < last.at + OPEN_FOR)
+    }
+
+    /// Opens the partition for the client that has written to it.
+    pub(super) fn open(&mut self, acknowledgement: Acknowledgement) {
+        self.last_acknowledgement = Some(acknowledgement);
     }
 
     pub(super) fn close(&mut self) {
-        self.acknowledged_at = None;
+        self.last_acknowledgement = None;
     }
 
     /// Adds a record to the empty queue. Returns whether it is the first that a partition has ever had.
@@ -158,7 +190,8 @@ impl<T> Queue<T> {
 
     pub(super) fn on_sent(&mut self, number: u64, tickets: Vec<Ticket>, bytes: usize, now: Instant) {
         debug_assert!(self.batch.is_none(), "a partition has at most one batch in flight");
-        self.batch = Some(SentBatch { number, sent_at: now, bytes, unreported: tickets.len(), tickets });
+        let client = self.assigned_client;
+        self.batch = Some(SentBatch { number, client, sent_at: now, bytes, unreported: tickets.len(), tickets });
         self.awaits_lookup = self.partition.is_none();
     }
 

@@ -1,7 +1,10 @@
-//! Runs the batcher against a simulated client and cluster, with a seeded random schedule.
+//! Runs the batcher against simulated clients and a cluster, with a seeded random schedule.
 //!
 //! The brokers stall, fail, and accept any request of a producer that they do not know, as real ones do. Either they
 //! forget the producer at random, or the client splits batches at random (see [`Hazard`]).
+//!
+//! The pool grows and retires its extra clients at random, and leaders change, so partitions move at any moment. Each
+//! client is a producer of its own, which a broker may know on one partition and not on another.
 //!
 //! After a failure, the caller starts a new batcher and resends what was not acknowledged.
 //! Every record must arrive, and the first copies must be in order in each partition.
@@ -57,8 +60,14 @@ struct World {
     outstanding: BTreeSet<u64>,
     /// The client's requests, in order for each partition.
     requests: BTreeMap<Partition, VecDeque<Vec<(Slot, Ticket)>>>,
-    /// The partitions whose broker knows the current producer, and those where it has rejected a request.
-    known: BTreeSet<Partition>,
+    /// The number of clients that may get batches.
+    clients: usize,
+    /// The client of each partition's last batch, and how often that has changed.
+    senders: BTreeMap<Partition, usize>,
+    moves: usize,
+    /// The clients that the broker knows on each partition.
+    known: BTreeSet<(Partition, usize)>,
+    /// The partitions that have rejected a request.
     rejected: BTreeSet<Partition>,
     /// The topics whose partition count is being looked up.
     lookups: BTreeSet<usize>,
@@ -98,6 +107,9 @@ impl World {
             unsent: (0..RECORDS).collect(),
             outstanding: BTreeSet::new(),
             requests: BTreeMap::new(),
+            clients: 1,
+            senders: BTreeMap::new(),
+            moves: 0,
             known: BTreeSet::new(),
             rejected: BTreeSet::new(),
             lookups: BTreeSet::new(),
@@ -112,12 +124,14 @@ impl World {
         self.batcher = Batcher::new(self.options, self.now);
         self.counts.iter().for_each(|_| self.batcher.add_topic());
         self.lookups = (0..self.counts.len()).collect();
+        self.clients = 1;
+        self.senders.clear();
         self.known.clear();
         self.rejected.clear();
     }
 
     /// Returns whether the first copies of the records are in order in every partition.
-    fn run(mut self) -> bool {
+    fn run(&mut self) -> bool {
         for _ in 0..100_000 {
             if self.unsent.is_empty() && self.outstanding.is_empty() {
                 return self.check_logs();
@@ -128,19 +142,39 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.random.below(12) {
+        match self.random.below(14) {
             0..3 => (0..self.random.below(8)).for_each(|_| self.offer()),
             3..6 => self.send(),
             6..9 => self.answer(),
             9 => self.now += Duration::from_millis(self.random.below(120) as u64),
             10 => {
                 if let Some(topic) = self.lookups.pop_first() {
-                    self.batcher.on_lookup(topic, (self.random.below(3) > 0).then_some(self.counts[topic]));
+                    let partitions = Partitions { count: self.counts[topic], are_replicated: true };
+                    self.batcher.on_lookup(topic, (self.random.below(3) > 0).then_some(partitions));
                 }
             }
+            11..13 => self.adjust_pool(),
             _ => self.stalled = self.busy_partition().filter(|_| self.random.below(2) == 0),
         }
         assert_eq!(self.batcher.outstanding(), self.outstanding.len());
+    }
+
+    fn adjust_pool(&mut self) {
+        if self.random.below(5) == 0 {
+            self.clients = 1;
+            return self.batcher.use_only_first_client();
+        }
+        // A new client takes the number of a retired one, once that has closed. It has a new producer ID.
+        let next = self.clients;
+        if next < MAX_CLIENTS && !self.batcher.has_batches_in_flight(next) {
+            for (partition, client) in &self.senders {
+                assert!(*client != next || self.requests[partition].is_empty(), "a client closed with a request");
+            }
+            self.known.retain(|(_, client)| *client != next);
+            self.batcher.on_client_closed(next);
+            self.clients += 1;
+        }
+        self.batcher.spread(self.clients, self.now);
     }
 
     fn offer(&mut self) {
@@ -156,13 +190,16 @@ impl World {
     }
 
     fn send(&mut self) {
-        let is_flushing = self.random.below(3) == 0;
+        let mut flushing = Flushing::default();
+        flushing[..self.clients].fill_with(|| self.random.below(3) == 0);
+        let is_flushing = flushing.contains(&true);
         self.batcher.tick(self.now);
-        while let Some(batch) = self.batcher.next_batch(self.now, is_flushing) {
+        while let Some(batch) = self.batcher.next_batch(self.now, flushing) {
             assert!(self.rejected.is_empty(), "a batch follows a failure");
-            self.accept(&batch, is_flushing || self.hazard == Hazard::Splitting);
+            assert!(batch.client < self.clients, "a retired client got a batch");
+            self.accept(&batch, flushing[batch.client] || self.hazard == Hazard::Splitting);
         }
-        let deadline = self.batcher.deadline(is_flushing);
+        let deadline = self.batcher.deadline(flushing);
         assert!(deadline.is_none_or(|deadline| deadline > self.now), "the producer would spin");
         let will_wake =
             deadline.is_some() || is_flushing || self.busy_partition().is_some() || !self.lookups.is_empty();
@@ -170,7 +207,7 @@ impl World {
     }
 
     /// Takes a batch as the client does, and splits it into requests.
-    fn accept(&mut self, Batch { queue, topic, partition, entries }: &Batch<()>, may_split: bool) {
+    fn accept(&mut self, Batch { queue, client, topic, partition, entries }: &Batch<()>, may_split: bool) {
         let (bytes, limit) = (entries.iter().map(|entry| entry.bytes).sum::<usize>(), self.options.max_batch);
         assert!(entries.len() == 1 || (entries.len() <= limit.records && bytes <= limit.bytes));
         let count = i32::try_from(self.counts[*topic]).unwrap();
@@ -181,6 +218,8 @@ impl World {
         };
         self.lookups.extend(partition.is_none().then_some(*topic));
         let partition = partition.or(partition_of(entries[0].destination)).unwrap_or(count - 1);
+        let previous = self.senders.insert((*topic, partition), *client);
+        self.moves += usize::from(previous.is_some_and(|previous| previous != *client));
         let requests = self.requests.entry((*topic, partition)).or_default();
         assert!(requests.is_empty(), "a partition has two batches in flight");
         for (position, entry) in entries.iter().enumerate() {
@@ -204,19 +243,21 @@ impl World {
             return;
         }
         let request = self.requests.get_mut(&partition).unwrap().pop_front().unwrap();
+        let producer = (partition, self.senders[&partition]);
         if self.hazard == Hazard::Forgetting && self.random.below(2) == 0 {
-            self.known.remove(&partition);
+            self.known.remove(&producer);
         }
-        let is_out_of_sequence = self.rejected.contains(&partition) && self.known.contains(&partition);
+        let is_out_of_sequence = self.rejected.contains(&partition) && self.known.contains(&producer);
         let is_written = !is_out_of_sequence && self.random.below(25) > 0;
         if is_written {
-            self.known.insert(partition);
+            self.known.insert(producer);
             self.logs.entry(partition).or_default().extend(request.iter().map(|(_, ticket)| ticket.0));
         } else {
             self.rejected.insert(partition);
         }
+        let written = Written { partition: partition.1, leader: i32::from(self.random.below(4) == 0) };
         for (slot, ticket) in request {
-            assert_eq!(self.batcher.on_report(slot, is_written.then_some(partition.1), self.now), Some(ticket));
+            assert_eq!(self.batcher.on_report(slot, is_written.then_some(written), self.now), Some(ticket));
             assert!(self.outstanding.remove(&ticket.0), "{ticket:?} was reported twice");
             self.unsent.extend((!is_written).then_some(ticket.0));
         }
@@ -243,9 +284,13 @@ impl World {
 
 #[test]
 fn every_record_arrives_in_order() {
+    let mut runs_with_moves = 0;
     for seed in 0..SEEDS {
-        assert!(World::new(seed, Hazard::Splitting, true).run(), "seed {seed}");
+        let mut world = World::new(seed, Hazard::Splitting, true);
+        assert!(world.run(), "seed {seed}");
+        runs_with_moves += u64::from(world.moves > 0);
     }
+    assert!(runs_with_moves > SEEDS / 2, "partitions moved in only {runs_with_moves} runs");
 }
 
 #[test]

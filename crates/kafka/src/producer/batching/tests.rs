@@ -2,6 +2,8 @@
 
 use super::*;
 
+const NO_FLUSH: Flushing = [false; MAX_CLIENTS];
+const BROKERS: i32 = 3;
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// A batcher with one topic, and a clock.
@@ -16,13 +18,17 @@ fn options() -> Options {
     Options { capacity: Window::UNLIMITED, max_batch, linger: None, is_transactional: false }
 }
 
+fn unreplicated(count: usize) -> Partitions {
+    Partitions { count, are_replicated: false }
+}
+
 impl Fixture {
     fn new(options: Options, partitions: usize) -> Self {
         let now = Instant::now();
         let mut batcher = Batcher::new(options, now);
         batcher.add_topic();
         if partitions > 0 {
-            batcher.on_lookup(0, Some(partitions));
+            batcher.on_lookup(0, Some(unreplicated(partitions)));
         }
         Self { batcher, now, next_ticket: 0 }
     }
@@ -45,15 +51,25 @@ impl Fixture {
 
     fn due(&mut self) -> Vec<Batch<()>> {
         self.batcher.tick(self.now);
-        std::iter::from_fn(|| self.batcher.next_batch(self.now, false)).collect()
+        std::iter::from_fn(|| self.batcher.next_batch(self.now, NO_FLUSH)).collect()
     }
 
     fn acknowledge(&mut self, batches: &[Batch<()>]) {
         for Batch { queue, partition, entries, .. } in batches {
+            let partition = partition.unwrap_or(0);
+            let written = Written { partition, leader: partition % BROKERS };
             for position in 0..entries.len() {
-                self.batcher.on_report(Slot { queue: *queue, position }, partition.or(Some(0)), self.now).unwrap();
+                self.batcher.on_report(Slot { queue: *queue, position }, Some(written), self.now).unwrap();
             }
         }
+    }
+
+    /// Sends one record to each of the partitions, and returns the acknowledged batches.
+    fn deliver(&mut self, partitions: impl IntoIterator<Item = i32>) -> Vec<Batch<()>> {
+        self.push_to(partitions);
+        let due = self.due();
+        self.acknowledge(&due);
+        due
     }
 
     /// Spreads records over the partitions for five seconds, with a broker that answers within the millisecond. Returns
@@ -118,7 +134,7 @@ fn topic_sends_one_record_for_each_failed_lookup() {
     fixture.batcher.on_lookup(0, None);
     let first = fixture.due();
     assert_eq!(shapes(&first), [(None, 1)]);
-    fixture.batcher.on_lookup(0, Some(2));
+    fixture.batcher.on_lookup(0, Some(unreplicated(2)));
     fixture.push(Destination::Hash(6));
     assert_eq!(shapes(&fixture.due()), [], "the first record may be in any partition");
     fixture.acknowledge(&first);
@@ -140,7 +156,7 @@ fn linger_ends_when_the_source_pauses_or_the_caller_waits() {
     let mut fixture = Fixture::new(options(), 1_000);
     fixture.batch_size_at(100);
     assert_eq!(shapes(&fixture.due()), []);
-    let deadline = fixture.batcher.deadline(false).unwrap();
+    let deadline = fixture.batcher.deadline(NO_FLUSH).unwrap();
     assert!(deadline <= fixture.now + 10 * MILLISECOND);
     fixture.batcher.hurry();
     assert_eq!(fixture.due().len(), MAX_BATCHES);
@@ -152,7 +168,7 @@ fn fixed_linger_replaces_the_adaptive_one() {
     fixture.push_to([0]);
     assert_eq!(shapes(&fixture.due()), []);
     fixture.now += 70 * MILLISECOND;
-    assert_eq!(fixture.batcher.deadline(false), Some(fixture.now));
+    assert_eq!(fixture.batcher.deadline(NO_FLUSH), Some(fixture.now));
     assert_eq!(shapes(&fixture.due()), [(Some(0), 1)]);
 }
 
@@ -169,8 +185,8 @@ fn batch_fits_in_one_request() {
 fn only_single_records_are_sent_during_a_flush() {
     let mut fixture = Fixture::opened(options(), 2);
     fixture.push_to([0, 1, 1]);
-    assert_eq!(fixture.batcher.next_batch(fixture.now, true).unwrap().partition, Some(0));
-    assert!(fixture.batcher.next_batch(fixture.now, true).is_none());
+    assert_eq!(fixture.batcher.next_batch(fixture.now, [true; MAX_CLIENTS]).unwrap().partition, Some(0));
+    assert!(fixture.batcher.next_batch(fixture.now, [true; MAX_CLIENTS]).is_none());
     assert_eq!(shapes(&fixture.due()), [(Some(1), 2)]);
 }
 
@@ -179,7 +195,7 @@ fn overdue_batches_make_room_for_other_partitions() {
     let mut fixture = Fixture::new(options(), 101);
     fixture.push_to(0..101);
     assert_eq!(fixture.due().len(), MAX_BATCHES);
-    fixture.now = fixture.batcher.deadline(false).unwrap();
+    fixture.now = fixture.batcher.deadline(NO_FLUSH).unwrap();
     assert_eq!(shapes(&fixture.due()), [(Some(100), 1)]);
 }
 
@@ -225,4 +241,123 @@ fn records_for_any_partition_take_turns_and_avoid_a_stalled_one() {
         }
     }
     assert_eq!(used, [0, 1, 2, 1, 2, 1].map(|partition| (Some(partition), 2)));
+}
+
+#[test]
+fn replication_widens_the_window_only_for_many_partitions() {
+    for (count, are_replicated, expected) in
+        [(6, true, 5_000), (60, false, 6_100), (60, true, 18_800), (240, true, 22_400)]
+    {
+        let mut fixture = Fixture::new(options(), 0);
+        fixture.batcher.on_lookup(0, Some(Partitions { count, are_replicated }));
+        fixture.push_to(0..count.try_into().unwrap());
+        assert_eq!(fixture.batcher.window().records, expected, "{count} {are_replicated}");
+    }
+}
+
+#[test]
+fn only_replicated_partitions_cause_congestion() {
+    for (are_replicated, expected) in [(true, Traffic::Congested), (false, Traffic::Light)] {
+        let mut fixture = Fixture::new(options(), 0);
+        fixture.batcher.on_lookup(0, Some(Partitions { count: 60, are_replicated }));
+        fixture.push_to(0..60);
+        for batch in fixture.due() {
+            fixture.now += 5 * MILLISECOND;
+            fixture.acknowledge(&[batch]);
+        }
+        assert_eq!(fixture.batcher.congestion.traffic(), expected);
+    }
+}
+
+#[test]
+fn partitions_in_use_are_spread_evenly_for_each_leader() {
+    let mut fixture = Fixture::new(options(), 90);
+    fixture.deliver(0..90);
+    fixture.now += Duration::from_mins(1);
+    fixture.deliver(0..36);
+    for clients in [2, 3, 4, 6] {
+        fixture.batcher.spread(clients, fixture.now);
+        let batches = fixture.deliver(0..36);
+        for leader in 0..BROKERS {
+            let mut counts = vec![0; clients];
+            for batch in batches.iter().filter(|batch| batch.partition.unwrap() % BROKERS == leader) {
+                counts[batch.client] += 1;
+            }
+            assert_eq!(counts, vec![12 / clients; clients]);
+        }
+    }
+}
+
+#[test]
+fn moved_partition_waits_for_its_batch_and_starts_with_a_first_write() {
+    let mut fixture = Fixture::new(options(), 1);
+    fixture.push_to([0; 4]);
+    let first = fixture.due();
+    fixture.batcher.assign(first[0].queue, 1);
+    assert_eq!(shapes(&fixture.due()), []);
+    fixture.acknowledge(&first);
+    for size in [1, 2] {
+        let due = fixture.due();
+        assert_eq!((due[0].client, due[0].entries.len()), (1, size));
+        fixture.acknowledge(&due);
+    }
+}
+
+#[test]
+fn flush_holds_back_only_its_own_client() {
+    let mut fixture = Fixture::opened(options(), 2);
+    let queue = fixture.deliver([1])[0].queue;
+    fixture.batcher.assign(queue, 1);
+    fixture.push_to([0, 0, 1, 1]);
+    let mut flushing = NO_FLUSH;
+    flushing[FIRST_CLIENT] = true;
+    assert_eq!(fixture.batcher.next_batch(fixture.now, flushing).unwrap().partition, Some(1));
+    assert!(fixture.batcher.next_batch(fixture.now, flushing).is_none());
+}
+
+#[test]
+fn transaction_sends_one_batch_for_each_partition_while_requests_queue() {
+    let mut fixture = Fixture::opened(options(), 0);
+    fixture.batcher.on_lookup(0, Some(Partitions { count: 60, are_replicated: true }));
+    fixture.push_to(0..60);
+    for batch in fixture.due() {
+        fixture.now += 10 * MILLISECOND;
+        fixture.acknowledge(&[batch]);
+    }
+    for _ in 0..10 {
+        fixture.push_to([0]);
+        assert_eq!(shapes(&fixture.due()), []);
+        fixture.now += 10 * MILLISECOND;
+    }
+    fixture.batcher.hurry();
+    let due = fixture.due();
+    assert_eq!(shapes(&due), [(Some(0), 10)]);
+    fixture.acknowledge(&due);
+
+    fixture.now += Duration::from_secs(1);
+    assert_eq!(shapes(&fixture.deliver([0])), [(Some(0), 1)], "nothing lingers after a pause");
+}
+
+#[test]
+fn batch_that_waits_for_its_turn_is_not_stalled() {
+    let mut fixture = Fixture::new(options(), 6);
+    fixture.push_to(0..6);
+    let mut due = fixture.due();
+    fixture.acknowledge(&due.split_off(5));
+    for batch in due {
+        fixture.now += STALLED / 2;
+        fixture.due();
+        assert_eq!(fixture.batcher.stalled(), None);
+        fixture.acknowledge(&[batch]);
+    }
+}
+
+#[test]
+fn collected_records_do_not_all_reach_the_clients_at_once() {
+    let mut fixture = Fixture::opened(options(), 50);
+    for _ in 0..1_000 {
+        fixture.push_to(0..50);
+    }
+    let sizes: Vec<usize> = fixture.due().iter().map(|batch| batch.entries.len()).collect();
+    assert_eq!(sizes, [vec![1_000; 16], vec![SMALL_BATCH; 34]].concat());
 }

@@ -4,9 +4,15 @@
 //! place its first record, that queue sends the record and lets librdkafka find the partition. librdkafka thus reports
 //! its usual errors for a missing topic, and creates the topic if it may.
 
-use tokio::time::Instant;
+use super::queue::{Acknowledgement, Queue};
 
-use super::queue::Queue;
+/// What a lookup has found out about a topic's partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Partitions {
+    pub(crate) count: usize,
+    /// Whether they have followers, for which each request must wait.
+    pub(crate) are_replicated: bool,
+}
 
 /// How a record's partition is chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +30,7 @@ pub(super) struct Topic {
     unassigned: usize,
     /// The partition count, or 0 while it is unknown.
     count: usize,
+    is_replicated: bool,
     /// The queue of each partition. There may be more than `count`.
     queues: Vec<usize>,
     /// The partition that collects the records for any partition, until it sends its batch.
@@ -32,15 +39,26 @@ pub(super) struct Topic {
 
 impl Topic {
     pub(super) fn new(unassigned: usize) -> Self {
-        Self { unassigned, count: 0, queues: Vec::new(), sticky: 0 }
+        Self { unassigned, count: 0, is_replicated: false, queues: Vec::new(), sticky: 0 }
     }
 
     pub(super) fn unassigned(&self) -> usize {
         self.unassigned
     }
 
-    /// Sets the partition count. `index` is this topic's number.
-    pub(super) fn set_partitions<T>(&mut self, index: usize, count: usize, queues: &mut Vec<Queue<T>>) {
+    /// Returns the partition count, if it is known.
+    pub(super) fn count(&self) -> Option<usize> {
+        (self.count > 0).then_some(self.count)
+    }
+
+    pub(super) fn is_replicated(&self) -> bool {
+        self.is_replicated
+    }
+
+    /// Applies the result of a lookup. `index` is this topic's number.
+    pub(super) fn set_partitions<T>(&mut self, index: usize, partitions: Partitions, queues: &mut Vec<Queue<T>>) {
+        let Partitions { count, are_replicated } = partitions;
+        self.is_replicated = are_replicated;
         // A topic cannot shrink, so it was recreated.
         if count < self.count {
             self.queues.iter().for_each(|queue| queues[*queue].close());
@@ -84,12 +102,12 @@ impl Topic {
         &mut self,
         index: usize,
         partition: i32,
-        now: Instant,
+        acknowledgement: Acknowledgement,
         queues: &mut Vec<Queue<T>>,
     ) {
         let Ok(partition) = usize::try_from(partition) else { return };
         self.add_queues(index, partition + 1, queues);
-        queues[self.queues[partition]].open(now);
+        queues[self.queues[partition]].open(acknowledgement);
     }
 
     fn add_queues<T>(&mut self, index: usize, count: usize, queues: &mut Vec<Queue<T>>) {

@@ -1,0 +1,41 @@
+//! A full window and the largest pool of Kafka clients fit in the bound together.
+
+use std::time::Duration;
+
+use walpost_testkit::distant::DistantBrokers;
+use walpost_testkit::relay::Says as _;
+use walpost_testkit::servers::{Kafka, shared_postgres};
+
+use super::{MB, assert_peak_within, stated, use_release_binary};
+use crate::support::rig::{Rig, eventually};
+
+const TOPICS: usize = 50;
+const PARTITIONS_EACH: i32 = 10;
+
+#[test]
+#[ignore = "slow: creates 500 partitions on its own brokers"]
+fn backlog_for_five_hundred_replicated_partitions_stays_within_the_bound() {
+    let kafka = DistantBrokers::start(3, &Kafka::builder()).unwrap();
+    kafka.set_round_trip(Duration::from_millis(10));
+    let mut rig = Rig::empty_on(shared_postgres(), kafka.endpoint(), "replicated");
+    use_release_binary(&mut rig);
+    let names: Vec<String> = (0..TOPICS).map(|topic| rig.topic(&topic.to_string())).collect();
+    let topics: Vec<(&str, i32)> = names.iter().map(|name| (name.as_str(), PARTITIONS_EACH)).collect();
+    rig.kafka.create_topics(&topics).unwrap();
+    let route = rig.topic("${routedByValue}");
+    rig.configure(|config| config.outbox("public.outbox", &[("route.topic.replacement", &route)]));
+    rig.call(&["init", "--with-outbox"]).assert_success();
+    let insert = format!(
+        "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+         SELECT n % {TOPICS}, 'key-' || n, 'Changed', to_jsonb(repeat('x', 250)) FROM generate_series(1, 60000) AS n"
+    );
+
+    let relay = rig.start_streaming();
+    eventually("the largest pool", || {
+        let is_full = relay.log().says("[kafka_client_added] … clients=8");
+        rig.sql(&insert);
+        rig.call(&["wait", "--timeout", "2m"]).assert_success();
+        is_full
+    });
+    assert_peak_within(&relay, stated("with up to eight clients | {} MB") * MB);
+}
