@@ -74,6 +74,12 @@ fn exactly_once_survives_leader_and_coordinator_changes() {
 }
 
 #[test]
+#[ignore = "slow: starts a cluster of three brokers"]
+fn several_clients_survive_a_killed_leader_and_a_killed_relay() {
+    assert_run_passes(&[Fault::ClusterLeaderKill, Fault::RelayKill], Store::Postgres, Repeats::Allowed, 8 * PAUSE);
+}
+
+#[test]
 #[ignore = "slow: a minute of faults under load"]
 fn three_polling_relays_lose_nothing_and_keep_order() {
     reserve_cpu();

@@ -21,6 +21,9 @@
 //! **A fault that misses**, because no rows were in flight or it had no effect, is injected again. If it misses
 //! [`ATTEMPTS`] times, the run is inconclusive: it does not pass, but it has not found a bug in the relay.
 //!
+//! **On a cluster**, an at-least-once relay sends through several clients. Each fault waits a while for that, and the run
+//! is inconclusive if no fault met more than one. The proxies count the producer IDs on the wire.
+//!
 //! A run reports what went wrong, but not why. It prints its seed, which reproduces the schedule and the writers'
 //! requests. The exact moment at which a fault hits a process depends on the machine.
 //!
@@ -79,6 +82,10 @@ const MAX_LAG_MS: i64 = 2_000;
 /// How long to wait for the relay to keep up before injecting the next fault.
 const KEEP_UP_LIMIT: Duration = Duration::from_secs(60);
 
+/// How long a fault waits for the relay to send through this many clients. Each refused batch returns it to one.
+const POOL_LIMIT: Duration = Duration::from_secs(20);
+const WANTED_CLIENTS: usize = 3;
+
 /// Where the relay keeps its checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
@@ -105,6 +112,13 @@ pub struct Options {
     pub repeats: Repeats,
     /// How long a writer waits between transactions. Use [`PAUSE`] to saturate the relay.
     pub pause: Duration,
+}
+
+impl Options {
+    /// Returns whether the relay should send through several clients.
+    fn expects_pool(&self) -> bool {
+        self.is_cluster && self.store != Store::Kafka
+    }
 }
 
 /// The pause between a writer's transactions that saturates the relay.
@@ -144,7 +158,7 @@ pub fn run(
     let mut acts = Vec::new();
     'steps: for step in steps.take_while(|_| since.elapsed() < limit) {
         for _ in 0..ATTEMPTS {
-            let act = run.run_step(step)?;
+            let act = run.run_step(step, options)?;
             on_progress(&format!("{:>5.0} s {act}", since.elapsed().as_secs_f32()));
             let (is_hit, has_recovered) = (act.is_hit, act.caught_up.is_some());
             // A miss is recorded too, because it may have crashed the relay or withheld acknowledgements.
@@ -258,10 +272,19 @@ impl Run {
         });
     }
 
+    fn sending_clients(&self) -> usize {
+        self.stage.kafka.proxy(1).sending_producers()
+    }
+
     /// Injects one fault, heals it, and waits for the relay to recover.
-    fn run_step(&mut self, step: Step) -> Result<Act, Error> {
+    fn run_step(&mut self, step: Step, options: &Options) -> Result<Act, Error> {
         sleep_for(step.pause);
         self.wait_for_low_lag();
+        if options.expects_pool() {
+            // The outcome reports a run in which this never happens.
+            let _ = wait_until("several clients", POOL_LIMIT, || self.sending_clients() >= WANTED_CLIENTS);
+        }
+        let clients = self.sending_clients();
         self.phase.advance();
         let (checkpoint_ms, struck_ms) = (self.supervisor.checkpoint_ms(), now_ms());
         let effect = inject(self, &step)?;
@@ -299,6 +322,7 @@ impl Run {
             is_hit,
             facts: evidence,
             owed: pending,
+            clients,
             first_delivery: first.ok(),
             caught_up,
         })
@@ -353,6 +377,7 @@ impl Run {
         Ok(Outcome {
             seed: options.seed,
             repeats_allowed: options.repeats,
+            expects_pool: options.expects_pool(),
             acts,
             writers,
             misfits,

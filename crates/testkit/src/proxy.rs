@@ -187,6 +187,12 @@ impl Proxy {
         lock(&self.shared.producers).abandoned()
     }
 
+    /// Returns the number of producers that are sending side by side, through this proxy and its siblings.
+    #[must_use]
+    pub fn sending_producers(&self) -> usize {
+        lock(&self.shared.producers).sending(crate::clock::now_ms())
+    }
+
     /// Forwards new connections to another server.
     pub fn set_upstream(&self, upstream: SocketAddr) {
         self.rules.send_modify(|rules| rules.upstream = upstream);

@@ -27,6 +27,8 @@ pub struct Act {
     pub facts: String,
     /// The number of rows that were committed but not delivered during the fault.
     pub owed: i64,
+    /// The number of Kafka clients that were sending just before the fault.
+    pub clients: usize,
     /// The time from the heal to the first delivery of a new row, or `None` if none arrived.
     pub first_delivery: Option<Duration>,
     /// The time from the heal to the first delivery of a row committed after the heal.
@@ -54,7 +56,11 @@ impl fmt::Display for Act {
             f,
             "{number:>4}  {fault:<26} {word}, {} rows pending; new rows after {first}, caught up after {caught_up}; {}",
             self.owed, self.facts
-        )
+        )?;
+        if self.clients > 1 {
+            write!(f, "; {} clients were sending", self.clients)?;
+        }
+        Ok(())
     }
 }
 
@@ -65,6 +71,8 @@ pub struct Outcome {
     pub seed: u64,
     /// Whether duplicates are allowed at all.
     pub repeats_allowed: Repeats,
+    /// Whether the relay should have sent through several clients.
+    pub expects_pool: bool,
     /// Every injection, in order.
     pub acts: Vec<Act>,
     /// The writers' transaction and row counts.
@@ -100,11 +108,16 @@ impl Outcome {
         self.is_correct() && self.is_conclusive()
     }
 
-    /// Returns whether the run tested what it was meant to: every fault hit in one of its attempts, and dead letters
-    /// were both replayed and dropped.
+    /// Returns whether the run tested what it was meant to: every fault hit in one of its attempts, dead letters
+    /// were both replayed and dropped, and on a cluster a fault met several clients.
     fn is_conclusive(&self) -> bool {
         let has_hit = |step: &Step| self.acts.iter().any(|act| act.step.number == step.number && act.is_hit);
-        !self.acts.is_empty() && self.acts.iter().all(|act| has_hit(&act.step)) && self.has_looked_after_letters()
+        let have_all_hit = !self.acts.is_empty() && self.acts.iter().all(|act| has_hit(&act.step));
+        have_all_hit && self.has_looked_after_letters() && (!self.expects_pool || self.faults_with_pool() > 0)
+    }
+
+    fn faults_with_pool(&self) -> usize {
+        self.acts.iter().filter(|act| act.clients > 1).count()
     }
 
     /// Returns whether the relay kept every guarantee.
@@ -200,6 +213,10 @@ impl fmt::Display for Outcome {
         let [peak, limit] = [self.peak_memory, MAX_MEMORY].map(|bytes| bytes >> 20);
         let large = if self.is_small() { String::new() } else { format!(": NOT WITHIN THE LIMIT OF {limit} MiB") };
         writeln!(f, "relay: {} starts, peak memory {peak} MiB{large}", self.starts)?;
+        if self.expects_pool {
+            let most = self.acts.iter().map(|act| act.clients).max().unwrap_or(0);
+            writeln!(f, "clients: several were sending at {} faults, and at most {most}", self.faults_with_pool())?;
+        }
         let crashes = self.windows.len();
         writeln!(
             f,
@@ -274,6 +291,7 @@ mod tests {
             is_hit: true,
             facts: "it died".to_owned(),
             owed: 7,
+            clients: 1,
             first_delivery: recovered,
             caught_up: recovered,
         };
@@ -281,6 +299,7 @@ mod tests {
         Outcome {
             seed: 3,
             repeats_allowed: Repeats::Allowed,
+            expects_pool: false,
             acts: vec![act],
             writers: Report::default(),
             misfits: vec![(Misfit::NoTopic, 2)],

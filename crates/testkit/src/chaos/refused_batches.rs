@@ -40,6 +40,7 @@ mod tests {
             is_hit: true,
             facts: String::new(),
             owed: 1,
+            clients: 1,
             first_delivery: None,
             caught_up: Some(Duration::ZERO),
         }

@@ -12,6 +12,9 @@ const VERSIONS: RangeInclusive<i16> = 9..=12;
 /// After a batch is refused, a producer is expected to wait at least this long for its outstanding responses.
 const GRACE_MS: i64 = 1_000;
 
+/// A producer counts as sending for this long after a request.
+const SENDING_FOR_MS: i64 = 1_000;
+
 /// `NONE` and `DUPLICATE_SEQUENCE_NUMBER`.
 const WRITTEN: [i16; 2] = [0, 46];
 /// `MESSAGE_TOO_LARGE`, `RECORD_LIST_TOO_LARGE`, `INVALID_TIMESTAMP` and `INVALID_RECORD`.
@@ -19,7 +22,7 @@ const REFUSED: [i16; 4] = [10, 18, 32, 87];
 /// The broker rejects the batches that follow a refused one with this code.
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 
-/// A producer that ended with a refused batch while other batches were unacknowledged.
+/// A producer that had unacknowledged batches when a refused batch ended it, or ended the pool that it was part of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Abandoned {
     /// When the broker refused a batch, or when the producer last sent one if that is later, in Unix milliseconds.
@@ -88,6 +91,7 @@ pub(super) struct Producers(HashMap<i64, Producer>);
 struct Producer {
     /// For each batch without a known outcome, the number of attempts that the broker may have written.
     unacknowledged: HashMap<Batch, u32>,
+    first_sent_ms: i64,
     last_sent_ms: i64,
     refused_ms: Option<i64>,
 }
@@ -95,17 +99,18 @@ struct Producer {
 impl Producers {
     /// Records a request.
     pub(super) fn sent(&mut self, batch: Batch, now_ms: i64) {
-        let producer = self.0.entry(batch.producer).or_default();
+        let producer =
+            self.0.entry(batch.producer).or_insert_with(|| Producer { first_sent_ms: now_ms, ..Producer::default() });
         producer.last_sent_ms = now_ms;
         *producer.unacknowledged.entry(batch).or_default() += 1;
     }
 
     /// Records a response that was passed on to the client.
     pub(super) fn answered(&mut self, batch: &Batch, error: i16, now_ms: i64) {
-        let Some(producer) = self.0.get_mut(&batch.producer) else { return };
         if REFUSED.contains(&error) {
-            producer.refused_ms.get_or_insert(now_ms);
+            self.end_pool_of(batch.producer, now_ms);
         }
+        let Some(producer) = self.0.get_mut(&batch.producer) else { return };
         let is_late = producer.refused_ms.is_some_and(|refused_ms| now_ms > refused_ms + GRACE_MS);
         let is_rejected = REFUSED.contains(&error) || error == OUT_OF_ORDER_SEQUENCE_NUMBER;
         // A rejection settles only this attempt: an earlier one may have been written.
@@ -113,6 +118,21 @@ impl Producers {
         if (WRITTEN.contains(&error) && !is_late) || (is_rejected && is_only_attempt) {
             producer.unacknowledged.remove(batch);
         }
+    }
+
+    /// Marks a producer as refused, together with those that were sending beside it.
+    fn end_pool_of(&mut self, id: i64, now_ms: i64) {
+        let Some(since_ms) = self.0.get(&id).map(|producer| producer.first_sent_ms) else { return };
+        for producer in self.0.values_mut().filter(|producer| producer.last_sent_ms >= since_ms) {
+            producer.refused_ms.get_or_insert(now_ms);
+        }
+    }
+
+    /// Returns the number of producers that are sending side by side. One that has replaced another counts once.
+    pub(super) fn sending(&self, now_ms: i64) -> usize {
+        let newest_ms = self.0.values().map(|producer| producer.first_sent_ms).max().unwrap_or(0);
+        let since_ms = newest_ms.max(now_ms - SENDING_FOR_MS);
+        self.0.values().filter(|producer| producer.last_sent_ms >= since_ms).count()
     }
 
     /// Returns the producers that had a batch refused and left others unacknowledged, oldest first.
@@ -177,6 +197,25 @@ mod tests {
             }
         }
         producers.abandoned().iter().map(|abandoned| abandoned.records).sum()
+    }
+
+    #[test]
+    fn a_refusal_ends_the_producers_of_one_pool_and_no_earlier_one() {
+        let batch = |producer: u8| Batch {
+            producer: producer.into(),
+            epoch: 0,
+            topic: b"t".to_vec(),
+            partition: 0,
+            sequence: 0,
+            records: producer.into(),
+        };
+        let mut producers = Producers::default();
+        for (now_ms, producer, sending) in [(10, 1, 1), (20, 2, 1), (30, 3, 1), (40, 2, 2)] {
+            producers.sent(batch(producer), now_ms);
+            assert_eq!(producers.sending(now_ms), sending);
+        }
+        producers.answered(&batch(3), REFUSED[0], 50);
+        assert_eq!(producers.abandoned(), [Abandoned { at_ms: 50, records: 2 }]);
     }
 
     #[test]
