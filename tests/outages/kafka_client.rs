@@ -4,9 +4,11 @@ mod old_records;
 mod pool;
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::proxy::{Direction, Proxy};
 use walpost_testkit::relay::toml_string;
 use walpost_testkit::servers::{Certificates, Kafka, Scratch, shared_kafka, shared_postgres};
 
@@ -50,27 +52,33 @@ fn an_idle_relay_recreates_no_deleted_topic() {
 #[test]
 #[ignore = "slow: starts a broker that creates topics automatically"]
 fn idle_relay_lists_and_creates_no_topics() {
-    let kafka = Kafka::builder().property("auto.create.topics.enable", "true").start().unwrap();
+    let proxy = Proxy::to_port(0).unwrap();
+    let kafka =
+        Kafka::builder().property("auto.create.topics.enable", "true").proxied_by(proxy.port()).start().unwrap();
+    proxy.set_upstream((Ipv4Addr::LOCALHOST, kafka.proxied_port().unwrap()).into());
     let endpoint = kafka.endpoint();
+    // These names make a list of all topics far larger than any other response.
+    let foreign: Vec<String> = (0..100).map(|number| format!("{number:0>200}")).collect();
+    endpoint.create_topics(&Vec::from_iter(foreign.iter().map(|topic| (topic.as_str(), 1)))).unwrap();
+    let listing_bytes = foreign.concat().len() as u64;
     let mut rig = Rig::ready_on(shared_postgres(), endpoint, "sparse_probe", &["public.outbox"]);
     rig.configure(|config| {
         config
             .set("sink.kafka", "allow.auto.create.topics", "'true'")
             .set("sink.kafka", "topic.metadata.refresh.interval.ms", "'1000'")
-            .set("sink.kafka", "debug", "'metadata'")
-            .set("log", "level", "'info,librdkafka=debug'")
+            .set("sink.kafka", "bootstrap.servers", &toml_string(&proxy.address().to_string()))
     });
     let relay = rig.start_streaming();
     rig.insert("key", 0, 1);
     rig.assert_delivered(Repeats::Forbidden);
-    let listing = "Request metadata for all topics";
-    relay.wait_for_log(listing, LIMIT).unwrap();
-    let before = relay.log().matches(listing).count();
+    sleep_for(Duration::from_secs(5));
+    let before = proxy.bytes(Direction::ToClient);
     for seq in 1..=4 {
         rig.insert("key", seq, 1);
         sleep_for(Duration::from_secs(3));
     }
-    assert!(relay.log().matches(listing).count() <= before + 1, "{}", relay.log());
+    let received = proxy.bytes(Direction::ToClient) - before;
+    assert!((1..2 * listing_bytes).contains(&received), "the relay has received {received} bytes");
 
     // Neither the probe nor a refresh recreates the topic, but the next event does.
     let topic = rig.topic("0.order");

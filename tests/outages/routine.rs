@@ -113,3 +113,24 @@ fn quota_is_named_and_only_slows_delivery() {
         }
     }
 }
+
+#[test]
+#[ignore = "slow: starts a broker that creates topics automatically"]
+fn event_recreates_a_deleted_topic_instead_of_becoming_a_dead_letter() {
+    let kafka = Kafka::builder().property("auto.create.topics.enable", "true").start().unwrap();
+    for (section, key, value) in
+        [("sink.kafka", "allow.auto.create.topics", "'true'"), ("sink.topic_creation", "default.partitions", "1")]
+    {
+        let mut rig = open(kafka.endpoint(), "poll");
+        rig.configure(|config| config.set(section, key, value).set("dead_letter", "on_closed_route", "'dead_letter'"));
+        let relay = rig.start();
+        for idle in [0, 5, 0] {
+            write(&rig);
+            rig.call(&["wait"]).assert_success();
+            assert_eq!(rig.consumer().read_count(20, LIMIT).unwrap().len(), 20, "{key}");
+            rig.kafka.delete_topic(&rig.topic("order")).unwrap();
+            sleep_for(Duration::from_secs(idle));
+        }
+        assert!(!relay.log().contains("topic_missing"), "{key}: {}", relay.log());
+    }
+}

@@ -69,7 +69,13 @@ impl Producer {
         if may_be_rejected {
             let partition = self.batcher.partition(queue);
             let produced = self.produce(FIRST_CLIENT, topic, partition, Slot { queue, position: 0 }, &message);
-            produced.map_err(|code| self.refusal(code, record))?;
+            if let Err(code) = produced {
+                if self.may_succeed_with_new_client(queue, &message.error(code, &record.topic)) {
+                    self.client().context().shut();
+                    return Err(self.shut_reason(&undelivered(record)).into());
+                }
+                return Err(self.refusal(code, record));
+            }
             self.batcher.on_sent_alone(queue, ticket, bytes, Instant::now());
         } else {
             self.batcher.push(queue, Entry { ticket, destination, bytes, record: message }, Instant::now);
@@ -181,11 +187,11 @@ impl Producer {
     fn may_succeed_with_new_client(&self, queue: usize, error: &DeliveryError) -> bool {
         // A record without a partition follows a failed lookup, so its error is current.
         let Some(partition) = self.batcher.partition(queue) else { return false };
-        let is_from_extra_client = self.batcher.sender_of(queue) != Some(FIRST_CLIENT);
+        let is_from_extra_client = self.batcher.sender_of(queue).is_some_and(|client| client != FIRST_CLIENT);
+        // If the topic was deleted, the next lookup creates it.
+        let is_recreated = self.creates_topics || self.settings.topic_creation().is_some();
         match error.code {
-            Code::UnknownTopic | Code::UnknownPartition if is_from_extra_client => true,
-            // An idle client has seen that the topic was deleted. The next lookup creates it.
-            Code::UnknownTopic => self.creates_topics,
+            Code::UnknownTopic | Code::UnknownPartition if is_from_extra_client || is_recreated => true,
             // The producer chose a partition that a recreated topic lacks.
             Code::UnknownPartition => error.partition.is_none() && partition > 0,
             _ => false,
