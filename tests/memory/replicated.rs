@@ -12,6 +12,14 @@ use crate::support::rig::{Rig, eventually};
 const TOPICS: usize = 50;
 const PARTITIONS_EACH: i32 = 10;
 
+fn deliver(rig: &Rig, events: u32) {
+    rig.sql(&format!(
+        "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+         SELECT n % {TOPICS}, 'key-' || n, 'Changed', to_jsonb(repeat('x', 250)) FROM generate_series(1, {events}) AS n"
+    ));
+    rig.call(&["wait", "--timeout", "2m"]).assert_success();
+}
+
 #[test]
 #[ignore = "slow: creates 500 partitions on its own brokers"]
 fn backlog_for_five_hundred_replicated_partitions_stays_within_the_bound() {
@@ -25,17 +33,14 @@ fn backlog_for_five_hundred_replicated_partitions_stays_within_the_bound() {
     let route = rig.topic("${routedByValue}");
     rig.configure(|config| config.outbox("public.outbox", &[("route.topic.replacement", &route)]));
     rig.call(&["init", "--with-outbox"]).assert_success();
-    let insert = format!(
-        "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
-         SELECT n % {TOPICS}, 'key-' || n, 'Changed', to_jsonb(repeat('x', 250)) FROM generate_series(1, 60000) AS n"
-    );
 
     let relay = rig.start_streaming();
+    // New partitions stall until their followers have started. A backlog would then fill `[limits]`, which has its own
+    // bound.
     eventually("the largest pool", || {
-        let is_full = relay.log().says("[kafka_client_added] … clients=8");
-        rig.sql(&insert);
-        rig.call(&["wait", "--timeout", "2m"]).assert_success();
-        is_full
+        deliver(&rig, 5_000);
+        relay.log().says("[kafka_client_added] … clients=8")
     });
-    assert_peak_within(&relay, stated("with up to eight clients | {} MB") * MB);
+    deliver(&rig, 150_000);
+    assert_peak_within(&relay, stated("| 500 partitions | {} MB") * MB);
 }

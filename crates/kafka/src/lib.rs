@@ -55,5 +55,6 @@ pub mod internal {
     pub use crate::client::release::too_old_for_transactions;
     pub use crate::dlq::dlq_topic_findings;
     pub use crate::producer::partitioner::{key_hash, partitioner_name};
+    pub use crate::producer::pool::close_extra_clients;
     pub use crate::reader::events::{Removals, is_compacted, partition_count, removals, topic_exists};
 }

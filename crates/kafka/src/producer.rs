@@ -15,7 +15,7 @@ mod cause;
 mod closed_topics;
 pub(crate) mod partition_counts;
 pub(crate) mod partitioner;
-mod pool;
+pub(crate) mod pool;
 pub(crate) mod probe;
 pub(crate) mod record;
 mod retention;

@@ -421,8 +421,10 @@ section! {
         /// librdkafka producer properties, passed through under their own names. `bootstrap.servers` is required.
         /// Configure TLS and SASL here too. If `linger.ms` is unset, batching adapts to the load: a single record is
         /// sent immediately, and a busy stream is batched for longer as its rate and its number of partitions grow.
+        ///
         /// walpost's own property `max.clients` limits the [clients that share the
         /// partitions](kafka.md#many-partitions) of a replicated cluster. It takes 1 to 8, and the default is 8.
+        /// Exactly-once delivery ignores it, and uses one client.
         kafka: Properties<true> = Properties::default(),
             "{ \"bootstrap.servers\" = \"127.0.0.1:9092\" }" | "{ \"bootstrap.servers\" = \"127.0.0.1:9093\" }";
         /// Makes walpost create missing event topics. It takes Kafka Connect's `topic.creation.*` options without that

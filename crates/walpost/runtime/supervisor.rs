@@ -188,6 +188,7 @@ impl Supervisor {
     pub(crate) async fn supervise(mut self, on_first_stream: impl Fn()) -> (SelectedSink, Outcome) {
         loop {
             let ending = self.attempt(&on_first_stream).await;
+            self.sink.close_extra_clients();
             let cause = ending.metric_label();
             let is_fenced = matches!(ending, AttemptEnd::Fenced(_));
             let is_failover = matches!(ending, AttemptEnd::NoPrimary(_));

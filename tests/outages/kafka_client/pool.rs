@@ -326,3 +326,18 @@ fn poll_mode_uses_the_pool_and_keeps_each_key_in_order() {
         next[key] += 1;
     }
 }
+
+#[test]
+#[ignore = "slow: extends clean_stop_leaves_no_duplicate"]
+fn relay_that_becomes_a_standby_keeps_one_client() {
+    let kafka = lock_brokers();
+    let rig = rig_on(&kafka, "pool_demoted");
+    let relay = start_with_full_pool(&rig);
+    rig.call(&["wait"]).assert_success();
+    relay.sigstop().unwrap();
+    rig.sql(&format!("SELECT pg_terminate_backend({})", rig.walsender().unwrap()));
+    let _successor = rig.start_streaming();
+    relay.sigcont().unwrap();
+    eventually("the extra clients to close", || clients_of(&relay) == 1);
+    assert_delivered(&rig, Repeats::Allowed);
+}

@@ -32,6 +32,8 @@ pub(crate) struct Context {
     servers: String,
     /// The client's owner reports connection errors, so they are logged only for debugging.
     is_quiet: bool,
+    /// Whether the client belongs to a pool, and is not its first.
+    is_extra: bool,
     shared: Arc<Shared>,
     /// The last event was a success, so the delivery callback can skip the lock.
     is_healthy: AtomicBool,
@@ -98,7 +100,7 @@ impl Context {
     /// Returns the context for an extra client of the same pool. Its rejected login is never fatal, and only the first
     /// client logs outages.
     pub(crate) fn for_extra_client(&self) -> Self {
-        Self { is_quiet: true, shared: Arc::clone(&self.shared), ..self.successor() }
+        Self { is_quiet: true, is_extra: true, shared: Arc::clone(&self.shared), ..self.successor() }
     }
 
     pub(crate) fn inbox(&self) -> &Inbox {
@@ -371,9 +373,12 @@ impl ClientContext for Context {
         // Failed connections also reach the error callback, which logs them once. Configuration warnings concern
         // properties that walpost sets itself or has already validated.
         let is_logged_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
+        // All clients of a pool see the same changes of the cluster.
+        let is_duplicate = self.is_extra && matches!(facility, "METADATAUPDATE" | "PARTCNT" | "TOPICID" | "LEADER");
         // A broker answers so while it fetches its first block of producer IDs, and librdkafka retries.
         let is_routine = facility == "GETPID" && text.contains("Coordinator load in progress");
         match level {
+            _ if is_duplicate => debug!(target: "librdkafka", facility, "{text}"),
             RDKafkaLogLevel::Emerg
             | RDKafkaLogLevel::Alert
             | RDKafkaLogLevel::Critical

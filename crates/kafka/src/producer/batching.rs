@@ -63,7 +63,7 @@ const OVERDUE: Duration = Duration::from_millis(200);
 /// With this many records in flight, a further batch has at most [`SMALL_BATCH`] records. librdkafka's copies double the
 /// memory of a record, so the records that have collected during a stall must not all reach it at once.
 const MANY_SENT_RECORDS: usize = 16_000;
-const SMALL_BATCH: usize = 60;
+const SMALL_BATCH: usize = 20;
 
 /// A partition is stalled once its batch has been the oldest in flight for this long, and a newer batch was
 /// acknowledged. Until it is the oldest, it may only be waiting for its turn.
@@ -201,9 +201,10 @@ impl<T> Batcher<T> {
     }
 
     /// Returns how many records the caller should keep pending. While some partitions are stalled and others are not,
-    /// there is no limit, so that the stalled records do not fill the window.
+    /// there is no limit, so that the stalled records do not fill the window. A pool first retires its extra clients,
+    /// because the bound on memory has no room for both.
     pub(crate) fn window(&self) -> Window {
-        if self.is_stalled { Window::UNLIMITED } else { self.pacing.window() }
+        if self.is_stalled && !self.pacing.has_pool { Window::UNLIMITED } else { self.pacing.window() }
     }
 
     /// Returns the topic and the number of the partition that has been stalled for longest, and when it sent its batch.
@@ -217,10 +218,10 @@ impl<T> Batcher<T> {
         Some((queue.topic(), queue.partition()?, queue.batch()?.sent_at))
     }
 
-    /// Returns the client of the oldest batch in flight and when it was sent, even if the batch has no partition.
+    /// Returns the client of the oldest batch in flight and since when it is the oldest, even if it has no partition.
     pub(crate) fn oldest_sender(&self) -> Option<(usize, Instant)> {
         let batch = self.queues[*self.in_flight.front()?].batch()?;
-        Some((batch.client, batch.sent_at))
+        Some((batch.client, batch.sent_at.max(self.oldest_ended_at)))
     }
 
     /// Returns a topic's partition count, if it is known.

@@ -35,7 +35,8 @@ use super::sender::Sender;
 use crate::client::{Client, run_in_background};
 use crate::settings::Settings;
 
-/// The extra clients retire when a batch has been in flight for this long.
+/// The extra clients retire when the same batch has been the oldest in flight for this long. A long queue that moves
+/// is no stall, and needs the clients most.
 const STALL_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Pool {
@@ -175,7 +176,7 @@ impl Producer {
         let traffic = self.batcher.congestion.traffic();
         self.batcher.congestion.start_interval();
         let decision = self.pool.sizing.review(traffic, self.pool.size(), now);
-        if self.batcher.oldest_sender().is_some_and(|(_, sent_at)| now >= sent_at + STALL_LIMIT) {
+        if self.batcher.oldest_sender().is_some_and(|(_, since)| now >= since + STALL_LIMIT) {
             return self.retire_extra_clients("a partition has stalled");
         }
         if self.pool.is_retiring {
@@ -245,6 +246,14 @@ impl Producer {
             self.pool.is_retiring = false;
             debug!("closed the extra Kafka clients");
         }
+    }
+}
+
+/// Closes the extra clients of a producer whose caller stops waiting for reports, so that no timer would close them.
+pub fn close_extra_clients(producer: &mut Producer) {
+    producer.retire_extra_clients("the stream has ended");
+    if producer.pool.is_retiring && !producer.client().context().is_shut() {
+        producer.close_retired_clients();
     }
 }
 

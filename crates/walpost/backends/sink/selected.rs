@@ -68,6 +68,14 @@ impl SelectedSink {
         Ok(sink)
     }
 
+    /// Closes the connections that only a busy sink needs. Nothing polls the sink between two sessions.
+    pub(crate) fn close_extra_clients(&mut self) {
+        #[cfg(feature = "kafka")]
+        if let Self::Kafka(producer) = self {
+            walpost_kafka::internal::close_extra_clients(producer);
+        }
+    }
+
     /// Opens the sink of a command that publishes but writes no checkpoint.
     pub(crate) fn open_without_transactions(settings: &Settings) -> Result<Self, Failure> {
         match settings.sink_settings() {

@@ -211,6 +211,10 @@ fn window_is_unlimited_only_while_some_partitions_are_stalled_and_others_are_not
     fixture.due();
     assert_eq!(fixture.batcher.window(), Window::UNLIMITED);
     assert_eq!(fixture.batcher.stalled(), Some((0, 0, fixture.now - STALLED)));
+    fixture.batcher.spread(2, fixture.now);
+    assert_eq!(fixture.batcher.window(), Window::SMALLEST, "the extra clients have yet to retire");
+    fixture.batcher.use_only_first_client();
+    assert_eq!(fixture.batcher.window(), Window::UNLIMITED);
     fixture.acknowledge(&due[..1]);
     fixture.due();
     assert_eq!(fixture.batcher.window(), Window::SMALLEST);
