@@ -432,8 +432,20 @@ impl<T> Batcher<T> {
         self.in_flight.len() - self.overdue >= MAX_BATCHES
     }
 
+    /// Requests for replicated partitions often queue for longer than [`OVERDUE`]. More of them would only take memory,
+    /// because each has its own buffer for compression. So they are overdue only once the queue has stopped moving, and
+    /// a pool has retired its extra clients.
     fn next_overdue_at(&self) -> Option<Instant> {
-        Some(self.queues[*self.in_flight.get(self.overdue)?].batch()?.sent_at + OVERDUE)
+        if self.pacing.has_pool {
+            return None;
+        }
+        let queue = &self.queues[*self.in_flight.get(self.overdue)?];
+        let overdue_at = queue.batch()?.sent_at + OVERDUE;
+        if !self.topics[queue.topic()].is_replicated() {
+            return Some(overdue_at);
+        }
+        let (_, oldest_since) = self.oldest_sender()?;
+        Some(overdue_at.max(oldest_since + STALLED))
     }
 
     /// Returns when the oldest batch makes its partition count as stalled, if a newer batch was acknowledged.

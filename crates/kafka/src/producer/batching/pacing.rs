@@ -39,10 +39,10 @@ const REPLICATED_WEIGHT: usize = 3;
 /// The records in flight for each replicated partition in use.
 const SENT_PER_REPLICATED_PARTITION: usize = 150;
 
-/// Replication enlarges the two parts up to these sizes, which leave room for a full pool of clients within the bound in
-/// `limits.md`. With a pool, the first also replaces [`LARGEST_WAITING_PART`].
+/// Replication enlarges the waiting part and the window up to these sizes, which leave room for a full pool of clients
+/// within the bound in `limits.md`. With a pool, the first also replaces [`LARGEST_WAITING_PART`].
 const LARGEST_REPLICATED_WAITING_PART: usize = 12_000;
-const LARGEST_REPLICATED_SENT_PART: usize = 8_000;
+const LARGEST_REPLICATED_WINDOW: usize = 18_000;
 
 /// The round trip is unknown until this many batches were acknowledged. The first ones include connecting.
 const ROUND_TRIP_SAMPLES: u32 = 10;
@@ -214,7 +214,8 @@ impl Pacing {
     }
 
     fn records_for_replication(&self) -> usize {
-        (self.replicated_partitions * SENT_PER_REPLICATED_PARTITION).min(LARGEST_REPLICATED_SENT_PART)
+        let room = LARGEST_REPLICATED_WINDOW.saturating_sub(self.waiting_part());
+        (self.replicated_partitions * SENT_PER_REPLICATED_PARTITION).min(room)
     }
 
     fn records_for_distance(&self) -> usize {

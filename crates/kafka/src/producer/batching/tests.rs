@@ -250,7 +250,7 @@ fn records_for_any_partition_take_turns_and_avoid_a_stalled_one() {
 #[test]
 fn replication_widens_the_window_only_for_many_partitions() {
     for (count, are_replicated, expected) in
-        [(6, true, 5_000), (60, false, 6_100), (60, true, 18_800), (240, true, 22_400)]
+        [(6, true, 5_000), (60, false, 6_100), (60, true, 18_000), (240, true, 18_000)]
     {
         let mut fixture = Fixture::new(options(), 0);
         fixture.batcher.on_lookup(0, Some(Partitions { count, are_replicated }));
@@ -364,4 +364,21 @@ fn collected_records_do_not_all_reach_the_clients_at_once() {
     }
     let sizes: Vec<usize> = fixture.due().iter().map(|batch| batch.entries.len()).collect();
     assert_eq!(sizes, [vec![1_000; 16], vec![SMALL_BATCH; 34]].concat());
+}
+
+#[test]
+fn replicated_batches_are_overdue_only_when_their_queue_stops_and_the_pool_has_retired() {
+    let mut fixture = Fixture::new(options(), 0);
+    fixture.batcher.on_lookup(0, Some(Partitions { count: 150, are_replicated: true }));
+    fixture.push_to(0..150);
+    for batch in fixture.due().drain(..10) {
+        fixture.now += OVERDUE;
+        fixture.acknowledge(&[batch]);
+        assert_eq!(fixture.due().len(), 1);
+    }
+    fixture.batcher.spread(2, fixture.now);
+    fixture.now += STALLED;
+    assert_eq!(shapes(&fixture.due()), []);
+    fixture.batcher.use_only_first_client();
+    assert_eq!(fixture.due().len(), 40);
 }
