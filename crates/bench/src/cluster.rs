@@ -1,7 +1,7 @@
 //! The cluster workload: three brokers with three replicas, and a delay between them and in front of them.
 //!
-//! The loads at 10 ms leave CPU time unused on a small machine, so they stand for a nearer cluster at a higher rate. The
-//! load at 2 ms fills two CPUs.
+//! The loads at 10 ms leave CPU time unused on a small machine, so they stand for a nearer cluster at a higher rate.
+//! The load at 2 ms nearly fills two CPUs.
 
 use anyhow::Result;
 

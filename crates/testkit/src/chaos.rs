@@ -21,8 +21,8 @@
 //! **A fault that misses**, because no rows were in flight or it had no effect, is injected again. If it misses
 //! [`ATTEMPTS`] times, the run is inconclusive: it does not pass, but it has not found a bug in the relay.
 //!
-//! **On a cluster**, an at-least-once relay sends through several clients. Each fault waits a while for that, and the run
-//! is inconclusive if no fault met more than one. The proxies count the producer IDs on the wire.
+//! **On a cluster**, an at-least-once relay sends through several clients. Each fault waits a while for that, and the
+//! run is inconclusive if no fault met more than one. The proxies count the producer IDs on the wire.
 //!
 //! A run reports what went wrong, but not why. It prints its seed, which reproduces the schedule and the writers'
 //! requests. The exact moment at which a fault hits a process depends on the machine.

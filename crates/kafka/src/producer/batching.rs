@@ -60,8 +60,8 @@ pub(crate) const MAX_BATCHES: usize = 100;
 /// A batch is overdue after this time without an acknowledgement.
 const OVERDUE: Duration = Duration::from_millis(200);
 
-/// With this many records in flight, a further batch has at most [`SMALL_BATCH`] records. librdkafka's copies double the
-/// memory of a record, so the records that have collected during a stall must not all reach it at once.
+/// With this many records in flight, a further batch has at most [`SMALL_BATCH`] records. librdkafka's copies double
+/// the memory of a record, so the records that have collected during a stall must not all reach it at once.
 const MANY_SENT_RECORDS: usize = 16_000;
 const SMALL_BATCH: usize = 20;
 

@@ -3,8 +3,8 @@
 //! librdkafka has no call that takes a whole batch with headers. The sender passes the records in one by one while the
 //! client's `linger.ms` holds them back, and then flushes.
 //!
-//! A flush wakes two threads twice, which costs more than sending one record. So while every batch in flight is a single
-//! record, the sender lowers the client's batch size to one instead. The client then sends each record at once.
+//! A flush wakes two threads twice, which costs more than sending one record. So while every batch in flight is a
+//! single record, the sender lowers the client's batch size to one instead. The client then sends each record at once.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -9,8 +9,8 @@
 //!
 //! The linger grows with the record rate and with the number of partitions. At a low rate it is zero.
 //!
-//! A Kafka transaction has only one client, and commits after its last request. Where requests queue, a second batch for
-//! a partition therefore delays all records, and it pays to linger until the transaction has them all.
+//! A Kafka transaction has only one client, and commits after its last request. Where requests queue, a second batch
+//! for a partition therefore delays all records, and it pays to linger until the transaction has them all.
 
 use std::time::Duration;
 
