@@ -164,8 +164,10 @@ fn half_open_resets_server_and_leaves_client_silent() {
 
 #[test]
 fn unreachable_upstream_resets_client() {
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
-    let proxy = Proxy::to_port(port).unwrap();
+    // Nothing listens on the local port of an open connection. Unlike a free port, no other test can take it.
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let connection = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let proxy = Proxy::to_port(connection.local_addr().unwrap().port()).unwrap();
     let client = TcpStream::connect(proxy.address()).unwrap();
     client.set_read_timeout(Some(LIMIT)).unwrap();
     assert!(is_reset(&client));
