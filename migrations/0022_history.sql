@@ -22,4 +22,5 @@ CREATE TABLE IF NOT EXISTS walpost.history (
     progress       jsonb
 );
 
-COMMENT ON TABLE walpost.history IS 'The operations that walpost history lists. You may delete old rows.';
+COMMENT ON TABLE walpost.history IS
+    'The operations that walpost history lists. Do not delete rows: open ones are alarms, and others explain deletes.';

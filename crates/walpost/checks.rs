@@ -4,9 +4,10 @@
 //! relay stores the counts of its redaction rules.
 
 mod context;
-pub(crate) mod delayed;
+mod delayed;
 pub(crate) mod dlq;
 pub(crate) mod failover;
+pub(crate) mod gaps;
 mod poll;
 mod records;
 mod rows;
@@ -105,6 +106,7 @@ list! {
     // A denied function can make any later check fail, which ends the list.
     servers::functions: Database, Setup, [Check, Status, Start];
     slot::start: Wal, Setup, [Check, Status];
+    gaps::unreadable_slot: Wal, Setup, [Check, Status, Wait];
     slot::health: Wal, Health, [Check, Status];
     slot::two_phase: Wal, Setup, [Check, Status, Start];
     // The stream watches these two itself, because they stop it.
@@ -130,7 +132,7 @@ list! {
     dlq::orphans: Wal, Setup, [Check, Status];
     dlq::health: Wal, Health, [Check, Status];
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
-    delayed::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
+    gaps::skipped_rows: Wal, Health, [Check, Status, Wait, Relay];
     delayed::retired_outboxes: Wal, Setup, [Check, Status, Start];
     poll::setup: Poll, Setup, [Check, Status, Init, Relay];
     poll::statuses: Poll, Setup, [Check, Status, Init, Wait, Relay];
@@ -151,6 +153,7 @@ list! {
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
     rows::deletes: Wal, Advice, [Check];
     rows::ids: Database, Setup, [Check, Status, Start];
+    rows::event_times: Database, Setup, [Check, Status, Start];
     rows::shared_ids: Wal, Setup, [Check, Status, Start];
     rows::deferral_order: Wal, Advice, [Check];
     rows::updates: Wal, Setup, [Check, Status, Drain, Relay];

@@ -32,6 +32,7 @@ use execute::{
 };
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
+use walpost_postgres::internal::continuity::PublicationChange;
 
 use crate::exit::Exit;
 use crate::operations::destination;
@@ -250,7 +251,7 @@ struct Init {
     /// Print the SQL that is still needed, without running it
     ///
     /// For a migration, use `walpost config sql`.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["retire", "accept_gap"])]
     dry_run: bool,
     /// Only let the relay skip this table, which you have removed from the file
     #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS)]
@@ -258,6 +259,34 @@ struct Init {
     /// Only stop reporting the rows of this outbox that have missed the stream
     #[arg(long, value_name = "TABLE", conflicts_with_all = SETUP_OPTIONS, conflicts_with = "retire")]
     accept_gap: Option<dlq::Outbox>,
+    /// Only change the publication, while the relay keeps running
+    ///
+    /// The same transaction records that no row was skipped, so walpost reports no gap. Add --dry-run for the SQL.
+    #[arg(long, value_name = "CHANGE", conflicts_with_all = SETUP_OPTIONS, conflicts_with_all = ["retire", "accept_gap"])]
+    alter_publication: Option<Alteration>,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Alteration {
+    /// Replace FOR ALL TABLES with the inserts into the outboxes
+    OnlyOutboxes,
+    /// Publish the inserts into all tables, as a table pattern needs
+    AllTables,
+    /// Stop publishing updates, deletes and truncates
+    OnlyInserts,
+    /// Publish a partition's rows under the name of its root table
+    ViaRoot,
+}
+
+impl From<Alteration> for PublicationChange {
+    fn from(alteration: Alteration) -> Self {
+        match alteration {
+            Alteration::OnlyOutboxes => Self::OnlyOutboxes,
+            Alteration::AllTables => Self::AllTables,
+            Alteration::OnlyInserts => Self::OnlyInserts,
+            Alteration::ViaRoot => Self::ViaRoot,
+        }
+    }
 }
 
 impl Init {
@@ -268,11 +297,14 @@ impl Init {
         if let Some(table) = &self.accept_gap {
             return commands::accept_gap(settings, table.0.clone()).await;
         }
+        if let Some(change) = self.alter_publication {
+            return commands::alter_publication(settings, change.into(), self.dry_run).await;
+        }
         commands::init_with(settings, self.setup.extras(), self.dry_run).await
     }
 }
 
-const SETUP_OPTIONS: [&str; 6] = ["dry_run", "partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
+const SETUP_OPTIONS: [&str; 5] = ["partitioned", "with_outbox", "with_coverage", "with_enqueue", "grant_to"];
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]

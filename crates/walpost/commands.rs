@@ -60,6 +60,7 @@ pub(crate) use history::{History, history};
 pub(crate) use import::import_for;
 pub use import::{Import, Offsets, Position, Version, import};
 pub(crate) use init::init_with;
+pub(crate) use init::publication::alter_publication;
 pub(crate) use init::records::{accept_gap, retire};
 pub use init::{Init, init};
 pub use man_pages::{completions, man};

@@ -19,6 +19,7 @@
 
 pub(crate) mod added_outboxes;
 pub(crate) mod backfill;
+pub(crate) mod continuity;
 pub(crate) mod delivery;
 pub(crate) mod destination;
 pub(crate) mod dlq_listing;
@@ -26,7 +27,6 @@ pub(crate) mod endpoint;
 pub(crate) mod error;
 pub(crate) mod gap;
 pub(crate) mod history;
-pub(crate) mod interruptions;
 pub(crate) mod long_reads;
 pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;

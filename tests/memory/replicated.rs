@@ -9,6 +9,7 @@ use walpost_testkit::servers::{Kafka, shared_postgres};
 use super::{MB, assert_peak_within, stated, use_release_binary};
 use crate::support::rig::{Rig, eventually};
 
+const MAX_WAITS: usize = 12;
 const TOPICS: usize = 50;
 const PARTITIONS_EACH: i32 = 10;
 
@@ -17,7 +18,8 @@ fn deliver(rig: &Rig, events: u32) {
         "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
          SELECT n % {TOPICS}, 'key-' || n, 'Changed', to_jsonb(repeat('x', 250)) FROM generate_series(1, {events}) AS n"
     ));
-    rig.call(&["wait", "--timeout", "2m"]).assert_success();
+    // Beside other tests, three brokers on two CPUs can take minutes to start their partitions.
+    assert!((0..MAX_WAITS).any(|_| rig.call(&["wait", "--timeout", "30s"]).status.success()));
 }
 
 #[test]
@@ -37,6 +39,7 @@ fn backlog_for_five_hundred_replicated_partitions_stays_within_the_bound() {
     let relay = rig.start_streaming();
     // New partitions stall until their followers have started. A backlog would then fill `[limits]`, which has its own
     // bound.
+    deliver(&rig, 5_000);
     eventually("the largest pool", || {
         deliver(&rig, 5_000);
         relay.log().says("[kafka_client_added] … clients=8")

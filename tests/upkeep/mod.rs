@@ -6,6 +6,7 @@ mod dropped;
 mod erased;
 mod fill;
 mod filters;
+mod gaps;
 mod moves;
 mod old_age;
 mod proof;

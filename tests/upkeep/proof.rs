@@ -152,24 +152,23 @@ fn a_partition_that_was_unlogged_during_a_stop_is_a_gap_until_it_is_accepted() {
         if starts_first {
             rig.catch_up();
         }
-        rig.call(&["check"]).assert_said(0, &["[outbox_rows_skipped]"]);
+        rig.call(&["check"]).assert_said(0, &["[outbox_rows_maybe_skipped]"]);
         let prune = rig.call(&["prune", "--older-than", "1s", "--include-unproven", "--yes"]);
         prune.assert_said(4, &["[prune_unproven]", "gap"]);
         rig.call(&["init", "--accept-gap", "public.events"]).assert_success();
         rig.catch_up();
-        assert!(!rig.call(&["check"]).output.says("[outbox_rows_skipped]"), "{starts_first}");
+        assert!(!rig.call(&["check"]).output.says("[outbox_rows_maybe_skipped]"), "{starts_first}");
     }
 }
 
 #[test]
-fn a_changed_column_or_an_empty_unlogged_partition_is_no_gap() {
+fn an_empty_unlogged_partition_is_no_gap() {
     let rig = partitioned("proof_rewritten");
     rig.sql("ALTER TABLE rest SET UNLOGGED; ALTER TABLE rest SET LOGGED");
     rig.catch_up();
     add(&rig, "events", "published");
-    rig.sql("ALTER TABLE events ADD COLUMN noise float8 DEFAULT random()");
-    assert!(rig.catch_up().log.says("[rows_unproven]"));
-    assert!(!rig.call(&["check"]).output.says("[outbox_rows_skipped]"));
+    rig.catch_up();
+    assert!(!rig.call(&["check"]).output.says("[outbox_rows_maybe_skipped]"));
 }
 
 #[test]

@@ -19,6 +19,11 @@ pub mod codes {
     pub use crate::codes::*;
 }
 
+/// The plan of periods, ranges and gaps.
+pub mod continuity {
+    pub use crate::continuity::*;
+}
+
 /// The rows that wait in the DLQ for a route or a file.
 pub mod deferral {
     pub use crate::dlq::deferral::*;

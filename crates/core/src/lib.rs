@@ -19,6 +19,7 @@
 mod codes;
 mod compat;
 pub mod connect;
+mod continuity;
 pub mod delivery;
 mod diagnostic;
 pub mod diagnostics;

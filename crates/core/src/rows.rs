@@ -138,6 +138,12 @@ impl Reason {
         }
     }
 
+    /// Returns whether the row is or was in the DLQ, or is erased. No gap can lose such a row.
+    #[must_use]
+    pub fn has_reached_the_dlq(self) -> bool {
+        matches!(self, Self::Failed | Self::BehindFailedRow | Self::Deferred | Self::Dropped | Self::Erased)
+    }
+
     /// Returns a phrase that fits one row or several.
     #[must_use]
     pub fn phrase(self) -> &'static str {

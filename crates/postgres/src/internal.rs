@@ -40,9 +40,10 @@ pub mod outbox_records {
     pub use crate::outbox_records::*;
 }
 
-/// The replacement of an outbox by another table.
-pub mod replacement {
-    pub use crate::replacement::{is_dropped, is_seamless};
+/// The records and the facts from which periods, ranges and gaps are planned.
+pub mod continuity {
+    pub use crate::admin::publication_change::{OtherReader, PublicationChange, other_readers};
+    pub use crate::continuity::*;
 }
 
 /// How each relay last published.
@@ -101,6 +102,7 @@ pub mod checks {
     pub use crate::admin::table_costs::{is_slow_to_scan, table_costs};
     pub use crate::admin::writers::roles_with_asynchronous_commits;
     pub use crate::wal::slot::two_phase_finding;
+    pub use crate::wal::temporary::unreadable::precedes_publication;
 }
 
 /// The JSON fields of an outbox in SQL.
@@ -142,14 +144,13 @@ pub mod setup {
 pub mod retention {
     pub use crate::retention::attachments::{Attachment, Attachments};
     pub use crate::retention::dormant::Dormancy;
-    pub use crate::retention::leaves::{Leaf, has_moved_during, leaves, matching_files};
+    pub use crate::retention::leaves::{leaves, matching_files};
     pub use crate::retention::other_relays::{
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
     pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
     pub use crate::retention::proof::{Confirmed, Proof};
     pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
-    pub use crate::retention::ranges::{Gap, Ranges, Subject, Update};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
 }
 

@@ -29,6 +29,7 @@ WHERE (relay, format_version) = ($1, $2)
 const DISCARD: [(&str, &str); 5] = [
     ("horizon", "DELETE FROM walpost.horizon"),
     ("coverage", "DELETE FROM walpost.coverage"),
+    // This is `ANOTHER_SERVER`.
     ("coverage_range", "UPDATE walpost.coverage_range SET scope = 'another server'"),
     ("statistics", "DELETE FROM walpost.statistics"),
     ("dropped", "UPDATE walpost.dropped SET next_xid = 0"),

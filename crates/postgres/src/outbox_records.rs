@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_postgres::Row;
+use walpost_core::internal::continuity::{Gap, OutboxRecord, StoredGap};
 use walpost_core::internal::deferral::UnlistedTable;
 use walpost_core::router::Input;
 use walpost_core::router::internal::Source;
@@ -20,10 +21,12 @@ use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{Session, field, table_name};
 use crate::objects::RelayTable;
-use crate::retention::coverage::{Period, Periods};
 use crate::xid::NEXT;
 
 const FORMAT_VERSION: i32 = 1;
+
+/// The format version of a gap's details. A gap with other details, or with none, is an error.
+const GAP_VERSION: i32 = 1;
 
 /// The member of an instance's profile that says whether it defers unlisted tables. An earlier release has none.
 pub const DEFERS: &str = "defers";
@@ -42,34 +45,6 @@ const WAS_WRITTEN: &str = r"EXISTS (
         WHERE nspname LIKE replace(regexp_replace(schema_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
           AND relname LIKE replace(regexp_replace(table_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
           AND relkind IN ('r', 'p') AND pg_relation_size(part.id) + pg_stat_get_tuples_inserted(part.id) > 0)";
-
-/// A table that setup has added.
-#[derive(Debug, Clone)]
-pub struct OutboxRecord {
-    /// What an instance needs to defer its rows.
-    pub columns: UnlistedTable,
-    /// Rows that were committed from this time on have missed the stream.
-    pub skipped_since: Option<Timestamp>,
-    /// The time of the record, if the last instance is of an earlier release and has streamed since.
-    pub ignored_since: Option<Timestamp>,
-    /// Whether the file of the last instance lacks the table.
-    pub is_unlisted: bool,
-    /// Whether a running instance skips the table's rows.
-    pub is_being_skipped: bool,
-    /// Whether the table joined a publication with this record, and has stayed in it.
-    pub was_added: bool,
-    recorded_at: Timestamp,
-}
-
-impl OutboxRecord {
-    /// Returns whether the relay has sent or deferred every row of this period, even while its file lacked the table. A
-    /// deferred row needs an ID, because that keeps a prune from deleting it.
-    #[must_use]
-    pub fn covers(&self, period: &Period) -> bool {
-        let has_gap = self.skipped_since.is_some() || self.ignored_since.is_some() || period.since < self.recorded_at;
-        period.table == self.columns.table && self.was_added && self.columns.id_column.is_some() && !has_gap
-    }
-}
 
 /// The records of one relay. There are none if the role cannot use `walpost.publisher`.
 #[derive(Debug, Clone, Copy)]
@@ -91,6 +66,10 @@ impl OutboxRecords<'_> {
             "SELECT outbox.*, is_unlisted, EXISTS (SELECT FROM pg_publication_rel WHERE oid = membership) AS was_added,
                     CASE WHEN NOT profile ? '{DEFERS}' AND confirmed_flush_lsn > lsn THEN recorded_at END
                         AS ignored_since,
+                    (empty_at = recorded_at) IS TRUE AS was_empty, marker.stored_at,
+                    CASE WHEN marker.since::timestamptz = skipped_since AND marker.stored_at >= recorded_at
+                         THEN marker.details END AS details,
+                    marker.since IS DISTINCT FROM member.value ->> 'skipped_since' AS is_rewritten,
                     (is_unlisted AND active AND (profile -> '{DEFERS}')::bool IS NOT TRUE) IS TRUE AS is_being_skipped
              FROM walpost.publisher
              LEFT JOIN pg_replication_slots ON slot_name = $1::text
@@ -98,7 +77,10 @@ impl OutboxRecords<'_> {
                                  WHERE starts_with(key, 'outbox ') AND value -> 'version' = '{FORMAT_VERSION}') AS member
              CROSS JOIN jsonb_to_record(member.value) AS outbox (
                  schema_name text, table_name text, id_column text, route_column text, key_column text,
-                 membership oid, lsn pg_lsn, recorded_at timestamptz, skipped_since timestamptz)
+                 membership oid, lsn pg_lsn, recorded_at timestamptz, empty_at timestamptz, skipped_since timestamptz)
+             CROSS JOIN jsonb_to_record(CASE WHEN member.value #> '{{gap,version}}' = '{GAP_VERSION}'
+                                             THEN member.value -> 'gap' ELSE '{{}}' END)
+                 AS marker (since text, stored_at timestamptz, details text)
              CROSS JOIN LATERAL (
                  SELECT coalesce({PROFILE_LACKS_TABLE}, membership IS NOT NULL) AS is_unlisted
              ) AS instance
@@ -130,57 +112,56 @@ impl OutboxRecords<'_> {
         self.session.query_value(&query, &[&table.schema, &table.table]).await
     }
 
-    /// Returns whether a relay began to follow a table after this time, and found rows in it.
-    pub async fn was_followed_late(self, relay: &str, table: &TableName, after: Timestamp) -> Result<bool, Error> {
-        let Some(periods) = Periods::open(self.session, relay).await? else { return Ok(false) };
-        let period = periods.load().await?.into_iter().find(|period| period.table == *table);
-        Ok(period.is_some_and(|period| period.since > after && period.had_rows && !period.is_backfilled))
+    /// Deletes a table's record.
+    pub async fn remove(self, table: &TableName) -> Result<(), Error> {
+        let update = "UPDATE walpost.publisher SET observed = observed - $2::text WHERE source = 'slot ' || $1::text";
+        self.session.query(update, &[&self.slot.as_str(), &member_name(table)]).await.map(drop)
     }
 
-    /// Records that a table's rows have missed the stream since this time, unless an earlier time is recorded.
-    pub async fn mark_skipped(self, table: &TableName, since: Timestamp) -> Result<(), Error> {
-        let earliest = format!("least((observed -> $2 ->> 'skipped_since')::timestamptz, '{}')", since.to_rfc3339());
-        self.set(table, &format!("'skipped_since', {earliest}")).await
-    }
-
-    /// Like [`mark_skipped`](Self::mark_skipped), and first adds the record, which an earlier release did not write.
-    pub async fn mark_interrupted(self, outbox: &Outbox, since: Timestamp) -> Result<(), Error> {
-        let insert = format!(
+    /// Returns the statement that adds an outbox's record if it has none, as after an upgrade from version 0.2.0.
+    pub(crate) fn add_sql(self, outbox: &Outbox) -> String {
+        format!(
             "UPDATE walpost.publisher
              SET observed = observed || jsonb_build_object(
                  member, fields || jsonb_build_object('lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()))
-             FROM (VALUES {}) AS outbox (member, relation, fields)
-             WHERE source = 'slot ' || $1::text AND NOT observed ? member",
-            values_of(outbox)
-        );
-        self.session.query(&insert, &[&self.slot.as_str()]).await?;
-        self.mark_skipped(&outbox.table, since).await
-    }
-
-    /// Forgets that a table's rows were skipped.
-    pub async fn clear_skipped(self, table: &TableName) -> Result<(), Error> {
-        self.set(table, "'skipped_since', NULL, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()").await
-    }
-
-    /// Deletes a table's record.
-    pub async fn remove(self, table: &TableName) -> Result<(), Error> {
-        self.update(table, "observed - $2").await
-    }
-
-    async fn set(self, table: &TableName, members: &str) -> Result<(), Error> {
-        self.update(
-            table,
-            &format!("jsonb_set(observed, ARRAY[$2], (observed -> $2) || jsonb_build_object({members}))"),
+             FROM (VALUES ({}, {})) AS outbox (member, fields)
+             WHERE source = 'slot {}' AND NOT observed ? member",
+            quote_literal(&member_name(&outbox.table)),
+            fields_of(outbox),
+            self.slot
         )
-        .await
     }
 
-    async fn update(self, table: &TableName, observed: &str) -> Result<(), Error> {
-        let update = format!(
-            "UPDATE walpost.publisher SET observed = {observed} WHERE source = 'slot ' || $1::text AND observed ? \
-             $2::text"
-        );
-        self.session.query(&update, &[&self.slot.as_str(), &member_name(table)]).await.map(drop)
+    /// Returns the statement that stores a gap.
+    ///
+    /// Version 0.4.0 reads and writes only `skipped_since`. The member `gap` repeats that text, which ends with `Z`. That
+    /// version ends it with `+00:00`, so the text shows whether it has written since.
+    pub(crate) fn store_gap_sql(self, table: &TableName, gap: &Gap) -> String {
+        let since = gap.since.to_rfc3339();
+        let marker = serde_json::json!({ "version": GAP_VERSION, "since": since, "details": gap.details });
+        let marker = quote_literal(&marker.to_string());
+        self.set_sql(
+            table,
+            &format!("'skipped_since', '{since}', 'gap', {marker}::jsonb || jsonb_build_object('stored_at', now())"),
+        )
+    }
+
+    /// Returns the statement that removes a gap.
+    pub(crate) fn close_gap_sql(self, table: &TableName) -> String {
+        self.set_sql(
+            table,
+            "'skipped_since', NULL, 'gap', NULL, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now()",
+        )
+    }
+
+    fn set_sql(self, table: &TableName, fields: &str) -> String {
+        let member = quote_literal(&member_name(table));
+        format!(
+            "UPDATE walpost.publisher
+             SET observed = jsonb_set(observed, ARRAY[{member}], (observed -> {member}) || jsonb_build_object({fields}))
+             WHERE source = 'slot {}' AND observed ? {member}",
+            self.slot
+        )
     }
 }
 
@@ -228,6 +209,7 @@ FOR outbox IN SELECT * FROM (VALUES
     END IF;
     added := added || jsonb_build_object(outbox.member, outbox.fields || jsonb_build_object(
         'membership', membership, 'lsn', pg_current_wal_flush_lsn(), 'recorded_at', now(),
+        'empty_at', CASE WHEN membership IS NOT NULL AND NOT has_rows THEN now() END,
         'skipped_since', CASE WHEN has_rows THEN '2000-01-02T00:00:00Z' END));
 END LOOP;
 IF added <> '{{}}' THEN
@@ -244,6 +226,12 @@ EXCEPTION WHEN insufficient_privilege THEN
 }
 
 fn values_of(outbox: &Outbox) -> String {
+    let member = quote_literal(&member_name(&outbox.table));
+    let relation = quote_literal(&quote_table(&outbox.table));
+    format!("({member}, to_regclass({relation}), {})", fields_of(outbox))
+}
+
+fn fields_of(outbox: &Outbox) -> String {
     let Outbox { table, router } = outbox;
     let options = router.options();
     let fields = serde_json::json!({
@@ -254,9 +242,7 @@ fn values_of(outbox: &Outbox) -> String {
         "route_column": whole_column(outbox, &options.route_by_field),
         "key_column": whole_column(outbox, &options.table_field_event_key),
     });
-    let member = quote_literal(&member_name(table));
-    let relation = quote_literal(&quote_table(table));
-    format!("({member}, to_regclass({relation}), {}::jsonb)", quote_literal(&fields.to_string()))
+    format!("{}::jsonb", quote_literal(&fields.to_string()))
 }
 
 fn whole_column<'a>(outbox: &Outbox, name: &'a str) -> Option<&'a str> {
@@ -275,11 +261,27 @@ fn read(row: &Row) -> Result<OutboxRecord, Error> {
             route_column: field(row, "route_column")?,
             key_column: field(row, "key_column")?,
         },
-        skipped_since: field::<Option<ServerTime>>(row, "skipped_since")?.map(|time| time.0),
-        ignored_since: field::<Option<ServerTime>>(row, "ignored_since")?.map(|time| time.0),
+        gap: read_gap(row)?,
+        ignored_since: optional_time(row, "ignored_since")?,
+        was_empty: field(row, "was_empty")?,
         is_unlisted: field(row, "is_unlisted")?,
         is_being_skipped: field(row, "is_being_skipped")?,
         was_added: field(row, "was_added")?,
         recorded_at: field::<ServerTime>(row, "recorded_at")?.0,
     })
+}
+
+fn read_gap(row: &Row) -> Result<Option<StoredGap>, Error> {
+    let Some(since) = optional_time(row, "skipped_since")? else { return Ok(None) };
+    let details: Option<&str> = field(row, "details")?;
+    Ok(Some(StoredGap {
+        since,
+        details: details.and_then(|json| serde_json::from_str(json).ok()),
+        stored_at: optional_time(row, "stored_at")?.unwrap_or(since),
+        is_rewritten: field(row, "is_rewritten")?,
+    }))
+}
+
+fn optional_time(row: &Row, column: &str) -> Result<Option<Timestamp>, Error> {
+    Ok(field::<Option<ServerTime>>(row, column)?.map(|time| time.0))
 }

@@ -23,8 +23,7 @@ pub(crate) mod other_relays;
 pub mod partitions;
 pub(crate) mod proof;
 pub(crate) mod prune;
-mod range;
-pub(crate) mod ranges;
+pub(crate) mod range;
 pub(crate) mod side_effects;
 
 pub use prune::{Criteria, Pruner, Removed, Tally};

@@ -56,6 +56,7 @@ pub(crate) struct Context {
     inspected: OnceCell<Inspected>,
     summary: OnceCell<Summary>,
     pub(super) trial: OnceCell<Trial>,
+    pub(super) is_slot_unreadable: OnceCell<bool>,
 }
 
 /// The slot, the checkpoint and the server.
@@ -89,6 +90,7 @@ impl Context {
             inspected: OnceCell::new(),
             summary: OnceCell::new(),
             trial: OnceCell::new(),
+            is_slot_unreadable: OnceCell::new(),
         }
     }
 

@@ -14,7 +14,7 @@ use super::{Checked, Context, User, is_error};
 use crate::operations::history;
 use crate::operations::profile::Profile;
 use crate::operations::rows::changes::Changes;
-use crate::operations::rows::tables::time_column;
+use crate::operations::rows::tables::{self, time_column};
 use crate::operations::trial::shown_values;
 use crate::operations::{redactions, reused_ids, switch, updates};
 
@@ -50,6 +50,36 @@ async fn may_have_stopped_at_a_row(context: &Context) -> Result<bool, PostgresEr
     let position = context.position().await?;
     let is_idle = position.usage.slot.as_ref().is_some_and(|slot| slot.active_pid.is_none());
     Ok(is_idle && matches!(&position.stored, Ok(Some(stored)) if stored.commit_time.is_some()))
+}
+
+/// Warns if the record's timestamp gives the rows their age, although the table has an insert time too.
+pub(super) async fn event_times(context: &Context) -> Checked {
+    let settings = context.expanded().await?;
+    let mut findings = Vec::new();
+    for outbox in settings.outboxes().iter().filter(|outbox| settings.time_column(&outbox.table).is_none()) {
+        let Some(event_time) = &outbox.router.options().table_field_event_timestamp else { continue };
+        let Some(shape) = table_shape(context.sql().await?, &outbox.table).await? else { continue };
+        let insert_time = tables::insert_time_column(&shape);
+        let Some(insert_time) =
+            insert_time.filter(|name| name != event_time && tables::is_timestamp(&shape, event_time))
+        else {
+            continue;
+        };
+        let message = format!(
+            "a prune, a replay and a fill go by the record's timestamp, \"{event_time}\", so they treat a new row with an \
+             earlier value as an old one"
+        );
+        let hint = format!("set time_column = {insert_time:?} in [[outbox]], or {event_time:?} if you mean that");
+        let section = context.configured.pattern_of(&outbox.table).unwrap_or(outbox);
+        findings.push(Finding::warning(
+            codes::TIME_COLUMN_AMBIGUOUS,
+            format!("outbox {}", section.table),
+            message,
+            hint,
+        ));
+    }
+    findings.dedup();
+    Ok(findings)
 }
 
 /// Warns about rules that have stopped matching. The relay first stores what it has counted.

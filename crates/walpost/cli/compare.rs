@@ -9,6 +9,7 @@ use super::events::topic;
 use super::{ConfigFile, duration, time};
 use crate::commands;
 use crate::compare::{Ignored, Kind, Part};
+use crate::operations::reconcile::Gaps;
 
 #[derive(Debug, Args)]
 struct Comparison {
@@ -60,8 +61,16 @@ impl Comparison {
 #[derive(Debug, Args)]
 pub(super) struct Reconcile {
     /// The start of the period to compare: an age such as 1h, or an RFC 3339 time
+    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "gap")]
+    since: Option<Timestamp>,
+    /// The end of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time)]
-    since: Timestamp,
+    until: Option<Timestamp>,
+    /// Compare the rows that may have missed the stream, instead of a period
+    ///
+    /// This needs no time column. If all have arrived, the report about the gap ends. See docs/outboxes.md#skipped-rows.
+    #[arg(long, conflicts_with_all = ["since", "until"])]
+    gap: bool,
     /// The timestamp column that gives a row's age [default: outbox.time_column]
     #[arg(long, value_name = "COLUMN")]
     by: Option<String>,
@@ -85,13 +94,15 @@ pub(super) struct Reconcile {
 
 impl Reconcile {
     pub(super) fn into_options(self) -> (ConfigFile, commands::Reconcile) {
-        let Self { since, by, margin, publish_missing, include_unverifiable, yes, note, comparison } = self;
+        let Self { since, until, gap, by, margin, publish_missing, include_unverifiable, yes, note, comparison } = self;
         let (ignored, publishes) = (comparison.ignored(), publish_missing.then_some(yes));
         let Comparison { config, topic: topics, json: is_json, .. } = comparison;
         (
             config,
             commands::Reconcile {
-                since,
+                since: since.unwrap_or_default(),
+                until,
+                gaps: if gap { Gaps::Selected } else { Gaps::Closed },
                 margin,
                 by,
                 topics,

@@ -88,7 +88,7 @@ pub(super) struct Replay {
     #[command(flatten)]
     config: ConfigFile,
     /// Select the rows written from this time on: an age such as 1d, or an RFC 3339 time
-    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present_any = ["resume", "id", "key"])]
+    #[arg(long, value_name = "TIME", value_parser = time, required_unless_present_any = ["resume", "id", "key", "gap"])]
     since: Option<Timestamp>,
     /// Select the rows written before this time
     #[arg(long, value_name = "TIME", value_parser = time)]
@@ -101,6 +101,11 @@ pub(super) struct Replay {
     /// Select only the rows of this table, quoted as in SQL
     #[arg(long, value_name = "TABLE", conflicts_with = "resume")]
     outbox: Option<super::dlq::Outbox>,
+    /// Select the rows that may have missed the stream, and the later ones of their keys
+    ///
+    /// This needs no time column, and ends the report about the gap. See docs/outboxes.md#skipped-rows.
+    #[arg(long, conflicts_with_all = ["since", "until", "archive", "resume"])]
+    gap: bool,
     /// Send the events to this topic instead of their own
     #[arg(long, value_name = "TOPIC", value_parser = topic)]
     to: Option<String>,
@@ -145,7 +150,8 @@ impl Replay {
             archive: self.archive,
             by: self.by,
             order_by: self.order_by,
-            includes_unproven: self.include_unproven,
+            includes_unproven: self.include_unproven || self.gap,
+            is_of_gap: self.gap,
             skips_bad: self.skip_bad,
         };
         let Self { config, resume, key_file, note, yes, .. } = self;

@@ -1,6 +1,7 @@
 //! `walpost init`: creates the missing database objects and the first checkpoint.
 
 mod poll;
+pub(super) mod publication;
 pub(super) mod records;
 mod summary;
 
@@ -101,9 +102,11 @@ fn announce(plan: &setup::Plan) {
         report!("the database is already set up");
     }
     Summary::default().print(&plan.steps);
-    for Difference { message, sql } in &plan.differences {
+    for Difference { message, sql, change } in &plan.differences {
         report!("note: {message}");
-        if let Some(sql) = sql {
+        if let Some(change) = change {
+            report!("hint: to change that, unless another client relies on it, {}", change.hint());
+        } else if let Some(sql) = sql {
             report!("hint: to change that, unless another client relies on it, run: {sql};");
         }
     }

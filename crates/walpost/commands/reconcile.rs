@@ -4,14 +4,18 @@ mod publish;
 
 use std::collections::BTreeSet;
 
+use walpost_core::internal::continuity::Notice;
+
 use super::counted;
 use crate::compare::Report;
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
+use crate::operations::continuity;
 use crate::operations::error::SetupError;
+use crate::operations::history::Audit;
 use crate::operations::long_reads;
 pub(crate) use crate::operations::reconcile::Reconcile;
-use crate::operations::reconcile::{Comparison, compare, matching};
+use crate::operations::reconcile::{Comparison, Gaps, compare, matching};
 
 /// Prints the comparison, and publishes the missing events on request.
 pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome {
@@ -20,15 +24,34 @@ pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome
 }
 
 async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {
-    let Comparison { sql, settings, tables, matched, .. } =
-        compare(configured, options.clone(), BTreeSet::new()).await?;
-    let matching::Matched { report, missing } = matched;
-    if options.is_json {
-        report.print_json();
-        return Ok(report.exit());
+    let mut comparison = compare(configured, options.clone(), BTreeSet::new()).await?;
+    let exit = if options.is_json {
+        comparison.matched.report.print_json();
+        comparison.matched.report.exit()
+    } else {
+        print_and_publish(&mut comparison, options).await?
+    };
+    let Comparison { sql, matched, gaps, .. } = comparison;
+    let notices = gaps.finish(&sql, configured, &matched.checklist.remaining()).await?;
+    for notice in &notices {
+        if let Notice::Closed(table) = notice {
+            let audit = Audit::new(configured, options.note.as_deref(), &[]);
+            audit.begin("close gap", &table.to_string()).await.finish(0).await;
+        }
     }
-    let (topics, since) = (counted(report.topics.len() as u64, "topic"), options.since.to_rfc3339());
-    report!("compared the rows of {} since {since} with {topics}", counted(tables.len() as u64, "table"));
+    continuity::report::print(&notices);
+    Ok(exit)
+}
+
+async fn print_and_publish(comparison: &mut Comparison, options: &Reconcile) -> Result<Exit, SetupError> {
+    let Comparison { sql, settings, tables, matched, gaps, .. } = comparison;
+    let matching::Matched { report, missing, checklist } = matched;
+    if options.gaps == Gaps::Selected && gaps.since().is_none() {
+        report!("there is no open gap, so nothing was compared");
+        return Ok(Exit::Success);
+    }
+    let topics = counted(report.topics.len() as u64, "topic");
+    report!("compared the rows of {} {} with {topics}", counted(tables.len() as u64, "table"), options.selection());
     report.print();
     if options.include_unverifiable {
         report!(
@@ -37,10 +60,10 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
         );
     }
     let published = match options.publishes {
-        Some(is_agreed) => publish::missing(&sql, &settings, &tables, missing, options, is_agreed).await?,
+        Some(is_agreed) => publish::missing(sql, settings, tables, missing, checklist, options, is_agreed).await?,
         None => 0,
     };
-    Ok(conclude(&report, published, publish::requeuing(&settings).is_some()))
+    Ok(conclude(report, published, publish::requeuing(settings).is_some()))
 }
 
 /// Prints how many differences are left after publishing, and returns the exit code.

@@ -18,6 +18,7 @@ use request::Progress;
 pub(crate) use request::{Replay, Request};
 
 use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::{erased, origin};
 
@@ -25,23 +26,27 @@ use super::counted;
 use super::resend::{Sorted, Spool};
 use crate::config::Settings;
 use crate::hint::command;
+use crate::operations::continuity::checklist::Checklist;
+use crate::operations::continuity::closing::{self, Closing};
+use crate::operations::continuity::report;
 
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::history::{Audit, Entry};
-use crate::operations::{added_outboxes, interruptions, long_reads, patterns, selection};
+use crate::operations::{long_reads, patterns, selection};
 use crate::output;
 
 /// Previews the replay, or runs it if `--yes` was given.
 pub(crate) async fn replay(settings: Settings, options: Replay) -> Outcome {
     let work = async {
-        run(&patterns::expand(settings.clone()).await?, &options).await?;
+        run(&settings, &options).await?;
         Ok(Exit::Success)
     };
     long_reads::command(&settings, work).await
 }
 
-async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
+async fn run(configured: &Settings, options: &Replay) -> Result<(), SetupError> {
+    let settings = &patterns::expand(configured.clone()).await?;
     // The stdout sink reserves standard output for records.
     let is_quiet = options.is_agreed && settings.prints_records();
     let print = |line: &str| if is_quiet { complain!("{line}") } else { report!("{line}") };
@@ -51,34 +56,23 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
     request.validate(settings)?;
     let erasures = erased::count(&sql).await?;
     let drops_recorded_since = origin::first_recorded(&sql, settings.name()).await?;
-    let plans = plan::outboxes(&sql, settings, request).await?;
+    // Nothing records which rows an interrupted run has skipped.
+    let closes_gaps = options.is_agreed && request.may_close_gaps() && !(request.skips_bad && options.resume.is_some());
+    let (gaps, checklist) = find_gaps(&sql, configured, settings, request, closes_gaps).await?;
+    if request.is_of_gap && gaps.since().is_none() {
+        print("there is no open gap, so there is nothing to resend");
+        return Ok(());
+    }
+    let plans = plan::outboxes(&sql, settings, request, &gaps).await?;
     let is_sorted = options.is_agreed || progress.position.events > 0;
     let spool = is_sorted.then(Spool::new).transpose()?;
-    let (tally, spool) = Collector::run(&sql, settings, request, &plans, &options.key_files, spool).await?;
+    let (tally, spool) = Collector::run(&sql, settings, request, &plans, &options.key_files, spool, checklist).await?;
     drop(sql);
     for line in plans.iter().map(plan::Plan::describe).chain(tally.lines(request)) {
         print(&line);
     }
-    let ids = request.selection.ids.len() as u64;
-    if ids == 0 {
-        plan::warn_about_missing_rows(settings, request, &plans);
-    } else if tally.events() < ids {
-        complain!(
-            "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
-             spelling, pass the same --id options to {}",
-            command("explain")
-        );
-    }
-    reject_bad_rows(&tally, request)?;
-    if tally.events() > 0 {
-        #[cfg(feature = "kafka")]
-        topics::check(settings, request, &tally).await?;
-        if tally.has_shared_keys {
-            plan::warn_about_order(settings, request, &plans, tally.may_have_ties);
-        }
-        tally.warn_about_unknown_discards(settings, drops_recorded_since);
-        tally.warn_about_null_payloads();
-    }
+    review(settings, request, &plans, &tally, drops_recorded_since).await?;
+    let mut remaining = tally.checklist.remaining();
     match spool {
         _ if tally.events() == 0 && progress.position.events == 0 => {
             print(&format!("there is nothing to resend{}", selection::filter_note(settings)));
@@ -90,13 +84,65 @@ async fn run(settings: &Settings, options: &Replay) -> Result<(), SetupError> {
         None => print("dry run, nothing was sent; to apply, add --yes"),
         Some(spool) => {
             let sent = send_all(settings, options, progress.clone(), spool, erasures).await?;
-            if request.includes_unproven && !settings.is_polling() {
-                let sql = settings.connect(sql::BULK_TIMEOUT).await?;
-                interruptions::look(&sql, settings).await?;
-                added_outboxes::forget_sent(&sql, settings, |rows| request.covers(rows)).await?;
+            // Any row that the destination has rejected may be one of a gap.
+            for rows in remaining.values_mut() {
+                *rows += tally.events() - progress.position.events - sent;
             }
             print(&format!("resent {}", counted(sent, "event")));
         }
+    }
+    if closes_gaps && gaps.since().is_some() {
+        let sql = settings.connect(sql::BULK_TIMEOUT).await?;
+        report::print(&gaps.finish(&sql, configured, &remaining).await?);
+    }
+    Ok(())
+}
+
+/// Returns the gaps that the replay selects or may close, and the rows that it must send to close them.
+async fn find_gaps(
+    sql: &sql::Session,
+    configured: &Settings,
+    expanded: &Settings,
+    request: &Request,
+    closes_gaps: bool,
+) -> Result<(Closing, Checklist), SetupError> {
+    if closes_gaps {
+        closing::record_before_reading(sql, configured).await?;
+    } else if !request.is_of_gap {
+        return Ok(Default::default());
+    }
+    let mut gaps = Closing::begin(sql, configured, expanded, |table| request.selects(table)).await?;
+    let checklist = if closes_gaps { gaps.checklist(sql).await? } else { Checklist::default() };
+    Ok((gaps, checklist))
+}
+
+/// Prints the warnings about the selected rows, and fails if they must not be sent.
+async fn review(
+    settings: &Settings,
+    request: &Request,
+    plans: &[plan::Plan],
+    tally: &Tally,
+    drops_recorded_since: Option<Timestamp>,
+) -> Result<(), SetupError> {
+    let ids = request.selection.ids.len() as u64;
+    if ids == 0 && !request.is_of_gap {
+        plan::warn_about_missing_rows(settings, request, plans);
+    } else if tally.events() < ids {
+        complain!(
+            "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
+             spelling, pass the same --id options to {}",
+            command("explain")
+        );
+    }
+    reject_bad_rows(tally, request)?;
+    if tally.events() > 0 {
+        #[cfg(feature = "kafka")]
+        topics::check(settings, request, tally).await?;
+        if tally.has_shared_keys {
+            plan::warn_about_order(settings, request, plans, tally.may_have_ties);
+        }
+        tally.warn_about_unknown_discards(settings, drops_recorded_since);
+        tally.warn_about_null_payloads();
     }
     Ok(())
 }

@@ -112,7 +112,7 @@ impl Waiter {
             self.verify().await?;
         } else if !self.settings.is_polling() {
             // The slot also passes the rows that the relay has skipped meanwhile.
-            refuse_errors(&checks::delayed::skipped_rows(&Context::new(&self.settings, User::Wait)).await?)?;
+            refuse_errors(&checks::gaps::skipped_rows(&Context::new(&self.settings, User::Wait)).await?)?;
         }
         Ok(Some(open))
     }

@@ -3,6 +3,7 @@
 //! A slot and a polled table each have one position, whichever sink reads from it. Events that go to `stdout` or `null`
 //! therefore never reach the broker, so that change needs a confirmation. Any other change is only logged.
 
+use walpost_core::internal::continuity::Event;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::internal::{Finding, Hint, Severity, codes};
 
@@ -16,6 +17,7 @@ use crate::config::Settings;
 use crate::config::settings::{Backfill, Sink};
 use crate::exit::CommandError;
 use crate::operations::backfill;
+use crate::operations::continuity;
 use crate::operations::observed::{self, ADDRESS_PARTITIONS};
 use crate::operations::rows::coverage;
 use crate::operations::switch;
@@ -132,7 +134,7 @@ pub(crate) async fn confirm(settings: &mut Settings) -> Result<(), CommandError>
     destination::store(&sql, &source(settings), &current(settings)).await?;
     // Without walpost.destination, the periods are the only record.
     if !settings.is_polling() && sink_change(settings, previous(&sql, settings).await?).is_some() {
-        coverage::end_all(&sql, settings).await?;
+        continuity::apply(&sql, settings, Event::Skip).await?;
     }
     Ok(())
 }

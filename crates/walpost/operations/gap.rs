@@ -10,6 +10,7 @@ pub(crate) mod unfinished;
 use std::time::Duration;
 
 use walpost_core::internal::Finding;
+use walpost_core::internal::continuity::Event;
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
@@ -28,8 +29,7 @@ use crate::backends::checkpoint::AnyStore;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::interruptions;
-use crate::operations::rows::coverage::{self, Occasion};
+use crate::operations::continuity;
 use crate::operations::rows::origin;
 use crate::operations::wanted;
 
@@ -195,14 +195,14 @@ impl Diagnosis {
     /// Updates the coverage periods: the periods in which the relay followed an outbox without a break.
     ///
     /// With `may_skip_rows`, ends all those periods, so that pruning does not take skipped rows for published ones.
-    pub(crate) async fn begin_repair(&self, settings: &Settings, may_skip_rows: bool) -> Result<(), CommandError> {
-        interruptions::claim_origin(&self.sql, &self.configured, &self.server, self.stored.as_ref()).await?;
-        interruptions::look(&self.sql, &self.configured).await?;
-        let updated = match may_skip_rows {
-            true => coverage::end_all(&self.sql, settings).await,
-            false => coverage::update(&self.sql, &self.configured, Occasion::Change).await,
-        };
-        updated.map_err(CommandError::from)
+    pub(crate) async fn begin_repair(&self, may_skip_rows: bool) -> Result<(), CommandError> {
+        let Self { sql, configured, .. } = self;
+        origin::claim(sql, configured, &self.server, self.stored.as_ref()).await?;
+        if may_skip_rows {
+            continuity::record_gaps(sql, configured).await?;
+        }
+        continuity::apply(sql, configured, if may_skip_rows { Event::Skip } else { Event::Fill }).await?;
+        Ok(())
     }
 }
 

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use walpost_core::internal::{Finding, Hint, codes};
-use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect::Entry;
-use walpost_postgres::admin::preflight::Coverage;
 use walpost_postgres::admin::repair::{self, Changes};
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
@@ -26,7 +23,6 @@ use crate::config::Settings;
 const COUNTERS: &str = "counters";
 const FIRST_PENDING: &str = "first_pending";
 const PARTITIONS: &str = "partitions";
-const PUBLICATIONS: &str = "publications";
 const DELETE_LIMIT: &str = "delete_limit_1";
 pub(super) const ADDRESS_PARTITIONS: &str = "address_partitions_1";
 pub(super) const UPDATES: &str = "updates_1";
@@ -67,35 +63,6 @@ pub(super) fn reset_statement(settings: &Settings, name: &str) -> String {
 /// Returns a text that changes while a relay of version 0.2.0 works its way through one transaction.
 pub(super) async fn first_pending(sql: &sql::Session, settings: &Settings) -> Result<Option<String>, PostgresError> {
     load(sql, settings, FIRST_PENDING).await
-}
-
-/// Returns how the same outboxes were published when the relay last ran, if it recorded that.
-pub(crate) async fn publications(
-    sql: &sql::Session,
-    settings: &Settings,
-    now: &Coverage,
-) -> Result<Option<Coverage>, PostgresError> {
-    Ok(load(sql, settings, PUBLICATIONS).await?.map(|stored| now.restored(stored)))
-}
-
-pub(crate) async fn store_publications(
-    sql: &sql::Session,
-    settings: &Settings,
-    now: Option<&Coverage>,
-) -> Result<(), PostgresError> {
-    store(sql, settings, PUBLICATIONS, &now.map(Coverage::stored)).await
-}
-
-/// Replaces the stored entries of one outbox.
-pub(super) async fn store_entries(
-    sql: &sql::Session,
-    settings: &Settings,
-    table: &TableName,
-    entries: &[Entry],
-) -> Result<(), PostgresError> {
-    let mut stored: BTreeMap<String, Vec<Entry>> = load(sql, settings, PUBLICATIONS).await?.unwrap_or_default();
-    stored.insert(table.to_string(), entries.to_vec());
-    store(sql, settings, PUBLICATIONS, &stored).await
 }
 
 /// Returns the partitions that each topic had when the relay last published to it.

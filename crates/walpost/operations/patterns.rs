@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::PublicationChange;
 
 use crate::config::Settings;
 
@@ -59,16 +60,14 @@ async fn matching(sql: &sql::Session, settings: &Settings) -> Result<(Vec<TableN
 pub(crate) fn uncovered(settings: &Settings, publications: &[Publication]) -> Option<Finding> {
     let pattern = settings.all_outboxes().iter().find(|outbox| outbox.input() == Input::Pattern)?;
     let covers = |publication: &Publication| publication.all_tables && publication.inserts;
-    let name = &publications.first().filter(|_| !publications.iter().any(covers))?.name;
-    let name = walpost_postgres::client::identifier::quote_identifier(name);
+    if publications.is_empty() || publications.iter().any(covers) {
+        return None;
+    }
     Some(Finding::error(
         codes::PATTERN_NOT_PUBLISHED,
         format!("outbox {}", pattern.table),
         "no publication in source.publication is FOR ALL TABLES, so the first rows of a new table could be skipped",
-        Hint::new("recreate it in one transaction: ").sql(format!(
-            "BEGIN; DROP PUBLICATION {name}; CREATE PUBLICATION {name} FOR ALL TABLES WITH (publish = 'insert', \
-             publish_via_partition_root = true); COMMIT"
-        )),
+        PublicationChange::AllTables.hint(),
     ))
 }
 

@@ -17,6 +17,7 @@ use archive::Archive;
 pub(crate) use poll::PolledTarget;
 pub(crate) use target::Target;
 pub(crate) use unproven_rows::unproven_hint;
+use walpost_core::internal::continuity::OpenGap;
 use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
@@ -27,15 +28,14 @@ use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quote_table};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::reads::earliest_from;
 use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, Proof, SideEffects, Upcoming};
-use walpost_postgres::retention::coverage::Periods;
 use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::added_outboxes::Skipped;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 use crate::operations::rows::dead_letters::DeadLetters;
@@ -118,7 +118,7 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
             }
         }
     }
-    if !settings.source().may_create() && Periods::open(sql, settings.name()).await?.is_none() {
+    if !settings.source().may_create() && !RelayTable::Coverage.is_usable(sql).await? {
         let what = "the role cannot read and write walpost.coverage";
         problems.push(Diagnostic::new(codes::PRUNE_UNPROVEN, what).hint(set_up_hint()));
     }
@@ -234,7 +234,7 @@ struct Inspector<'a> {
     prover: Prover<'a>,
     side_effects: SideEffects,
     /// The open gaps, if the request includes unproven rows.
-    gaps: Vec<Skipped>,
+    gaps: Vec<OpenGap>,
     server: ServerState,
     now: Timestamp,
 }

@@ -30,6 +30,7 @@ use walpost_postgres::client::sql;
 use crate::compare::{Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::continuity::closing::{self, Closing};
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::rows::coverage;
@@ -45,6 +46,8 @@ const ZONE_DIFFERENCE: Duration = Duration::from_hours(26);
 #[derive(Debug, Clone)]
 pub(crate) struct Reconcile {
     pub(crate) since: Timestamp,
+    pub(crate) until: Option<Timestamp>,
+    pub(crate) gaps: Gaps,
     pub(crate) margin: Duration,
     pub(crate) by: Option<String>,
     pub(crate) topics: Vec<String>,
@@ -57,12 +60,34 @@ pub(crate) struct Reconcile {
     pub(crate) note: Option<String>,
 }
 
+impl Reconcile {
+    /// Says which rows are compared.
+    pub(crate) fn selection(&self) -> String {
+        match self.until {
+            _ if self.gaps == Gaps::Selected => "that may have missed the stream".to_owned(),
+            Some(until) => format!("since {} and before {}", self.since.to_rfc3339(), until.to_rfc3339()),
+            None => format!("since {}", self.since.to_rfc3339()),
+        }
+    }
+}
+
+/// What a comparison does with the open gaps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Gaps {
+    Ignored,
+    /// It closes a gap if it happens to verify all its rows.
+    Closed,
+    /// It also compares exactly their rows, instead of those of a period.
+    Selected,
+}
+
 /// A finished comparison, with what is needed to publish its missing events.
 pub(crate) struct Comparison {
     pub(crate) sql: sql::Session,
     pub(crate) settings: Settings,
     pub(crate) tables: Vec<Table>,
     pub(crate) matched: matching::Matched,
+    pub(crate) gaps: Closing,
     /// The sought event IDs that no row and no record has.
     pub(crate) not_found: BTreeSet<String>,
 }
@@ -79,11 +104,20 @@ pub(crate) async fn compare(
     let session = settings.connect(sql::BULK_TIMEOUT).await?;
     let sql = &session;
     let mut states = States::new(sql, settings, Evidence::Topics).await?;
-    let tables = open_tables(sql, settings, &states, options.by.as_deref()).await?;
+    let mut gaps = Closing::default();
+    if options.gaps != Gaps::Ignored {
+        closing::record_before_reading(sql, configured).await?;
+        gaps = Closing::begin(sql, configured, settings, |_| true).await?;
+    }
+    let tables = open_tables(sql, settings, &states, &options, &gaps).await?;
+    let checklist = gaps.checklist(sql).await?;
     if options.publishes.is_some() {
         ensure_discards_are_known(sql, settings).await?;
     }
     let now = repair::now(sql).await?;
+    if options.gaps == Gaps::Selected {
+        options.since = gaps.since().unwrap_or(now);
+    }
     let (unknown_since, note) = unknown_since(settings, &options, now);
     options.ignored.kinds.extend(unknown_since.is_none().then_some(Kind::Unknown));
     let options = &options;
@@ -100,7 +134,7 @@ pub(crate) async fn compare(
         collector.read_slot(slot).await?;
     }
     let topics = collector.topic_names();
-    let mut matcher = Matcher { tables: of_tables, topics, unverifiable_until: BTreeMap::new(), options };
+    let mut matcher = Matcher { tables: of_tables, topics, unverifiable_until: BTreeMap::new(), options, checklist };
     let mut result = matcher.run(&mut collector.buckets)?;
     if result.report.count(Kind::Unknown) > 0 {
         // Such a record may belong to a row that is much older, such as a backfilled or replayed one.
@@ -127,7 +161,7 @@ pub(crate) async fn compare(
     result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
     let not_found = collector.sought;
     drop(states);
-    Ok(Comparison { sql: session, settings: expanded, tables, matched: result, not_found })
+    Ok(Comparison { sql: session, settings: expanded, tables, matched: result, gaps, not_found })
 }
 
 /// Fails if an event could count as missing although it is a dead letter, or was dropped or erased.
@@ -161,9 +195,13 @@ async fn open_tables(
     sql: &sql::Session,
     settings: &Settings,
     states: &States<'_>,
-    by: Option<&str>,
+    options: &Reconcile,
+    gaps: &Closing,
 ) -> Result<Vec<Table>, SetupError> {
     let usage = |message: &str| Err(CommandError::usage(message).into());
+    if options.until.is_some_and(|until| until <= options.since) {
+        return usage("cannot reconcile: --until is not later than --since; swap the two values");
+    }
     if !backfill::pending(sql, settings, true).await?.is_empty() {
         return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");
     }
@@ -179,9 +217,17 @@ async fn open_tables(
     };
     let mut opened = Vec::new();
     for outbox in settings.outboxes().iter() {
-        let readable = tables::open(sql, settings, outbox, &publications, by).await?;
-        readable.require_time()?;
-        opened.push(Table::new(sql, settings, states, outbox, &readable).await?);
+        let gap = gaps.rows_of(&outbox.table);
+        if options.gaps == Gaps::Selected && gap.is_none() {
+            continue;
+        }
+        let readable = tables::open(sql, settings, outbox, &publications, options.by.as_deref()).await?;
+        let mut table = Table::new(sql, settings, states, outbox, &readable).await?;
+        match gap {
+            Some(rows) if options.gaps == Gaps::Selected => rows.restrict(&mut table.query),
+            _ => readable.require_time().map(drop)?,
+        }
+        opened.push(table);
     }
     Ok(opened)
 }
@@ -190,6 +236,7 @@ async fn open_tables(
 fn unknown_since(settings: &Settings, options: &Reconcile, now: Timestamp) -> (Option<Timestamp>, Option<String>) {
     let unchecked = |reason: &str| (None, Some(format!("unknown events are not reported, because {reason}")));
     match settings.retention().older_than {
+        _ if options.gaps == Gaps::Selected => (None, None),
         _ if settings.reads(Input::Messages) => unchecked("logical messages leave no rows"),
         Some(age) if age <= options.margin => unchecked("the relay prunes rows soon after they are published"),
         Some(age) if now.before(age.saturating_sub(options.margin)) > options.since => {

@@ -5,7 +5,7 @@
 //! | Which columns and rows does the relay publish? | [`tables`] |
 //! | What became of this row? | [`state`], from [`proof`], [`dead_letters`] and [`discarded`] |
 //! | Since when has the relay followed this table? | [`coverage`] |
-//! | Since when may its rows have missed the stream? | [`gaps`] |
+//! | May its rows have missed the stream? | [`continuity`](super::continuity) |
 //! | May rows have been updated or deleted? | [`changes`] |
 //! | In which order did a key's rows commit? | [`order`] |
 //! | Did the stored progress come from this database? | [`origin`] |
@@ -14,7 +14,6 @@ pub(crate) mod changes;
 pub(crate) mod coverage;
 pub(crate) mod dead_letters;
 pub(crate) mod discarded;
-pub(crate) mod gaps;
 pub(crate) mod order;
 pub(crate) mod origin;
 pub(crate) mod proof;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::continuity::Event;
 use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
@@ -26,10 +27,9 @@ use crate::backends::dlq::AnyDlq;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity::{self, Continuity};
 use crate::operations::error::{SetupError, start_error};
-use crate::operations::interruptions;
 use crate::operations::rows::coverage;
-use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::{discarded, origin};
 use crate::operations::wanted::{self, Extras};
 use crate::operations::{added_outboxes, backfill, destination, patterns, schema_check, support, switch};
@@ -220,7 +220,7 @@ impl Preparation {
                 Err(_) => "they could not be counted".to_owned(),
             };
             let mut hint = backfill::suggestion();
-            let gaps = added_outboxes::skipped(&self.sql, settings).await.unwrap_or_default();
+            let gaps = continuity::open_gaps(&self.sql, settings).await.unwrap_or_default();
             if gaps.iter().any(|gap| gap.table == *table) {
                 hint = hint.also(Hint::new("to replay or accept them instead, see: ").walpost("status"));
             }
@@ -324,29 +324,40 @@ impl Preparation {
         }
         self.create_checkpoint_topic().await?;
         let server = inspect::server_state(&self.sql, settings.connection()).await?;
-        interruptions::claim_origin(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
+        origin::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
         if self.has_checkpoint() || !self.store.keeps_a_checkpoint() {
-            interruptions::look(&self.sql, settings).await?;
             // A relay that is reading the slot keeps the periods itself.
             let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
-            if let Some(checkpoint) = self.facts.checkpoint.as_ref().filter(|_| is_idle) {
-                let occasion = Occasion::SetUp { position: checkpoint.position, is_first_checkpoint: false };
-                coverage::update(&self.sql, settings, occasion).await?;
+            match &self.facts.checkpoint {
+                Some(checkpoint) if is_idle => self.record_setup(settings, checkpoint.position, false).await?,
+                _ => drop(continuity::record_gaps(&self.sql, settings).await?),
             }
             return Ok((applied, None));
         }
-        interruptions::begin(&self.sql, settings).await?;
+        if is_new_slot {
+            continuity::apply(&self.sql, settings, Event::NewSlot).await?;
+        }
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
-        let occasion = Occasion::SetUp { position: first.position, is_first_checkpoint: true };
-        coverage::update(&self.sql, settings, occasion).await?;
+        self.record_setup(settings, first.position, true).await?;
         if is_new_slot {
             origin::store_horizon(&self.sql, settings, &server, &before_slot, false).await?;
         }
         self.store.claim(&first).await?;
         Ok((applied, Some(first.position)))
+    }
+
+    async fn record_setup(
+        &self,
+        settings: &Settings,
+        position: Lsn,
+        is_first_checkpoint: bool,
+    ) -> Result<(), PostgresError> {
+        let attachments = coverage::attachments_at_slot(&self.sql, settings).await?;
+        let continuity = Continuity { attachments: Some(&attachments), ..Continuity::new(&self.sql, settings) };
+        Box::pin(continuity.apply(Event::SetUp { position, is_first_checkpoint })).await.map(drop)
     }
 
     /// Writes a checkpoint without a position before the slot is created, in exactly-once mode.

@@ -26,6 +26,7 @@ use walpost_core::dlq::{Inventory, OnBadRow, Policy};
 use walpost_core::port::{Checkpoints as _, DeadLetters as _, Sink as _};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
+use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_core::wal::session::{Cause, End, Session, SessionError};
 use walpost_core::wal::startup::StartState;
@@ -44,6 +45,8 @@ use crate::backends::sink::SelectedSink;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
+use crate::operations::continuity::closing::Closing;
+use crate::operations::continuity::report;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{Diagnosis, Fill, backfills, dead_letters, impossible, unfinished};
 use crate::operations::history::{Audit, Entry};
@@ -104,7 +107,7 @@ pub(crate) async fn run(
     let is_own =
         diagnosis.checkpoint_in_this_history().is_some() || matches!(diagnosis.state, StartState::Promoted { .. });
     let is_proven = is_own && diagnosis.horizon.is_some();
-    diagnosis.begin_repair(&settings, !is_proven || request.skips_bad || !analysis.deferred.is_empty()).await?;
+    diagnosis.begin_repair(!is_proven || request.skips_bad || !analysis.deferred.is_empty()).await?;
     let subject = format!("{}, since {}", diagnosis.configured.outbox_names(), since.to_rfc3339());
     let entry = audit.begin(unfinished::OPERATION, &subject).await;
     let mut filling = Filling {
@@ -176,6 +179,8 @@ impl Filling<'_> {
         orphaned_dlq::ensure_none(&self.diagnosis.sql, &self.settings).await?;
         let parked = self.open_dlq().await?.map(|(_, inventory)| inventory.parked).unwrap_or_default();
         self.dead_lettered = Arc::new(SkippedRows::new(dead_letters::rows(&self.diagnosis.sql, &self.settings).await?));
+        let is_filled = |table: &TableName| !self.analysis.deferred.contains(table);
+        let gaps = Closing::begin(&self.diagnosis.sql, &self.diagnosis.configured, &self.settings, is_filled).await?;
         let begun = repair::now(&self.diagnosis.sql).await?;
         self.mark(begun).await?;
         backfills::restart(&self.diagnosis.sql, &self.settings, &self.analysis.deferred).await?;
@@ -193,15 +198,17 @@ impl Filling<'_> {
         if !parked.is_empty() {
             self.locate_dead_letters(&held).await?;
         }
+        let mut remaining = gaps.outside_fill(&self.diagnosis.sql, &self.analysis.gaps()).await?;
         let last = self.publish(&held).await?;
         added_outboxes::skip_gap(&self.diagnosis.sql, &self.diagnosis.configured, self.since).await?;
         self.advance_checkpoint(slot).await?;
         let Diagnosis { sql, configured, server, .. } = &self.diagnosis;
         origin::store_horizon(sql, configured, server, &before_slot, false).await?;
-        // The automatic fill selects no row by its time.
-        if !self.diagnosis.is_automatic {
-            added_outboxes::forget_sent(sql, configured, |rows| self.since <= rows.since).await?;
+        // Any skipped row may be one of a gap.
+        for rows in remaining.values_mut() {
+            *rows += self.skipped.len() as u64;
         }
+        report::log(&gaps.finish(sql, configured, &remaining).await?);
         Ok((slot.position, last))
     }
 

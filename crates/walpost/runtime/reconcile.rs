@@ -13,6 +13,7 @@ use crate::compare::{Difference, Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
+use crate::operations::reconcile::Gaps;
 use crate::operations::reconcile::{Comparison, Reconcile, compare};
 use crate::operations::{history, long_reads};
 use crate::runtime::background;
@@ -69,6 +70,8 @@ async fn compare_window(
     let since = unrepaired.widen(wall_clock().before(settings.reconcile().window));
     let options = Reconcile {
         since,
+        until: None,
+        gaps: Gaps::Ignored,
         margin: settings.reconcile().margin,
         by: None,
         topics: Vec::new(),

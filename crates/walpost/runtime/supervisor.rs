@@ -9,6 +9,7 @@ mod backfill;
 mod busy;
 mod bypasses;
 mod connect;
+mod continuity;
 mod decide;
 mod fill;
 mod horizon;
@@ -90,8 +91,9 @@ pub struct Supervisor {
     is_prepared: bool,
     /// The last logged reason for waiting.
     wait_reason: Option<String>,
-    /// How the outboxes were published at the last check.
+    /// How the outboxes were published when this connection began.
     coverage: Option<Coverage>,
+    last_check: Arc<tokio::sync::Mutex<continuity::LastCheck>>,
     bypasses: bypasses::BypassWatch,
     /// The attachments of partitions for which the relay has reconnected.
     attached: Vec<attachments::Attached>,
@@ -163,6 +165,7 @@ impl Supervisor {
             is_prepared: false,
             wait_reason: None,
             coverage: None,
+            last_check: Arc::default(),
             bypasses: bypasses::BypassWatch::default(),
             attached: Vec::new(),
             maintenance: maintenance::Maintenance::default(),

@@ -76,8 +76,7 @@ pub(crate) fn publication_changed_with(table: &TableName, change: Change, is_gap
     let subject = format!("outbox {table}");
     let finding = match change {
         Change::Broken => {
-            let cause = "the table was removed from its publication and added back, the publication was altered and \
-                         restored (or set to the same values), or either was recreated";
+            let cause = "the table was removed from its publication and added back, or either was recreated";
             let hint = fill_hint("unless that happened in one transaction, ");
             Finding::error(codes::PUBLICATION_INTERRUPTED, subject, "rows may have been skipped", hint).cause(cause)
         }
@@ -89,10 +88,15 @@ pub(crate) fn publication_changed_with(table: &TableName, change: Change, is_gap
         }
     };
     if change == Change::Broken && is_gap_recorded {
-        log_finding!(&finding, %table);
+        log_finding!(&Finding { hint: recorded_gap_hint(), ..finding }, %table);
     } else {
         raise!(finding, Lifetime::HOUR, %table);
     }
+}
+
+/// Only the report of a recorded gap knows which commands fit the table, the slot and the destination.
+pub(crate) fn recorded_gap_hint() -> Hint {
+    Hint::new("for the commands that close the gap, run: ").walpost("status")
 }
 
 fn fill_hint(condition: &str) -> Hint {
@@ -124,7 +128,7 @@ pub(crate) fn late_members_with(late: &[LateMember], outboxes: &[Outbox], record
             Finding::warning(codes::PUBLICATION_ALTERED_AFTER_SLOT, subject, message, hint)
         };
         if recorded_gaps.contains(table) {
-            log_finding!(&finding, %table);
+            log_finding!(&Finding { hint: recorded_gap_hint(), ..finding }, %table);
         } else {
             raise!(finding, Lifetime::HOUR, %table);
         }

@@ -226,7 +226,7 @@ fn stored_record_and_deferred_reason_of_version_1_still_open() {
     team.0.start_instances().unwrap();
     team.write("shipping", "a", 7..=7, 10);
     team.await_open(1);
-    team.await_problem(&format!("{SKIPPED} … --since 2026-01-02T02:04:05"));
+    team.await_problem(&format!("{SKIPPED} … 2026-01-02T03:04:05"));
     let stored = team.0.value("SELECT concat_ws(' ', key, route, cause, reason) FROM walpost.dead_letter").unwrap();
     assert!(stored.starts_with("7 a route [row_deferred] the outbox public.shipping is closed: "), "{stored}");
 }

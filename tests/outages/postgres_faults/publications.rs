@@ -9,6 +9,9 @@ use super::watched::{Watched, findings};
 use crate::support::rig::{LIMIT, Rig, eventually};
 use crate::support::telemetry::{value, wait_for_value, wait_until_ready};
 
+const GAP: &str = "[outbox_rows_skipped]";
+const POSSIBLE_GAP: &str = "[outbox_rows_maybe_skipped]";
+
 /// Returns whether the stream fails at a row that was committed while the publication was missing. PostgreSQL 18 skips
 /// the row instead.
 fn fails_on_missing_publication(watched: &Watched) -> bool {
@@ -69,11 +72,10 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
     });
 }
 
-/// The recorded gap starts before the exact time of this fill, so the operator must accept the rest.
 #[track_caller]
 fn fill_and_resume(rig: &Rig) {
     fill(rig).assert_said(0, &["rows published", "walpost run"]);
-    rig.call(&["init", "--accept-gap", "public.outbox"]).assert_success();
+    assert!(!rig.call(&["status"]).output.contains("_skipped]"));
     resume(rig);
 }
 
@@ -193,12 +195,17 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
                 rig.insert("lost", 0, 10);
                 rig.sql(&undo.replace('$', rig.database.name()));
                 relay.sigcont().unwrap();
-                let line = relay.wait_for_log("[publication_interrupted]", LIMIT).unwrap();
-                let patterns = ["ERROR", "table=public.outbox", "walpost repair --fill --since TIME"];
+                // Setting the same options leaves the same trace, so this is only a warning.
+                let (logged, level, reported, breaks) = match change.contains("SET (") {
+                    true => (POSSIBLE_GAP, "WARN", POSSIBLE_GAP, 0.0),
+                    false => ("[publication_interrupted]", "ERROR", GAP, 1.0),
+                };
+                let line = relay.wait_for_log(logged, LIMIT).unwrap();
+                let patterns = [level, "table=public.outbox", "walpost status"];
                 assert!(patterns.iter().all(|pattern| line.says(pattern)), "{line}");
-                wait_for_value(&relay, "walpost_publication_breaks_total", &[], 1.0);
+                wait_for_value(&relay, "walpost_publication_breaks_total", &[], breaks);
                 wait_until_ready(&relay);
-                eventually("the gap to be recorded", || rig.call(&["status"]).output.says("[outbox_rows_skipped]"));
+                assert!(rig.call(&["status"]).output.says(reported));
                 relay.stop(LIMIT).unwrap().assert_success();
                 fill_and_resume(&rig);
             });
@@ -236,14 +243,7 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
         rig.insert("key", 10, 10);
         rig.assert_delivered(Repeats::Forbidden);
         watched.wait_until_healthy();
-        rig.call(&["status"]).assert_said(
-            0,
-            &[
-                "note: … [publication_row_filter] … (seq >= 0)",
-                "[publication_altered]",
-                "healthy, but it has 1 warning",
-            ],
-        );
+        rig.call(&["status"]).assert_said(0, &["note: … [publication_row_filter] … (seq >= 0)"]);
         rig.call(&["check"]).assert_said(0, &["note: … public.outbox", "[publication_row_filter] … (seq >= 0)"]);
         assert_eq!(value(relay, "walpost_publication_breaks_total", &[]), 0.0, "{}", relay.log());
     }
@@ -287,7 +287,7 @@ fn assert_warns_at_startup(label: &str, change: &str, undo: &str, code: &str) {
     let relay = rig.start();
     let line = relay.wait_for_log(code, LIMIT).unwrap();
     assert!(line.contains("WARN") && line.contains("table=public.outbox"), "{line}");
-    eventually("the gap to be recorded", || rig.call(&["status"]).output.says("[outbox_rows_skipped]"));
+    assert!(rig.call(&["status"]).output.says(if change.contains("SET (") { POSSIBLE_GAP } else { GAP }));
     relay.stop(LIMIT).unwrap().assert_success();
     fill_and_resume(&rig);
     // The warning stops once the slot has released the older WAL. That needs a running-transactions record, which

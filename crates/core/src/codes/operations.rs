@@ -91,6 +91,8 @@ section! {
         "`config new` wrote a file for poll mode, because `wal_level` is not `logical`.";
     TIME_COLUMN_NEEDED = "time_column_needed" (Lasting):
         "The table has no time column with a usual name. Set `outbox.time_column`.";
+    TIME_COLUMN_AMBIGUOUS = "time_column_ambiguous" (Lasting):
+        "The record's timestamp decides the age of a row, although the table has an insert time. Set `outbox.time_column`.";
     TIME_COLUMN_INVALID = "time_column_invalid" (Lasting):
         "The named time column is missing or not a timestamp. Choose another.";
     OUTBOX_DELETE_DENIED = "outbox_delete_denied": "The role lacks `DELETE` on the outbox. Run the printed GRANT.";

@@ -66,6 +66,13 @@ section! {
         "An instance whose file lacks this outbox would skip its events. Follow the message.";
     OUTBOX_ROWS_SKIPPED = "outbox_rows_skipped" (Lasting):
         "Rows have missed the stream. [Send them, or accept the gap](outboxes.md#skipped-rows).";
+    OUTBOX_ROWS_MAYBE_SKIPPED = "outbox_rows_maybe_skipped" (Lasting):
+        "A change of the table or its publication could hide a gap. [Verify it, or accept it](outboxes.md#skipped-rows).";
+    GAP_STAYS_OPEN = "gap_stays_open" (Passing):
+        "A command has not sent or verified every row of a [gap](outboxes.md#skipped-rows). The hint has the next step.";
+    GAP_CLOSED = "gap_closed": "Every row of a gap was sent, or was found at the destination.";
+    PUBLICATION_SHARED = "publication_shared":
+        "Another reader may need what `--alter-publication` removes. Give each reader its own publication.";
     OUTBOX_PUBLISHED_AS_ANCESTOR = "outbox_published_as_ancestor" (Lasting):
         "The outbox is a partition of a published table. Set `outbox.table` to the root.";
     OUTBOX_UNLOGGED = "outbox_unlogged" (Lasting): "The outbox is unlogged or temporary. Make it logged.";

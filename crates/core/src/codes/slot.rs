@@ -32,6 +32,8 @@ section! {
     SLOT_WRONG_DATABASE = "slot_wrong_database":
         "The slot belongs to another database. Correct `source.url` or `source.slot`.";
     SLOT_UNUSABLE = "slot_unusable": "`init` found a slot that walpost cannot read. Choose another `source.slot`.";
+    SLOT_BEFORE_PUBLICATION = "slot_before_publication":
+        "The slot has WAL from a time when its publication did not exist. Run `walpost repair --fill`.";
     SLOT_NOT_ADOPTABLE = "slot_not_adoptable": "The slot has no position to adopt.";
     SLOT_FAILOVER_OFF = "slot_failover_off" (Lasting):
         "`source.failover` is set, and the slot is not a failover slot. Stop the relay and run `walpost init`.";

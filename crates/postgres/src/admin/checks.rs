@@ -17,6 +17,7 @@ use walpost_core::table::TableName;
 use walpost_core::util::nearest::nearest;
 
 use crate::admin::inspect::{Inspection, OutboxSubject, OwnTable, Publication, PublishedTable, Role, Server, Subject};
+use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql;
 use crate::client::identifier::{quote_identifier, quote_table};
 
@@ -238,12 +239,23 @@ pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subjec
         Absent::Outbox(table) => {
             let message = "no publication in source.publication publishes inserts under this table's name, so its rows \
                            would be skipped";
-            let remedy = publish_hint(table, publications);
+            let mut remedy = publish_hint(table, publications);
+            if let Some(first) = publications.iter().find(|found| Some(&found.name) == subject.publications.first())
+                && !publications.iter().any(|publication| publication.has(table))
+            {
+                let add =
+                    format!("ALTER PUBLICATION {} ADD TABLE {}", quote_identifier(&first.name), quote_table(table));
+                remedy = remedy.also(Hint::new("if the slot is lost too, instead run: ").sql(add));
+            }
             Finding::error(codes::OUTBOX_NOT_PUBLISHED, format!("outbox {table}"), message, remedy)
         }
     };
-    let fill = Hint::new("to publish the rows committed in the meantime, run: ").walpost("repair --fill --since TIME");
-    Some(finding.also(fill))
+    Some(finding.also(missed_rows_hint()))
+}
+
+/// Only the report of the gap knows which command fits the table, the slot and the destination.
+fn missed_rows_hint() -> Hint {
+    Hint::new("for the command that sends the rows from the meantime, then run: ").walpost("status")
 }
 
 /// Like [`gap`], for a relay that has no slot and no checkpoint yet. No rows have been skipped, so no repair is needed.
@@ -297,7 +309,7 @@ fn publish_hint(outbox: &TableName, publications: &[Publication]) -> Hint {
     if let Some(publication) = publications.iter().find(|publication| !publication.inserts && publication.has(outbox)) {
         return Hint::new("run: ").sql(publication.publish_inserts_sql());
     }
-    match publications.iter().find(|publication| !publication.via_root && publication.members.contains(outbox)) {
+    match publications.iter().find(|publication| !publication.via_root && publication.has(outbox)) {
         Some(by_leaf) => Hint::new("run: ").sql(by_leaf.publish_via_root_sql()),
         None => Hint::run("init").text(
             ", which adds it; for a partitioned table, configure the root table and set publish_via_partition_root = \
@@ -327,7 +339,7 @@ pub fn meant_or(name: &str, known: &[String], key: &str, remedy: Hint) -> Hint {
 fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Finding>) {
     for name in &subject.publications {
         match inspection.publications.iter().find(|publication| publication.name == *name) {
-            Some(publication) => self::publication(publication, subject, found),
+            Some(publication) => self::publication(publication, found),
             None => {
                 let slot_database = inspection.slot.as_ref().and_then(|slot| slot.database.as_ref());
                 let read_by = (slot_database == Some(&inspection.server.database)).then_some(subject);
@@ -337,22 +349,18 @@ fn publications(inspection: &Inspection, subject: &Subject, found: &mut Vec<Find
     }
 }
 
-fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<Finding>) {
+fn publication(publication: &Publication, found: &mut Vec<Finding>) {
     let subject = format!("publication \"{}\"", publication.name);
-    let name = quote_identifier(&publication.name);
     if publication.all_tables {
-        let tables: Vec<_> = configured.outboxes.iter().map(|outbox| &outbox.table).collect();
-        let remedy =
-            Hint::new("if no other subscriber and no table_pattern needs it, recreate it in one transaction: ")
-                .sql(publication_sql::recreate(&publication.name, &tables));
+        let remedy = Hint::new("if no other subscriber uses it, ").append(PublicationChange::OnlyOutboxes.hint());
         found.push(Finding::warning(codes::PUBLICATION_ALL_TABLES, &subject, publication_sql::ALL_TABLES_COST, remedy));
     }
     // The members of such a publication are those of its EXCEPT clause.
     if publication.all_tables && !publication.members.is_empty() {
         let message = "the publication has an EXCEPT clause. If an outbox is in it even briefly, its rows are skipped \
                        without a trace, and a prune removes them";
-        let remedy = Hint::new("give walpost a publication without exceptions, or run: ")
-            .sql(format!("ALTER PUBLICATION {name} SET ALL TABLES"));
+        let remedy =
+            Hint::new("give walpost a publication without exceptions, or ").append(PublicationChange::AllTables.hint());
         found.push(Finding::warning(codes::PUBLICATION_HAS_EXCEPTIONS, &subject, message, remedy));
     }
     if !publication.inserts {
@@ -374,8 +382,7 @@ fn publication(publication: &Publication, configured: &Subject, found: &mut Vec<
             "the publication also publishes {}, which adds server load although walpost uses only inserts",
             extra.join(", ")
         );
-        let remedy = Hint::new("if no other subscriber uses it, run: ")
-            .sql(format!("ALTER PUBLICATION {name} SET (publish = 'insert')"));
+        let remedy = Hint::new("if no other subscriber uses it, ").append(PublicationChange::OnlyInserts.hint());
         found.push(Finding::warning(codes::PUBLICATION_EXTRA_OPERATIONS, &subject, message, remedy));
     }
 }

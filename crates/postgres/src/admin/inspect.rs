@@ -16,6 +16,7 @@ pub use crate::wal::slot::slot_state;
 pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
+pub(crate) use publication::members_of;
 pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications, publications_of};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::dlq::admin::{CauseKind, Filter, State, TimeBound};
+use walpost_core::internal::continuity::Period;
 use walpost_core::poll::BUCKETS;
 
 use super::sql::{NO_SORT, Sql, array};
@@ -11,7 +12,6 @@ use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, TextRow};
-use crate::retention::coverage::Period;
 use crate::xid;
 
 /// Matches the messages that report a closed topic.

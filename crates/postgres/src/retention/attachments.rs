@@ -72,7 +72,9 @@ impl Attachments {
         self.later.push(xid);
     }
 
-    pub(super) fn contains(&self, xid: i64) -> bool {
+    /// Returns whether the stream includes the partitions that this transaction has attached.
+    #[must_use]
+    pub fn contains(&self, xid: i64) -> bool {
         xid < self.before || self.later.contains(&xid)
     }
 

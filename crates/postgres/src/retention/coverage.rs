@@ -1,4 +1,6 @@
-//! Stores in `walpost.coverage` since when a relay has followed each outbox without a break.
+//! Reads and writes single rows of `walpost.coverage`, which says since when a relay has followed each outbox.
+//!
+//! walpost itself changes these rows only together with its other records, in one transaction.
 
 use tokio_postgres::Row;
 use walpost_core::protocol::lsn::Lsn;

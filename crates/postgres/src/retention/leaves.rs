@@ -4,9 +4,9 @@
 
 use std::sync::LazyLock;
 
+use walpost_core::internal::continuity::Leaf;
 use walpost_core::table::TableName;
 
-use super::coverage::Period;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field, table_name};
 use crate::xid;
@@ -42,10 +42,10 @@ SELECT c.oid, n.nspname::text AS schema, c.relname::text AS name, c.relfilenode 
        created.xmin::text::int8 AS created_by, WIDENED(created.xmin) AS created_xid,
        CASE WHEN c.relfilenode <> c.oid THEN WIDENED(refiler) END AS refiled_xid,
        links.writers AS links, links.attached_xid,
-       CASE WHEN is_listed THEN 0 ELSE coalesce(nullif(c.reltoastrelid, 0), c.relfilenode) END AS storage,
-       CASE WHEN NOT is_listed AND c.relfilenode <> c.oid
+       is_listed, coalesce(nullif(c.reltoastrelid, 0), c.relfilenode) AS storage,
+       CASE WHEN c.relfilenode <> c.oid
              AND NOT (rewriter = created.xmin AND c.reltoastrelid BETWEEN 1 AND c.relfilenode)
-            THEN WIDENED(rewriter) END AS relogged_xid
+            THEN WIDENED(rewriter) END AS rewritten_xid
 FROM links JOIN pg_class c ON c.oid = links.leaf AND c.relkind = 'r'
 JOIN pg_namespace n ON n.oid = c.relnamespace
 JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
@@ -67,51 +67,6 @@ WITH RECURSIVE tree(oid) AS (
 SELECT c.relfilenode AS file, c.oid::regclass::text AS name
 FROM tree JOIN pg_class c USING (oid) WHERE c.relkind = 'r' AND c.relpersistence = 'p'";
 
-// ALTER TABLE … SET SCHEMA updates the table's dependency on its schema.
-const SCHEMA_MOVE: &str = "
-SELECT WIDENED(d.xmin)
-FROM pg_class c
-JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid = 'pg_namespace'::regclass
-JOIN pg_attribute created ON created.attrelid = c.oid AND created.attnum = -1
-WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text::name) AND c.relname = $2::text::name AND NOT d.xmin = created.xmin
-  AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid = c.oid)";
-
-/// A table that stores rows of an outbox: the outbox itself, or one of its partitions.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Leaf {
-    /// Its OID.
-    pub id: u32,
-    /// Its `relfilenode`.
-    pub file: u32,
-    /// If it was ever truncated or rewritten, that happened in this transaction or an earlier one.
-    pub refiled_xid: Option<i64>,
-    /// Its name.
-    pub name: TableName,
-    /// The 32-bit ID of the transaction that created it. Together with the OID, it is never reused.
-    pub(super) created_by: i64,
-    pub(super) created_xid: i64,
-    /// Changes when the table or one of its ancestors is attached or detached.
-    pub(super) links: String,
-    /// The last transaction that used ATTACH PARTITION on the table or an ancestor.
-    pub(super) attached_xid: Option<i64>,
-    /// Changes when ALTER TABLE rewrites a table that can be made unlogged.
-    pub(super) storage: u32,
-    /// The transaction of the last such rewrite. The catalog does not show whether it was SET LOGGED.
-    pub(super) relogged_xid: Option<i64>,
-}
-
-impl Leaf {
-    /// Returns whether rows may have bypassed the stream in this transaction or a later one.
-    pub(super) fn may_have_bypassed_since(&self, xid: i64) -> bool {
-        self.attached_xid.max(self.relogged_xid).is_some_and(|changed| changed >= xid)
-    }
-
-    /// Returns whether ALTER TABLE has rewritten it in this transaction or a later one, after its last attachment.
-    pub(super) fn was_rewritten_in_place_since(&self, xid: i64) -> bool {
-        self.relogged_xid >= Some(xid) && self.relogged_xid > self.attached_xid
-    }
-}
-
 /// Returns the tables that store the rows of an outbox.
 ///
 /// # Errors
@@ -131,7 +86,9 @@ pub async fn leaves(session: &Session, outbox: &TableName) -> Result<Vec<Leaf>, 
             links: field(&row, "links")?,
             attached_xid: field(&row, "attached_xid")?,
             storage: field(&row, "storage")?,
-            relogged_xid: field(&row, "relogged_xid")?,
+            rewritten_xid: field(&row, "rewritten_xid")?,
+            is_listed: field(&row, "is_listed")?,
+            awaits_reconnect: false,
         });
     }
     Ok(leaves)
@@ -153,20 +110,8 @@ fn like_pattern(pattern: &str) -> String {
     escaped.replace('*', "%")
 }
 
-/// Returns whether an outbox that no publication lists by name has moved to another schema during its period. Leaving a
-/// published schema and returning to it changes nothing else in the catalog.
-///
-/// # Errors
-/// The session has ended.
-pub async fn has_moved_during(session: &Session, period: &Period) -> Result<bool, Error> {
-    static QUERY: LazyLock<String> = LazyLock::new(|| widen(SCHEMA_MOVE, &["d.xmin"]));
-    let rows = session.query_prepared(&QUERY, &[&period.table.schema, &period.table.table]).await?;
-    let Some(row) = rows.first() else { return Ok(false) };
-    Ok(field::<i64>(row, 0)? >= period.since_xid)
-}
-
 /// Replaces `WIDENED(value)` with the 64-bit form of each of these transaction IDs.
-fn widen(template: &str, values: &[&str]) -> String {
+pub(crate) fn widen(template: &str, values: &[&str]) -> String {
     let mut query = template.to_owned();
     for value in values {
         query = query.replace(&format!("WIDENED({value})"), &xid::widened(value));

@@ -6,11 +6,12 @@ use walpost_core::table::TableName;
 use walpost_core::wal::startup::ServerState;
 
 use super::event_id;
-use super::ranges::Ranges;
+use super::range::contains;
 use crate::admin::inspect;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
+use crate::continuity::stored_ranges;
 use crate::dlq::text;
 use crate::objects::RelayTable;
 use crate::snapshot::Table;
@@ -83,12 +84,12 @@ pub async fn other_relays(
 /// A relay's horizon also passes the rows that it has skipped, for example while its publication was interrupted. Only
 /// its ranges show those.
 async fn has_not_missed(session: &Session, relay: &str, table: &Table, id_column: &str) -> Result<String, Error> {
-    let Some(ranges) = Ranges::open(session, relay).await? else { return Ok("true".to_owned()) };
+    let Some(ranges) = stored_ranges(session, relay).await? else { return Ok("true".to_owned()) };
     let id = event_id(id_column);
     // Most partitions have the same condition.
     let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for range in ranges.of_any_scope(table.id).await? {
-        leaves_by_condition.entry(range.contains(&id, false)).or_default().push(range.leaf.to_string());
+    for range in ranges.iter().filter(|range| range.outbox == table.id) {
+        leaves_by_condition.entry(contains(range, &id, false)).or_default().push(range.leaf.to_string());
     }
     if leaves_by_condition.is_empty() {
         return Ok("true".to_owned());

@@ -21,11 +21,11 @@
 use std::collections::BTreeMap;
 use std::ops;
 
+use walpost_core::internal::continuity::{OutboxFacts, Period, Range, Records};
 use walpost_core::internal::rows::Reason;
 
 use super::event_id;
-use super::range::Range;
-use super::ranges::{Ranges, Subject};
+use super::range::contains;
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::Session;
@@ -61,31 +61,41 @@ impl Confirmed {
 }
 
 impl Proof {
-    /// Combines the ranges of all leaves. Without stored `ranges`, the period alone proves the rows.
+    /// Combines the ranges of all leaves. Without a valid period, all of them are closed.
     ///
     /// The table's time must be a column if it has a usable one, and `zone` that column's time zone if it lacks one.
-    ///
-    /// # Errors
-    /// The session has ended.
     pub async fn of(
         session: &Session,
-        ranges: Option<Ranges<'_>>,
-        subject: &Subject,
+        records: &Records,
+        outbox: &OutboxFacts,
         table: &Table,
+        id_column: &str,
         zone: Option<&str>,
     ) -> Result<Self, Error> {
-        let stored = match ranges {
-            Some(ranges) => ranges.load(subject).await?,
-            None => Vec::new(),
-        };
-        let id = event_id(&subject.id_column);
+        let stored = records.ranges_in_scope(outbox);
+        let period = records.period(&outbox.table);
+        let period = period.filter(|period| outbox.is_unchanged_in(period) && period.awaits_start.is_none());
+        Self::of_ranges(session, &stored, period, outbox, table, id_column, zone).await
+    }
+
+    /// Like [`of`](Self::of), for a caller that knows the period to be valid.
+    pub(super) async fn of_ranges(
+        session: &Session,
+        stored: &[Range],
+        period: Option<&Period>,
+        outbox: &OutboxFacts,
+        table: &Table,
+        id_column: &str,
+        zone: Option<&str>,
+    ) -> Result<Self, Error> {
+        let id = event_id(id_column);
         // Most partitions have the same condition.
         let mut leaves_by_condition: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for leaf in &subject.leaves {
-            let is_open = |range: &Range| range.is_open(leaf, &subject.period);
-            let derived = Range::derive(leaf, &subject.period, &stored);
+        for leaf in &outbox.leaves {
+            let derived = period.and_then(|period| Range::derive(outbox, leaf, period, stored));
             for range in stored.iter().filter(|range| range.is_of(leaf)).chain(&derived) {
-                let mut condition = range.contains(&id, is_open(range));
+                let is_open = period.is_some_and(|period| range.is_open(leaf, period));
+                let mut condition = contains(range, &id, is_open);
                 if !range.is_complete {
                     condition = format!("{condition} AND {}", is_not_an_old_row(session, range, table, zone).await?);
                 }
@@ -105,6 +115,11 @@ impl Proof {
         Self { is_covered: Some("true".to_owned()), suspects: None }
     }
 
+    /// Returns the condition that no range has the row `o`.
+    pub(crate) fn lacks_row(&self) -> String {
+        format!("({}) IS NOT TRUE", self.is_covered.as_deref().unwrap_or("false"))
+    }
+
     /// Returns each row's state by its transaction ID.
     #[must_use]
     pub fn state(&self, confirmed: Confirmed) -> StateSql {
@@ -114,8 +129,7 @@ impl Proof {
             state = state.except(format!("{transaction} >= {start} AND {transaction} < {end}"), Reason::FilterUnproven);
         }
         state = state.except(format!("{transaction} >= {}", confirmed.horizon), Reason::OlderTransactionOpen);
-        let is_covered = self.is_covered.as_deref().unwrap_or("false");
-        state = state.except(format!("({is_covered}) IS NOT TRUE"), Reason::NotFollowed);
+        state = state.except(self.lacks_row(), Reason::NotFollowed);
         state = state.except(format!("{transaction} = {}", confirmed.oldest_waiting), Reason::Unconfirmed);
         state.except(format!("{transaction} > {}", confirmed.oldest_waiting), Reason::BehindUnconfirmed)
     }

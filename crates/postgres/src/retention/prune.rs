@@ -1,5 +1,6 @@
 //! Counts and removes the expired rows of one outbox that are proven to be published.
 
+use walpost_core::internal::continuity::{self, OutboxFacts};
 use walpost_core::internal::rows::{Facts, Reason, State};
 use walpost_core::time::Timestamp;
 
@@ -9,7 +10,6 @@ use super::leaves::leaves;
 use super::other_relays::OtherRelay;
 use super::partitions::Partition;
 use super::proof::{Confirmed, Proof};
-use super::ranges::Subject;
 use super::side_effects::SideEffects;
 use crate::client::error::Error;
 use crate::client::identifier::quote_table;
@@ -103,15 +103,13 @@ impl<'a> Pruner<'a> {
         period: &Period,
         criteria: Criteria,
     ) -> Result<Self, Error> {
-        let subject = Subject {
-            outbox: table.id,
-            leaves: leaves(session, &table.name).await?,
-            period: period.clone(),
-            scope: String::new(),
-            id_column: criteria.id_column.clone(),
-        };
+        let Period { setup, since, since_xid, had_rows, is_backfilled, awaits_start, .. } = period.clone();
+        let name = table.name.clone();
+        let outbox = OutboxFacts { leaves: leaves(session, &name).await?, ..OutboxFacts::missing(name.clone()) };
+        let period = continuity::Period { table: name, setup, since, since_xid, had_rows, is_backfilled, awaits_start };
         let time = if criteria.has_time { table.time.clone() } else { Time::Commit };
-        let proof = Proof::of(session, None, &subject, &Table { time, ..table.clone() }, None).await?;
+        let timed = Table { time, ..table.clone() };
+        let proof = Proof::of_ranges(session, &[], Some(&period), &outbox, &timed, &criteria.id_column, None).await?;
         let horizon = horizon::widen(session, criteria.horizon).await?;
         Ok(pruner(session, table, criteria, proof.state(Confirmed::before(horizon)), &[], None))
     }

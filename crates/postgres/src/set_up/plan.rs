@@ -21,6 +21,7 @@ pub(super) use self::slot::replacement_of;
 use super::facts::FIRST_VERSION;
 use super::step::Execution;
 use super::{Action, Caller, Facts, Source, Step, Wanted};
+use crate::admin::publication_change::PublicationChange;
 use crate::objects::{Object, RelayTable};
 
 /// The steps to run, and the problems that they do not solve.
@@ -49,6 +50,8 @@ pub struct Difference {
     pub message: String,
     /// The statement that would remove it, if there is one.
     pub sql: Option<String>,
+    /// The same change as walpost makes it, so that a relay does not take it for a gap.
+    pub change: Option<PublicationChange>,
 }
 
 impl Plan {

@@ -1,10 +1,11 @@
 //! Checks, before `init` changes anything, that a relay could run on the result.
 
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::internal::{Finding, codes};
 use walpost_core::table::description::{ColumnDescription, Description};
 
 use super::Facts;
 use crate::admin::inspect::{InspectedTable, Publication, Subject, Table, TableColumn};
+use crate::admin::publication_change::PublicationChange;
 use crate::admin::{checks, inspect};
 use crate::client::error::Error;
 use crate::client::sql::Session;
@@ -49,7 +50,7 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
                 "the table is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
                 publication.name
             ),
-            Hint::new("run: ").sql(publication.publish_via_root_sql()),
+            PublicationChange::ViaRoot.hint(),
         )
     })
 }

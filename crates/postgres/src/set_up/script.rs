@@ -27,8 +27,13 @@ pub fn dry_run(plan: &Plan) -> String {
     if plan.is_empty() {
         script += &comment("the database is already set up");
     }
-    for Difference { message, sql } in &plan.differences {
-        script += &of_difference(message, sql.as_deref());
+    for Difference { message, sql, change } in &plan.differences {
+        script += &match change {
+            Some(change) => {
+                of_difference(message, None) + &comment(&format!("left unchanged; to change it, {}", change.hint()))
+            }
+            None => of_difference(message, sql.as_deref()),
+        };
     }
     for finding in &plan.findings {
         script += &comment(&format!("note: {finding}"));

@@ -216,6 +216,13 @@ impl GapTable {
         )
     }
 
+    /// Returns a condition that only selected rows meet. It leaves out those that are selected for their key.
+    pub(crate) fn selects_at_least(&self) -> String {
+        let time = if self.table.time == Time::Commit { self.commit_time().to_owned() } else { self.column_time() };
+        let GapStart { since, selects_by_time, .. } = self.start;
+        format!("{} OR {selects_by_time} AND {} >= {}", self.is_unsettled(), micros(&time), since.postgres_micros())
+    }
+
     /// Returns the end of the select list of `found`, and its FROM and WHERE clauses.
     fn source(&self, values: &str) -> String {
         let source = self.table.source_where([self.is_candidate(self.commit_time())]);
@@ -336,7 +343,11 @@ impl GapTable {
                      UNION ALL
                      SELECT key FROM gap GROUP BY key HAVING bool_or(is_backdated) OR count(*) > 1 AND min(xid) <= (
                          SELECT {default_xid} FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
-                         WHERE adrelid = {table_id} AND attname = {time_column})
+                         WHERE adrelid = {table_id} AND attname = {time_column} AND NOT EXISTS (
+                             -- pg_upgrade creates the table and its default again, and keeps the older rows.
+                             SELECT FROM pg_attribute AS created
+                             WHERE created.attrelid = adrelid AND created.attnum = -1 AND created.xmin = pg_attrdef.xmin
+                               AND {created_xid} > (SELECT min(xid) FROM gap)))
                  ) AS keys) AS tied_keys,
                  (SELECT count(DISTINCT key) FROM (
                      SELECT key FROM gap GROUP BY key, committed, statement, clock HAVING min(page) < max(page)
@@ -358,6 +369,7 @@ impl GapTable {
             is_wrapped = is_wrapped(),
             is_past_wraparound = is_past_wraparound(),
             default_xid = xid::widened("pg_attrdef.xmin"),
+            created_xid = xid::widened("created.xmin"),
             table_id = self.table.id,
             time_column = quote_literal(self.columns.time.as_deref().unwrap_or_default()),
             last_rewrite = last_rewrite(&self.table),

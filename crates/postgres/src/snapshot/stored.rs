@@ -39,6 +39,8 @@ pub struct StoredRow {
 pub enum Order {
     /// The commit time.
     Commit,
+    /// The transaction ID, for a table that has nothing better. It is the order of the transactions' first writes.
+    Transaction,
     /// An integer column.
     Integer(String),
     /// A timestamp column.
@@ -52,7 +54,7 @@ impl Order {
     #[must_use]
     pub fn column(&self) -> Option<&str> {
         match self {
-            Self::Commit | Self::Header(_) => None,
+            Self::Commit | Self::Transaction | Self::Header(_) => None,
             Self::Integer(name) | Self::Time(name) => Some(name),
         }
     }
@@ -60,6 +62,7 @@ impl Order {
     fn number(&self) -> String {
         match self {
             Self::Commit => Time::Commit.sql(),
+            Self::Transaction => xid::of_row(),
             Self::Header(_) => "0".to_owned(),
             Self::Integer(name) => column(name),
             Self::Time(name) => micros(&column(name)),

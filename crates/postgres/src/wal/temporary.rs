@@ -2,6 +2,7 @@
 
 pub(crate) mod follower;
 pub(crate) mod scan;
+pub(crate) mod unreadable;
 
 use bytes::Bytes;
 

@@ -1,17 +1,17 @@
 //! `walpost init --retire` and `--accept-gap`: the explicit steps that give up rows of a recorded outbox.
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::continuity::{Event, OpenGap, OutboxRecord};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::outbox_records::OutboxRecord;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::hint::{command, quoted};
 use crate::operations::added_outboxes::{RETIRE, is_listed, records};
+use crate::operations::continuity;
 use crate::operations::history::Audit;
-use crate::operations::interruptions;
 use crate::operations::setup::refuse_foreign_code;
 
 /// Lets the relay skip a table's rows from now on.
@@ -39,18 +39,37 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
 pub(crate) async fn accept_gap(settings: Settings, table: TableName) -> Outcome {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     refuse_foreign_code(&sql, &settings).await?;
-    if !settings.is_polling() {
-        interruptions::look(&sql, &settings).await?;
-    }
-    if find(&sql, &settings, &table).await?.is_being_skipped {
-        let cause = format!("the active instance still skips the rows of {table}");
-        return Err(refusal(cause, "restart it with a file that lists the table, or use --retire"));
+    let gaps = if settings.is_polling() { Vec::new() } else { continuity::open_gaps(&sql, &settings).await? };
+    match gaps.iter().find(|open| open.table == table) {
+        Some(open) if open.is_ongoing => return Err(still_skipping(open)),
+        Some(_) => {}
+        None => {
+            find(&sql, &settings, &table).await?;
+            report!("{table} has no open gap");
+            return Ok(Exit::Success);
+        }
     }
     let entry = Audit::new(&settings, None, &[]).begin("accept gap", &table.to_string()).await;
-    records(&sql, &settings).clear_skipped(&table).await?;
+    let event = Event::Acceptance { table: &table, is_watched: continuity::is_watched(&sql, &settings).await? };
+    let planned = continuity::apply(&sql, &settings, event).await?;
+    if let Some(open) = planned.plan.gaps.iter().find(|open| open.table == table) {
+        return Err(still_skipping(open));
+    }
     entry.finish(0).await;
     report!("the skipped rows of {table} are no longer reported");
     Ok(Exit::Success)
+}
+
+fn still_skipping(open: &OpenGap) -> CommandError {
+    let table = &open.table;
+    if open.is_unlisted {
+        let cause = format!("the active instance still skips the rows of {table}");
+        return refusal(cause, "restart it with a file that lists the table, or use --retire");
+    }
+    refusal(
+        format!("the new rows of {table} still miss the stream"),
+        Hint::new("for the cause, run: ").walpost("check"),
+    )
 }
 
 async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Result<OutboxRecord, CommandError> {
@@ -61,6 +80,6 @@ async fn find(sql: &sql::Session, settings: &Settings, table: &TableName) -> Res
     })
 }
 
-fn refusal(cause: String, hint: &str) -> CommandError {
+fn refusal(cause: String, hint: impl Into<Hint>) -> CommandError {
     CommandError::because(Exit::Usage, Diagnostic::new(codes::USAGE, "nothing was changed").cause(cause).hint(hint))
 }

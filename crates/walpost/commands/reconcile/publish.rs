@@ -10,7 +10,7 @@ use walpost_core::wal::inserts::RowKey;
 use walpost_core::wal::preview::Preview;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::stored::RowReader;
+use walpost_postgres::internal::stored::{RowReader, StoredRow};
 use walpost_postgres::snapshot::place_of;
 
 use super::Reconcile;
@@ -18,10 +18,12 @@ use crate::commands::counted;
 use crate::commands::resend::{Interruption, Position, Sender, Spool};
 use crate::config::Settings;
 use crate::exit::CommandError;
+use crate::operations::continuity::checklist::Checklist;
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
 use crate::operations::polled::Polled;
 use crate::operations::preview;
+use crate::operations::reconcile::Gaps;
 use crate::operations::reconcile::collect::{Table, key_of};
 use crate::operations::rows::order;
 use crate::progress;
@@ -34,7 +36,8 @@ pub(super) async fn missing(
     sql: &sql::Session,
     settings: &Settings,
     tables: &[Table],
-    mut missing: BTreeMap<u32, Vec<RowKey>>,
+    missing: &mut BTreeMap<u32, Vec<RowKey>>,
+    checklist: &mut Checklist,
     options: &Reconcile,
     is_agreed: bool,
 ) -> Result<u64, SetupError> {
@@ -51,7 +54,7 @@ pub(super) async fn missing(
         report!("dry run, nothing was changed; to publish {}, add --yes", counted(total, "event"));
         return Ok(0);
     }
-    let subject = format!("{}, missing events since {}", settings.outbox_names(), options.since.to_rfc3339());
+    let subject = format!("{}, missing events {}", settings.outbox_names(), options.selection());
     let entry = Audit::new(settings, options.note.as_deref(), &[]).begin("reconcile", &subject).await;
     if let Some(polled) = requeuing(settings) {
         let count = requeue(polled, sql, &missing.remove(&0).unwrap_or_default()).await?;
@@ -62,7 +65,11 @@ pub(super) async fn missing(
     let mut spool = Spool::new()?;
     for (table, index) in tables.iter().zip(0..) {
         if let Some(keys) = missing.remove(&index) {
-            collect(sql, settings, table, keys, options.since, now, &mut spool).await?;
+            let push = |row: &StoredRow, record: &Record| {
+                checklist.tick(&table.outbox.table, &row.event_id);
+                spool.push(row.sort_key.unwrap_or_default(), &row.event_id, record)
+            };
+            collect(sql, settings, table, keys, options, now, push).await?;
         }
     }
     let position = Cell::new(Position::default());
@@ -108,21 +115,23 @@ async fn requeue(polled: Polled<'_>, sql: &sql::Session, missing: &[RowKey]) -> 
     Ok(count)
 }
 
-/// Routes one row for each key into the spool. Equal rows have equal keys.
+/// Routes one row for each key, and passes it to `push`. Equal rows have equal keys.
 async fn collect(
     sql: &sql::Session,
     settings: &Settings,
     table: &Table,
     mut keys: Vec<RowKey>,
-    since: Timestamp,
+    options: &Reconcile,
     now: Timestamp,
-    spool: &mut Spool,
+    mut push: impl FnMut(&StoredRow, &Record) -> Result<(), CommandError>,
 ) -> Result<(), SetupError> {
     keys.sort_unstable();
     let mut is_found = vec![false; keys.len()];
     let mut query = table.query.clone();
-    query.restrict_to(sql, since, None).await?;
-    query.order = order::best(sql, settings, &query).await?;
+    if options.gaps != Gaps::Selected {
+        query.restrict_to(sql, options.since, options.until).await?;
+    }
+    query.order = order::for_sending(sql, settings, &query).await?;
     let mut preview = Preview::new(settings.outboxes().clone());
     preview::route(&mut preview, sql, &query.table.relation()).await?;
     preview.set_commit_time(now);
@@ -135,7 +144,7 @@ async fn collect(
             && let Some(Ok(record)) = preview::route(&mut preview, sql, &row.insert).await?
         {
             is_found[index] = true;
-            spool.push(row.sort_key.unwrap_or_default(), &row.event_id, &record)?;
+            push(&row, &record)?;
         }
     }
     Ok(())

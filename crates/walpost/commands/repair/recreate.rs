@@ -1,5 +1,6 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
+use walpost_core::internal::continuity::Event;
 use walpost_core::wal::startup::{ServerState, SlotState};
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
@@ -9,12 +10,12 @@ use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::command;
+use crate::operations::continuity;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
-use crate::operations::interruptions;
 use crate::operations::reused_ids;
-use crate::operations::rows::coverage;
+use crate::operations::rows::origin;
 
 /// Sets the checkpoint to the slot's confirmed position.
 pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
@@ -48,9 +49,9 @@ pub(crate) async fn adopt_slot(
         state = Some(unfinished::start_state(sql, settings, server, Some(&idle), found.as_ref()).await?);
         stored = found;
     }
-    interruptions::claim_origin(sql, settings, server, stored.as_ref()).await?;
+    origin::claim(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
-    coverage::end_all(sql, settings).await?;
+    continuity::apply(sql, settings, Event::Skip).await?;
     let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));
     let entry = audit.begin("adopt slot", loss.as_deref().unwrap_or("loses nothing")).await;
     let adopted = store.adopt_slot(server, slot, &factory::wanted(settings)).await?;
@@ -89,8 +90,8 @@ pub(super) async fn recreate(
         report!("dry run, nothing was changed; to apply, run: {}", command("repair --recreate --accept-gap --yes"));
         return Ok(Exit::Success);
     }
-    interruptions::start_over(&diagnosis.sql, settings).await?;
-    diagnosis.begin_repair(settings, true).await?;
+    continuity::apply(&diagnosis.sql, &diagnosis.configured, Event::NewSlot).await?;
+    diagnosis.begin_repair(true).await?;
     let entry = audit.begin("recreate slot", &outcome).await;
     let name = settings.slot();
     if diagnosis.slot.is_some() {

@@ -20,6 +20,7 @@ use super::plan::Plan;
 use crate::commands::counted;
 use crate::commands::resend::Spool;
 use crate::config::Settings;
+use crate::operations::continuity::checklist::Checklist;
 use crate::operations::error::SetupError;
 use crate::operations::preview;
 use crate::wall_clock::wall_clock;
@@ -54,6 +55,8 @@ pub(super) struct Tally {
     /// Whether a key may have several events, and the hashes that show it.
     pub(super) has_shared_keys: bool,
     keys: HashSet<u64>,
+    /// The rows of the open gaps. Those that will be sent are ticked.
+    pub(super) checklist: Checklist,
 }
 
 pub(super) struct Collector<'a> {
@@ -75,6 +78,7 @@ impl Collector<'_> {
         plans: &[Plan],
         key_files: &[PathBuf],
         spool: Option<Spool>,
+        checklist: Checklist,
     ) -> Result<(Tally, Option<Spool>), SetupError> {
         let archives = request.archive.as_ref().map(|path| Archives::list(path, settings, key_files)).transpose()?;
 
@@ -84,7 +88,7 @@ impl Collector<'_> {
             preview: Preview::new(plans.iter().map(|plan| plan.outbox.clone()).collect()),
 
             spool,
-            tally: Tally::default(),
+            tally: Tally { checklist, ..Tally::default() },
             bar: progress::start("reading rows", None),
         };
         let mut reader = RowReader::new(settings.connection(), sql.endpoint());
@@ -123,6 +127,7 @@ impl Collector<'_> {
                 if let Some(spool) = &mut self.spool {
                     spool.push(sort_key, &row.event_id, &record)?;
                 }
+                self.tally.checklist.tick(&plan.outbox.table, &row.event_id);
                 self.tally.look_for_tie(&record, sort_key);
                 self.tally.archived_tombstones += u64::from(self.request.archive.is_some() && record.value.is_none());
                 self.tally.oldest = self.tally.oldest.into_iter().chain(row.time).min();
@@ -130,6 +135,9 @@ impl Collector<'_> {
                 return Ok(());
             }
         };
+        if matches!(reason, Skipped::Unpublished(reason) if reason.has_reached_the_dlq()) {
+            self.tally.checklist.tick(&plan.outbox.table, &row.event_id);
+        }
         *self.tally.skipped.entry(reason).or_default() += 1;
         Ok(())
     }

@@ -9,6 +9,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::inspect::Publication;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::GapRows;
 use walpost_postgres::internal::reads::has_repeated_hour;
 use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::internal::stored::{Order, RowQuery};
@@ -17,6 +18,7 @@ use walpost_postgres::internal::{horizon, long_reads};
 use super::Request;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity::closing::Closing;
 use crate::operations::error::SetupError;
 use crate::operations::polled::require_setup;
 use crate::operations::rows::state::{Evidence, States, TableStates};
@@ -53,6 +55,7 @@ pub(super) async fn outboxes(
     sql: &sql::Session,
     settings: &Settings,
     request: &Request,
+    gaps: &Closing,
 ) -> Result<Vec<Plan>, SetupError> {
     let publications = selection::prepare(sql, settings).await?;
     let selected = settings.outboxes().iter().filter(|outbox| request.selects(&outbox.table));
@@ -79,7 +82,11 @@ pub(super) async fn outboxes(
     let planner = Planner { sql, settings, request, publications, states };
     let mut plans = Vec::new();
     for outbox in outboxes.iter() {
-        plans.push(planner.plan(outbox).await?);
+        match gaps.rows_of(&outbox.table) {
+            _ if !request.is_of_gap => plans.push(planner.plan(outbox, None).await?),
+            Some(rows) => plans.push(planner.plan(outbox, Some(rows)).await?),
+            None => {}
+        }
     }
     Ok(plans)
 }
@@ -98,13 +105,18 @@ async fn await_confirmed(sql: &sql::Session, settings: &Settings) -> Result<Conf
 }
 
 impl Planner<'_> {
-    async fn plan(&self, outbox: &Outbox) -> Result<Plan, SetupError> {
+    async fn plan(&self, outbox: &Outbox, gap: Option<&GapRows>) -> Result<Plan, SetupError> {
         let Self { sql, settings, request, .. } = *self;
         let readable = tables::open(sql, settings, outbox, &self.publications, request.by.as_deref()).await?;
         let mut query = selection::query(outbox, &readable);
         if request.has_period() {
             self.warn_about_repeated_hour(&readable, readable.require_time()?).await?;
             query.restrict_to(sql, request.since(), request.until()).await?;
+        }
+        match (gap, tables::key_path(outbox, &readable.shape)) {
+            (Some(rows), Some(key_path)) => rows.restrict_to_keys(&mut query, &key_path),
+            (Some(rows), None) => rows.restrict(&mut query),
+            (None, _) => {}
         }
         // Unlike the router's filter, this can use an index.
         if let [id] = &request.selection.ids[..] {
@@ -134,7 +146,7 @@ impl Planner<'_> {
     async fn order(&self, readable: &Readable, query: &RowQuery) -> Result<Vec<Order>, SetupError> {
         let Self { sql, settings, request, .. } = *self;
         if request.order_by.is_none() && request.archive.is_none() {
-            return Ok(order::best(sql, settings, query).await?);
+            return Ok(order::for_sending(sql, settings, query).await?);
         }
         let named = request.order_by.as_ref().map(|name| named_order(readable, name)).transpose()?;
         Ok(named.into_iter().chain(order::by_columns(sql, settings, query).await?).collect())
@@ -161,12 +173,16 @@ impl Plan {
         let table = &self.outbox.table;
         match self.query.order.first() {
             Some(Order::Header(name)) => format!("{table}: ordered by the header {name}"),
+            Some(Order::Transaction) => format!("{table}: ordered by transaction ID"),
             _ => format!("{table}: ordered by {}", self.order_column().unwrap_or("commit time")),
         }
     }
 
     fn order_column(&self) -> Option<&str> {
-        self.query.order.first()?.column()
+        match self.query.order.first()? {
+            Order::Transaction => Some("xmin"),
+            order => order.column(),
+        }
     }
 }
 

@@ -19,7 +19,6 @@ use crate::commands::resend::Position;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::{command, quoted};
-use crate::operations::added_outboxes::Skipped;
 use crate::operations::error::SetupError;
 use crate::operations::history::HIDDEN_KEY;
 use crate::operations::selection::Selection;
@@ -50,6 +49,9 @@ pub(crate) struct Request {
     pub(crate) by: Option<String>,
     pub(crate) order_by: Option<String>,
     pub(crate) includes_unproven: bool,
+    /// Whether it selects the rows of the open gaps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_of_gap: bool,
     pub(crate) skips_bad: bool,
 }
 
@@ -83,16 +85,9 @@ impl Request {
         self.outbox.clone().map(|(schema, table)| TableName { schema, table })
     }
 
-    /// Returns whether it sends all of these rows to their own topics.
-    pub(super) fn covers(&self, rows: &Skipped) -> bool {
-        let Selection { topics, keys, ids, types } = &self.selection;
-        let is_whole = [topics, keys, ids, types].into_iter().all(Vec::is_empty) && self.until.is_none();
-        let is_plain = self.to.is_none() && self.archive.is_none();
-        is_whole
-            && is_plain
-            && self.includes_unproven
-            && self.selects(&rows.table)
-            && self.since() <= rows.replay_start()
+    /// Returns whether it can send the rows of a gap to their own topics.
+    pub(super) fn may_close_gaps(&self) -> bool {
+        self.includes_unproven && self.to.is_none() && self.archive.is_none()
     }
 
     pub(super) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
@@ -131,6 +126,7 @@ impl Request {
         for (name, values) in lists {
             options.extend(values.iter().map(|value| format!("--{name} {}", quoted(value))));
         }
+        options.extend(self.is_of_gap.then(|| "--gap".to_owned()));
         options.extend(self.includes_unproven.then(|| "--include-unproven".to_owned()));
         options.extend(self.skips_bad.then(|| "--skip-bad".to_owned()));
         options.join(" ")

@@ -9,10 +9,11 @@ use crate::output::Problem;
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
-const RECHECKED: [Code; 5] = [
+const RECHECKED: [Code; 6] = [
     codes::ROWS_DEFERRED,
     codes::POLL_ROWS_RETRYING,
     codes::OUTBOX_ROWS_SKIPPED,
+    codes::OUTBOX_ROWS_MAYBE_SKIPPED,
     codes::OUTBOX_TABLE_MISSING,
     codes::OUTBOX_NOT_PUBLISHED,
 ];

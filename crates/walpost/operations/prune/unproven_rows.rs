@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use walpost_core::internal::Diagnostic;
+use walpost_core::internal::continuity::{Event, OpenGap};
 use walpost_core::internal::{Hint, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
@@ -15,15 +16,12 @@ use walpost_postgres::snapshot::{Table, Time};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::hint::quoted;
-use crate::operations::added_outboxes::Skipped;
+use crate::operations::continuity::{Continuity, report};
 use crate::operations::error::SetupError;
-use crate::operations::{added_outboxes, interruptions};
 
-/// Returns the open gaps of all outboxes, also those that no relay has recorded yet.
-pub(super) async fn open_gaps(sql: &sql::Session, settings: &Settings) -> Result<Vec<Skipped>, PostgresError> {
-    let mut gaps = added_outboxes::skipped(sql, settings).await?;
-    gaps.extend(interruptions::unrecorded(sql, settings).await?);
-    Ok(gaps)
+/// Returns the open gaps of all outboxes. A change that a running relay has not judged yet counts as one.
+pub(super) async fn open_gaps(sql: &sql::Session, settings: &Settings) -> Result<Vec<OpenGap>, PostgresError> {
+    Ok(Continuity::new(sql, settings).preview(Event::Inspection { is_watched: false }).await?.plan.gaps)
 }
 
 /// Fails if the table has one of the [open gaps](open_gaps), or if a row may be in the DLQ under another ID.
@@ -31,11 +29,12 @@ pub(super) async fn ensure_removable(
     sql: &sql::Session,
     table: &Table,
     criteria: &Criteria,
-    gaps: &[Skipped],
+    gaps: &[OpenGap],
 ) -> Result<(), SetupError> {
-    if gaps.iter().any(|rows| rows.table == table.name) {
-        let hint = Hint::new("send or accept the gap first; for the commands, run: ").walpost("status");
-        return Err(refusal(&table.name, "some of them may have missed the stream (outbox_rows_skipped)", hint));
+    if let Some(OpenGap { gap, .. }) = gaps.iter().find(|open| open.table == table.name) {
+        let found = report::describe(&table.name, gap.details.change, gap.details.certainty);
+        let hint = Hint::new("verify, send or accept the gap first; for the commands, run: ").walpost("status");
+        return Err(refusal(&table.name, &format!("{} {}", found.code, found.message), hint));
     }
     if retention::unmatched_dead_letters(sql, table, criteria).await? > 0 {
         let cause = "the DLQ has an open entry whose ID no row has, so its row cannot be identified and kept";

@@ -15,9 +15,9 @@ use walpost_postgres::client::sql;
 use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 use walpost_postgres::wal::temporary::TemporarySlot;
 
-use super::Reconcile;
 use super::buckets::{Buckets, Entry, Row, Source};
 use super::topics::{self, Found, Topics};
+use super::{Gaps, Reconcile};
 use crate::compare::{self, Fingerprint};
 use crate::config::Settings;
 use crate::exit::CommandError;
@@ -67,6 +67,7 @@ pub(super) struct Collector<'a> {
     pub(super) buckets: Buckets,
     /// The latest time of a compared row.
     latest: Timestamp,
+    has_row_without_time: bool,
     /// Event IDs, each until a row or a record has it.
     pub(super) sought: BTreeSet<String>,
 }
@@ -79,8 +80,16 @@ impl<'a> Collector<'a> {
         sought: BTreeSet<String>,
     ) -> Result<Self, CommandError> {
         let buckets = Buckets::new()?;
-        let mut collector =
-            Self { sql, settings, options, topics: BTreeMap::new(), buckets, latest: options.since, sought };
+        let mut collector = Self {
+            sql,
+            settings,
+            options,
+            topics: BTreeMap::new(),
+            buckets,
+            latest: options.since,
+            has_row_without_time: false,
+            sought,
+        };
         for topic in compare::known_topics(settings, &options.topics) {
             collector.topic(&topic.into(), None);
         }
@@ -113,18 +122,21 @@ impl<'a> Collector<'a> {
         for (Table { query, .. }, table) in tables.iter().zip(0..) {
             preview::route(&mut preview, sql, &query.table.relation()).await?;
             let mut query = query.clone();
-            if let Some(since) = since {
-                query.restrict_to(sql, since.before(self.options.margin).max(Timestamp::default()), None).await?;
+            if let Some(since) = since
+                && self.options.gaps != Gaps::Selected
+            {
+                let Reconcile { margin, until, .. } = *self.options;
+                let margin_micros = i64::try_from(margin.as_micros()).unwrap_or(i64::MAX);
+                let until = until.and_then(|until| until.postgres_micros().checked_add(margin_micros));
+                let until = until.map(Timestamp::from_postgres_micros);
+                query.restrict_to(sql, since.before(margin).max(Timestamp::default()), until).await?;
             }
             let mut rows = query.scan(&mut reader).await?;
             while let Some(row) = rows.next().await? {
                 bar.inc(1);
                 let Some(routed) = preview::route(&mut preview, sql, &row.insert).await? else { continue };
                 let record = routed.ok().map(|record| topics::as_stored(settings, record));
-                let is_compared = |time: &Timestamp| {
-                    since.is_some_and(|since| *time >= since) && row.in_table.state() != State::Filtered
-                };
-                match (row.time.filter(is_compared), record) {
+                match (since.and_then(|_| self.compared_time(&row)), record) {
                     (Some(time), record) => self.add_row(table, row, time, record.as_ref())?,
                     (None, Some(record)) => self.buckets.push(&Entry::mark(Source::OtherRow, &record))?,
                     (None, None) => {}
@@ -132,6 +144,18 @@ impl<'a> Collector<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the time of a row that is compared. One of a gap may have any time, or none.
+    fn compared_time(&self, row: &StoredRow) -> Option<Timestamp> {
+        let Reconcile { since, until, gaps, .. } = *self.options;
+        if row.in_table.state() == State::Filtered {
+            return None;
+        }
+        if gaps == Gaps::Selected {
+            return Some(row.time.unwrap_or(since));
+        }
+        row.time.filter(|time| *time >= since && until.is_none_or(|until| *time < until))
     }
 
     /// `record` is `None` if the router rejects the row.
@@ -143,6 +167,7 @@ impl<'a> Collector<'a> {
         record: Option<&Record>,
     ) -> Result<(), CommandError> {
         self.latest = self.latest.max(time);
+        self.has_row_without_time |= stored.time.is_none();
         self.sought.remove(&stored.event_id);
         let key = key_of(self.settings, &stored);
         let row = Row { table, key, time_ms: time.unix_millis(), in_table: stored.in_table };
@@ -153,14 +178,15 @@ impl<'a> Collector<'a> {
             return self.buckets.push(&Entry { source: Source::BadRow(row), fingerprint, topic: u32::MAX, label });
         };
         let fingerprint = Fingerprint::expected(record);
-        let topic = self.topic(&record.topic, fingerprint.timestamp_ms);
+        let topic = self.topic(&record.topic, fingerprint.timestamp_ms.into_iter().chain([row.time_ms]).min());
         self.buckets.push(&Entry { source: Source::Row(row), fingerprint, topic, label })
     }
 
     pub(super) async fn read_topics(&mut self, reader: &mut Topics, unknown_since_ms: i64) -> Result<(), CommandError> {
+        let period = unknown_since_ms..self.options.until.map_or(i64::MAX, Timestamp::unix_millis);
         let source = |record: &Found<'_>| match compare::is_replay(record.headers) {
             true => Source::Replay,
-            false => Source::Record { offset: record.offset, needs_row: record.timestamp_ms >= unknown_since_ms },
+            false => Source::Record { offset: record.offset, needs_row: period.contains(&record.timestamp_ms) },
         };
         self.read_records(reader, self.options.margin, source).await
     }
@@ -171,6 +197,8 @@ impl<'a> Collector<'a> {
         reader: &mut Topics,
         period: Duration,
     ) -> Result<(), CommandError> {
+        // A rewrite of the table can make a row of any age look like one of a gap.
+        let period = if self.has_row_without_time { Duration::MAX } else { period };
         self.read_records(reader, self.options.margin.saturating_add(period), |_| Source::Earlier).await
     }
 
@@ -184,7 +212,7 @@ impl<'a> Collector<'a> {
         let margin_ms = i64::try_from(margin.as_millis()).unwrap_or(i64::MAX);
         for (name, &(topic, earliest)) in &self.topics {
             let mut written = Ok(());
-            let read = reader.read(name, earliest.saturating_sub(margin_ms), |record| {
+            let read = reader.read(name, earliest.saturating_sub(margin_ms).max(0), |record| {
                 bar.inc(1);
                 let label = compare::event_id(record.headers);
                 self.sought.remove(label.trim_matches('"'));

@@ -12,6 +12,7 @@ use super::buckets::{self, Buckets, Entry, Source};
 
 use crate::compare::{Difference, Kind, Report};
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity::checklist::Checklist;
 use crate::operations::rows::state::TableStates;
 use crate::progress;
 
@@ -38,17 +39,24 @@ pub(super) struct Matcher<'a> {
     /// By topic, the time in Unix milliseconds up to which a row without a record may still have been published.
     pub(super) unverifiable_until: BTreeMap<u32, i64>,
     pub(super) options: &'a Reconcile,
+    pub(super) checklist: Checklist,
 }
 
 pub(crate) struct Matched {
     pub(crate) report: Report,
     /// With `--publish-missing`, the missing rows by the index of their table.
     pub(crate) missing: BTreeMap<u32, Vec<RowKey>>,
+    /// The rows of the open gaps. Those that are in the topics or in the DLQ are ticked.
+    pub(crate) checklist: Checklist,
 }
 
 impl Matcher<'_> {
     pub(super) fn run(&self, buckets: &mut Buckets) -> Result<Matched, CommandError> {
-        let mut matched = Matched { report: Report::new(&KINDS, &self.options.ignored), missing: BTreeMap::new() };
+        let mut matched = Matched {
+            report: Report::new(&KINDS, &self.options.ignored),
+            missing: BTreeMap::new(),
+            checklist: self.checklist.clone(),
+        };
         matched.report.topics = self.topics.values().cloned().collect();
         matched.report.topics.sort();
         let _spinner = progress::wait("comparing");
@@ -89,9 +97,11 @@ impl Matcher<'_> {
             };
             count(|source| source == Source::Earlier) > count(|source| matches!(source, Source::Record { .. }))
         };
+        let mut unverified: Vec<&Entry> = Vec::new();
         pair(&rows, records, is_same, |pairing| match pairing {
             Pairing::Matching => matched.report.add(Kind::Matching, Difference::default),
             Pairing::Altered { row, record } => {
+                unverified.push(row);
                 matched.report.add(Kind::Altered, || self.difference(Some(row), Some(record)));
             }
             Pairing::Duplicated { row, record } => {
@@ -100,7 +110,10 @@ impl Matcher<'_> {
             Pairing::RowOnly(row) if has(Source::Replay) || has_earlier_record(row) => {
                 matched.report.add(Kind::Matching, Difference::default);
             }
-            Pairing::RowOnly(row) => self.without_record(row, is_in_flight, matched),
+            Pairing::RowOnly(row) => {
+                unverified.push(row);
+                self.without_record(row, is_in_flight, matched);
+            }
             Pairing::RecordOnly(record) => {
                 let needs_row = matches!(record.source, Source::Record { needs_row: true, .. });
                 if needs_row && !is_known {
@@ -108,7 +121,18 @@ impl Matcher<'_> {
                 }
             }
         });
+        for row in &rows {
+            let has_record = unverified.iter().all(|other| !std::ptr::eq(*other, *row));
+            self.tick(row, has_record, &mut matched.checklist);
+        }
         Ok(())
+    }
+
+    fn tick(&self, entry: &Entry, has_record: bool, checklist: &mut Checklist) {
+        let Some((row, (table, states))) = entry.row().zip(self.table_of(entry)) else { return };
+        if has_record || states.reason(&entry.label, row.in_table).has_reached_the_dlq() {
+            checklist.tick(table, &entry.label);
+        }
     }
 
     fn without_record(&self, entry: &Entry, is_in_flight: bool, matched: &mut Matched) {

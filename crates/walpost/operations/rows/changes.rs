@@ -44,6 +44,11 @@ impl Changes {
         self.table.changes.inserts
     }
 
+    /// Like [`inserts`](Self::inserts), for the deletes.
+    pub(crate) fn deletes(&self) -> i64 {
+        self.table.changes.deletes
+    }
+
     /// Answers for the rows that this transaction or a later one wrote.
     pub(crate) fn updated(&self, oldest_xid: i64) -> Changed {
         // An update that moves a row to another partition counts as a delete.

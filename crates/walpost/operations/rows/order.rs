@@ -29,6 +29,16 @@ pub(crate) async fn best(
     Ok(order)
 }
 
+/// Like [`best`], but falls back on the transaction IDs if nothing else shows an order.
+pub(crate) async fn for_sending(
+    sql: &sql::Session,
+    settings: &Settings,
+    query: &RowQuery,
+) -> Result<Vec<Order>, PostgresError> {
+    let order = best(sql, settings, query).await?;
+    Ok(if order.is_empty() { vec![Order::Transaction] } else { order })
+}
+
 /// Returns the order that the columns show, which an index can supply and an archive keeps. In poll mode, it is exact.
 pub(crate) async fn by_columns(
     sql: &sql::Session,

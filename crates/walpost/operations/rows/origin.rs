@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use walpost_core::internal::continuity::{Event, Leaf};
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::router::Input;
@@ -10,13 +11,13 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{self, Horizon};
-use walpost_postgres::internal::retention::{Leaf, leaves, matching_files};
+use walpost_postgres::internal::retention::{leaves, matching_files};
 use walpost_postgres::internal::{erased, origin, publisher, sequences};
 
 use super::{changes, tables};
 use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::rows::coverage;
+use crate::operations::continuity;
 
 /// The observation with the [`Files`] of the horizon. The name is part of a stored format.
 const FILES: &str = "files_1";
@@ -60,6 +61,7 @@ pub(crate) async fn claim(
     if is_own(sql, settings, server, checkpoint).await? {
         erased::follow_renames(sql).await?;
     } else {
+        continuity::apply(sql, settings, Event::OtherServer).await?;
         origin::discard(sql, settings.name()).await?;
     }
     advance_sequences(sql).await?;
@@ -182,5 +184,5 @@ pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError
     // A checkpoint that cannot be read may be replaced too.
     let stored = factory::readable_checkpoint(settings).await;
     claim(&sql, settings, &server, stored.as_ref()).await?;
-    coverage::end_all(&sql, settings).await
+    continuity::apply(&sql, settings, Event::Skip).await.map(drop)
 }

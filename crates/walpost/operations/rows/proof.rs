@@ -2,20 +2,22 @@
 //!
 //! [`walpost_postgres::retention`] describes the proof.
 
+use walpost_core::internal::continuity::{OutboxFacts, Records};
 use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::{stored_periods, stored_ranges};
 use walpost_postgres::internal::preflight;
-use walpost_postgres::internal::retention::{Proof, Ranges, Subject};
-use walpost_postgres::retention::coverage::Period;
+use walpost_postgres::internal::retention::Proof;
 
 use super::changes::Changes;
 use super::tables::{self, Readable};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity::facts;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
@@ -23,31 +25,34 @@ pub(crate) fn set_up_hint() -> Hint {
     Hint::run("init --with-prune").text(" (add --grant-to ROLE for another role), and restart the relay")
 }
 
-/// The relay's periods, and the publications that they must match.
+/// The relay's periods and ranges, and the publications that they must match.
 pub(crate) struct Prover<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
-    periods: Vec<Period>,
+    records: Records,
     pub(crate) publications: Vec<Publication>,
 }
 
 impl<'a> Prover<'a> {
     pub(crate) async fn load(sql: &'a sql::Session, settings: &'a Settings) -> Result<Self, PostgresError> {
-        let periods = coverage::periods(sql, settings).await?;
-        Ok(Self { sql, settings, periods, publications: coverage::publications(sql, settings).await? })
+        let (periods, ranges) =
+            tokio::try_join!(stored_periods(sql, settings.name()), stored_ranges(sql, settings.name()))?;
+        let records = Records { periods, ranges, ..Records::default() };
+        Ok(Self { sql, settings, records, publications: coverage::publications(sql, settings).await? })
     }
 
     /// Returns whether the relay has begun a period for this table, even one that is no longer valid.
     pub(crate) fn has_period(&self, table: &TableName) -> bool {
-        self.periods.iter().any(|period| period.table == *table && period.awaits_start.is_none())
+        self.records.period(table).is_some_and(|period| period.awaits_start.is_none())
     }
 
     /// Returns the proof for a configured outbox, or the reason why no row is proven.
     pub(crate) async fn proof(&self, outbox: &Outbox, readable: &Readable) -> Result<Proof, SetupError> {
         let Self { sql, settings, .. } = *self;
-        let subject = followed(sql, settings, &self.publications, &self.periods, outbox).await?;
-        let ranges = Ranges::open(sql, settings.name()).await?;
-        let mut proof = Proof::of(sql, ranges, &subject, &readable.table, readable.zone.as_deref()).await?;
+        let facts = followed(sql, settings, &self.publications, &self.records, outbox).await?;
+        let id_path = tables::id_path(outbox);
+        let mut proof =
+            Proof::of(sql, &self.records, &facts, &readable.table, &id_path, readable.zone.as_deref()).await?;
         if tables::row_filter(outbox, &self.publications).is_some() {
             proof.suspects = Some(Changes::read(sql, settings, &outbox.table).await?.suspects());
         }
@@ -66,9 +71,9 @@ async fn followed(
     sql: &sql::Session,
     settings: &Settings,
     publications: &[Publication],
-    periods: &[Period],
+    records: &Records,
     outbox: &Outbox,
-) -> Result<Subject, SetupError> {
+) -> Result<OutboxFacts, SetupError> {
     let start = Hint::new("start the relay with this configuration");
     let table = &outbox.table;
     let paths = inspect::insert_paths(sql, &[OutboxSubject { table: table.clone(), columns: Vec::new() }]).await?;
@@ -76,7 +81,8 @@ async fn followed(
     if let Some(bypass) = bypasses.iter().find(|bypass| bypass.is_error()) {
         return Err(CommandError::refusal(bypass).into());
     }
-    let (cause, remedy) = match periods.iter().find(|period| period.table == *table) {
+    let facts = facts::of_table(sql, settings, outbox, publications).await?;
+    let (cause, remedy) = match records.period(table) {
         None if !settings.checkpoint().is_beside_the_slot() => (
             "checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot",
             Hint::new("choose another store"),
@@ -85,14 +91,12 @@ async fn followed(
             "walpost.coverage has no record of the table, or the role cannot read and write it",
             Hint::new("if an error or a repair has stopped the relay, start it. Otherwise, ").append(set_up_hint()),
         ),
-        Some(period) if !coverage::is_unchanged(sql, settings, publications, outbox, period).await? => {
+        Some(_) if facts.entries.is_empty() => ("no publication has the table", Hint::run("check")),
+        Some(period) if !facts.is_unchanged_in(period) => {
             ("the publication, schema, slot, sink type, filter or ID column is not what the relay last used", start)
         }
         Some(period) if period.awaits_start.is_some() => ("the relay has not read the table yet", start),
-        Some(period) => match coverage::subject(sql, settings, publications, outbox, period.clone()).await? {
-            Some(subject) => return Ok(subject),
-            None => ("no publication has the table", Hint::run("check")),
-        },
+        Some(_) => return Ok(facts),
     };
     Err(unproven(table, cause, remedy))
 }

@@ -205,6 +205,13 @@ pub(crate) fn usual_time_column(shape: &inspect::Table) -> Option<&str> {
     find_column(shape, &TIME_COLUMNS, |name| is_timestamp(shape, name))
 }
 
+/// Returns a column whose default is the time of the insert, and otherwise the [usual one](usual_time_column).
+pub(crate) fn insert_time_column(shape: &inspect::Table) -> Option<&str> {
+    let mut names = shape.columns.iter().map(|column| column.name.as_str());
+    let usual = find_column(shape, &TIME_COLUMNS, |name| is_insert_time(shape, name));
+    usual.or_else(|| names.find(|name| is_insert_time(shape, name))).or_else(|| usual_time_column(shape))
+}
+
 /// Returns the accepted column whose name comes first in `names`, ignoring case and underscores.
 pub(crate) fn find_column<'a>(
     shape: &'a inspect::Table,

@@ -11,10 +11,12 @@
 mod progress;
 mod report;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use progress::{Progress, ProgressSink};
 use walpost_core::diagnostics::failure::Class;
+use walpost_core::internal::continuity::Event;
 use walpost_core::internal::lasting::{Lifetime, raise};
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::port::Source as _;
@@ -47,10 +49,11 @@ use crate::backends::checkpoint::AnyStore;
 use crate::config::Settings;
 use crate::config::settings::Backfill;
 use crate::exit::{CommandError, Exit};
-use crate::operations::added_outboxes;
 use crate::operations::backfill::{Pending, restart_statement};
+use crate::operations::continuity;
+use crate::operations::continuity::closing::Closing;
+use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
-use crate::operations::rows::coverage;
 use crate::operations::rows::discarded;
 use crate::runtime::driver::{Checkpointer, DlqWriter, Workers, describer_for};
 use crate::runtime::table_session::{self, Context};
@@ -233,7 +236,8 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     let Progress { sql, claim, cursors, started_at } = progress;
     let has_condition = |backfill: &Backfill| backfill.table == *table && backfill.selection.condition.is_some();
     if !claim.is_partial {
-        coverage::backfilled(sql, settings, table, *started_at).await?;
+        continuity::apply(sql, settings, Event::Backfill { table, started_at: *started_at }).await?;
+        close_gap(sql, settings, table, *started_at).await?;
     } else if !settings.backfills().into_iter().any(has_condition) {
         let message =
             "the backfill began with a `where` condition, and has not published the rows that it excluded until then";
@@ -247,7 +251,6 @@ async fn finish(progress: &Progress, settings: &Settings, table: &TableName) -> 
     if settings.dead_letter().is_used_table() {
         move_behind_backfill(sql, settings.name(), table).await?;
     }
-    added_outboxes::forget_sent(sql, settings, |rows| rows.table == *table && rows.since <= *started_at).await?;
     let cursor = cursors.advance_to(Lsn::new(u64::MAX));
     if !claim.save(sql, &cursor, true).await? {
         return Ok(AttemptEnd::CheckpointMoved);
@@ -321,4 +324,22 @@ async fn interrupted(sql: &sql::Session, settings: &Settings, walsender: Option<
         }
         conflict = synchronous::watch(sql, settings.connection(), walsender) => Interruption::Synchronous(conflict),
     }
+}
+
+/// Closes the table's gap if a complete backfill has sent its rows. The relay's checks report one that stays open.
+async fn close_gap(
+    sql: &sql::Session,
+    settings: &Settings,
+    table: &TableName,
+    started_at: Timestamp,
+) -> Result<(), PostgresError> {
+    let mut gaps = match Closing::begin(sql, settings, settings, |other| other == table).await {
+        Ok(gaps) => gaps,
+        Err(SetupError::Postgres(error)) => return Err(error),
+        // The table can no longer be read, so nothing shows whether it has kept its rows.
+        Err(_) => return Ok(()),
+    };
+    gaps.began_at(started_at);
+    continuity::report::log(&gaps.finish(sql, settings, &BTreeMap::new()).await?);
+    Ok(())
 }

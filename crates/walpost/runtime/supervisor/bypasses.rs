@@ -43,17 +43,6 @@ impl BypassWatch {
         *self = Self { paths: Some(paths), bypasses };
         error
     }
-
-    /// Returns the outboxes whose rows missed the stream at the last check.
-    pub(super) fn bypassed_tables(&self, publications: &[Publication]) -> Vec<&TableName> {
-        let mut tables = Vec::new();
-        for path in self.paths.iter().flatten() {
-            if preflight::bypasses(std::slice::from_ref(path), publications).iter().any(Finding::is_error) {
-                tables.push(&path.outbox);
-            }
-        }
-        tables
-    }
 }
 
 /// Partition maintenance is routine, and the catalog does not show whether it left rows out, so this is not a warning.

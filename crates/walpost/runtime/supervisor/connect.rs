@@ -12,6 +12,7 @@ use std::sync::Arc;
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::dlq::Inventory;
 use walpost_core::internal::codes;
+use walpost_core::internal::continuity::Event;
 use walpost_core::internal::deferral::UnlistedTable;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::port::{Checkpoints, DeadLetters};
@@ -29,6 +30,7 @@ use walpost_postgres::internal::retention::Attachments;
 use walpost_postgres::internal::{erased, preflight, streaming};
 use walpost_postgres::wal::stream::Stream;
 
+use super::continuity::Checker;
 use super::decide::AttemptEnd;
 use super::progress::LastSession;
 use super::{Supervisor, attachments, publications, synchronous};
@@ -37,17 +39,15 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::dlq::AnyDlq;
 use crate::backends::{checkpoint, dlq, factory};
 use crate::operations::backfill::Pending;
+use crate::operations::continuity;
 use crate::operations::error::SetupError;
 use crate::operations::gap::unfinished;
-use crate::operations::interruptions;
 use crate::operations::orphaned_dlq::LookupError;
 use crate::operations::reused_ids;
-use crate::operations::rows::coverage;
-use crate::operations::rows::coverage::Occasion;
 use crate::operations::rows::discarded;
 use crate::operations::rows::origin;
 use crate::operations::switch;
-use crate::operations::{added_outboxes, backfill, destination, observed, orphaned_dlq, patterns, schema_check};
+use crate::operations::{added_outboxes, backfill, destination, orphaned_dlq, schema_check};
 use crate::telemetry::events;
 use crate::telemetry::findings::raise_once;
 
@@ -197,13 +197,12 @@ impl Supervisor {
     /// Records that this instance publishes from now on.
     async fn record_start(&self, observed: &Observed, attachments: &Attachments) -> Result<(), AttemptEnd> {
         let sql = &observed.sql;
-        added_outboxes::keep_skipped(sql, &self.settings).await?;
-        destination::adopt(sql, &self.configured, self.walsender_pid).await?;
-        interruptions::claim_origin(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
-        if let Some(now) = &self.coverage {
-            interruptions::record(sql, &self.settings, now, None).await?;
+        let records = added_outboxes::records(sql, &self.settings).load().await?;
+        if records.iter().any(|record| record.ignored_since.is_some()) {
+            continuity::apply(sql, &self.settings, Event::Takeover).await?;
         }
-        observed::store_publications(sql, &self.settings, self.coverage.as_ref()).await?;
+        destination::adopt(sql, &self.configured, self.walsender_pid).await?;
+        origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
         for finding in
             reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
         {
@@ -211,9 +210,11 @@ impl Supervisor {
         }
         discarded::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
-        let start = Occasion::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
-        coverage::update_for_stream(sql, &self.settings, start, attachments).await?;
-        Ok(())
+        let start = Event::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
+        let has_published = observed.known.as_ref().is_some_and(|known| known.commit_time.is_some());
+        let status = self.recorder.status();
+        let checker = Checker { sql, settings: &self.settings, attachments, status, last: &self.last_check };
+        Ok(checker.start(start, has_published).await?)
     }
 
     async fn next_backfill(&self, sql: &sql::Session) -> Result<Option<Box<Pending>>, AttemptEnd> {
@@ -322,19 +323,18 @@ impl Supervisor {
     /// Checks that the publications cover the outboxes. Before the first stream, also checks their schemas and searches
     /// for orphaned dead letters.
     async fn check_outboxes(&mut self, observed: &Observed) -> Result<(), AttemptEnd> {
-        let Observed { sql, known, .. } = observed;
+        let sql = &observed.sql;
         let subject = factory::subject(&self.settings);
-        let (published, missing, paths) = publications::read_catalog(sql, &subject).await?;
-        if let Some(finding) = self.bypasses.check(paths, &published, self.recorder.status()) {
-            publications::record_bypasses(sql, &self.settings, &self.bypasses, &published, None).await?;
-            return Err(AttemptEnd::Unpublished(finding));
-        }
-        let uncovered = patterns::uncovered(&self.settings, &published);
-        if let Some(finding) = preflight::gap(&published, &missing, &subject).or(uncovered) {
-            return Err(AttemptEnd::Unpublished(finding));
-        }
-        let status = self.recorder.status();
-        publications::report_changes(sql, &mut self.coverage, &published, &self.settings, status).await?;
+        let published =
+            match publications::read(sql, &self.settings, &mut self.bypasses, self.recorder.status()).await? {
+                Ok(published) => published,
+                Err(finding) => {
+                    // A rollback of the change could hide it.
+                    continuity::record_gaps(sql, &self.settings).await?;
+                    return Err(AttemptEnd::Unpublished(finding));
+                }
+            };
+        self.coverage = Some(preflight::Coverage::of(&published, &subject));
         if self.has_streamed {
             return Ok(());
         }
@@ -344,11 +344,6 @@ impl Supervisor {
         let encoding = inspect::encoding(sql).await?;
         if let Some(finding) = preflight::encoding(&encoding) {
             log_finding!(&finding);
-        }
-        // A relay that has never published cannot have missed rows since.
-        if known.as_ref().is_some_and(|known| known.commit_time.is_some()) {
-            let reported = publications::report_earlier_changes(sql, &self.settings, &published);
-            reported.await?;
         }
         let mismatches = schema_check::of_outboxes(sql, &self.settings, &published).await?;
         if !mismatches.is_empty() {

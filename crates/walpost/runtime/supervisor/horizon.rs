@@ -14,10 +14,10 @@ use walpost_core::wal::session::Session;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::{Attachments, Dormancy};
+use walpost_postgres::internal::retention::Dormancy;
 
+use super::continuity::Checker;
 use crate::config::Settings;
-use crate::operations::rows::coverage::{self, Occasion};
 use crate::operations::rows::origin::{self, Sample};
 use crate::operations::switch;
 use crate::telemetry::status::SharedStatus;
@@ -43,7 +43,7 @@ pub(super) struct HorizonKeeper<'a> {
     sql: &'a sql::Session,
     settings: &'a Settings,
     server: &'a ServerState,
-    attachments: &'a Attachments,
+    checker: Checker<'a>,
     /// The samples that are not stored yet, oldest first.
     pending: Vec<Sample>,
     /// The number of open dead letters that was recorded last.
@@ -52,18 +52,12 @@ pub(super) struct HorizonKeeper<'a> {
 }
 
 impl<'a> HorizonKeeper<'a> {
-    pub(super) fn new(
-        sql: &'a sql::Session,
-        settings: &'a Settings,
-        server: &'a ServerState,
-        attachments: &'a Attachments,
-        first: Sample,
-    ) -> Self {
+    pub(super) fn new(checker: Checker<'a>, server: &'a ServerState, first: Sample) -> Self {
         Self {
-            sql,
-            settings,
+            sql: checker.sql,
+            settings: checker.settings,
             server,
-            attachments,
+            checker,
             pending: vec![first],
             open_dead_letters: None,
             dormancy: Dormancy::default(),
@@ -121,6 +115,9 @@ impl<'a> HorizonKeeper<'a> {
         if let Some(passed) = self.pending.iter().rfind(|sample| sample.point.position <= session.durable_position()) {
             // An earlier horizon is valid too.
             let _ = timeout(LAST_STORE_LIMIT, self.store(passed, session.open_dead_letters(), &BTreeSet::new())).await;
+        } else {
+            // After the stop, nothing could show that a change of the last seconds was harmless.
+            let _ = timeout(LAST_STORE_LIMIT, self.checker.check(None, &BTreeSet::new())).await;
         }
     }
 
@@ -133,15 +130,15 @@ impl<'a> HorizonKeeper<'a> {
     }
 
     async fn store(&self, sample: &Sample, open_dead_letters: u64, dormant: &BTreeSet<u32>) -> Result<(), Error> {
-        let Self { sql, settings, server, attachments, .. } = *self;
-        if !settings.checkpoint().is_beside_the_slot() {
+        let Self { sql, settings, server, checker, .. } = *self;
+        // A gap that is found later starts at the horizon, so the horizon must not pass the last complete check.
+        let is_intact = checker.check(Some(sample.point.xid), dormant).await?;
+        if !is_intact || !settings.checkpoint().is_beside_the_slot() {
             return Ok(());
         }
         // Another relay's prune can read the DLQ table, but not this relay's DLQ topic.
         let releases = open_dead_letters == 0 || settings.dead_letter().is_used_table();
-        origin::store_horizon(sql, settings, server, sample, releases).await?;
-        let occasion = Occasion::Settled { horizon: sample.point.xid, dormant };
-        coverage::update_for_stream(sql, settings, occasion, attachments).await
+        origin::store_horizon(sql, settings, server, sample, releases).await
     }
 }
 

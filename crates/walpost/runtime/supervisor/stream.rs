@@ -14,9 +14,9 @@ use walpost_core::wal::session::{Cause, End, Session, Start};
 use walpost_postgres::admin::synchronous::Conflict;
 use walpost_postgres::client::error::{Class, Error as PostgresError};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::retention::Attachments;
 
 use super::connect::Connection;
+use super::continuity::Checker;
 use super::decide::AttemptEnd;
 use super::horizon::HorizonKeeper;
 use super::progress::{LastSession, Unfinished};
@@ -57,11 +57,15 @@ impl Supervisor {
         let mut session = self.new_session(beginning, &unlisted);
         self.recorder.streaming(&session);
         let settings = self.settings.clone();
-        let mut horizon = HorizonKeeper::new(&sql, &settings, &server, &attachments, sample);
+        let status = self.recorder.status().clone();
+        let last_check = Arc::clone(&self.last_check);
+        let checker =
+            Checker { sql: &sql, settings: &settings, attachments: &attachments, status: &status, last: &last_check };
+        let mut horizon = HorizonKeeper::new(checker, &server, sample);
         let attached_before = self.attached.len();
         let switch = Switch::default();
         let stream = unlisted.watch(Reassembled::new(stream, reassembler, &sql, &switch));
-        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &sql, &mut horizon, &attachments).await;
+        let (driven, gap, conflict) = self.drive(&mut session, stream, workers, &mut horizon, checker).await;
         let has_passed_attachment = self.attached.len() > attached_before;
         if !has_passed_attachment {
             attachments::check_at_end(&sql, &settings, &attachments).await;
@@ -162,10 +166,10 @@ impl Supervisor {
         session: &mut Session,
         stream: Watched<'_, Reassembled<'_>>,
         workers: Workers,
-        sql: &sql::Session,
         horizon: &mut HorizonKeeper<'_>,
-        attachments: &Attachments,
+        checker: Checker<'_>,
     ) -> (Driven<PostgresError>, Option<Finding>, Option<Conflict>) {
+        let Checker { sql, attachments, .. } = checker;
         let mut stop = self.stop.clone();
         let mut watcher = sql.watcher();
         let session_ended = async {
@@ -191,7 +195,6 @@ impl Supervisor {
             }
         };
         let mut gap = None;
-        let coverage = &mut self.coverage;
         let bypasses = &mut self.bypasses;
         let switch = stream.stream.switch;
         let unlisted = stream.unlisted;
@@ -199,7 +202,7 @@ impl Supervisor {
         let stopped_or_gap = async {
             tokio::select! {
                 () = stop.asked() => {}
-                finding = publications::watch_for_gap(sql, &self.settings, coverage, bypasses, attachments, &status) => {
+                finding = publications::watch_for_gap(checker, bypasses) => {
                     gap = Some(finding);
                 }
                 attached = attachments::watch(sql, &self.settings, attachments, &status) => self.attached.push(attached),

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::sleep;
+use walpost_core::internal::continuity::{Certainty, Change, Event};
 use walpost_core::internal::deferral::UnlistedTable;
 use walpost_core::internal::lasting::log_finding;
 use walpost_core::port::Source;
@@ -20,14 +21,15 @@ use walpost_core::protocol::lsn::Lsn;
 use walpost_core::protocol::pgoutput::{Begin, Message, Relation};
 use walpost_core::router::outbox::covers;
 use walpost_core::table::TableName;
+use walpost_core::time::Timestamp;
 use walpost_core::wal::session::Start;
 use walpost_postgres::client::error::Error;
 use walpost_postgres::client::sql;
 
-use crate::checks::delayed::skipped_finding;
 use crate::config::Settings;
 use crate::hint::command;
-use crate::operations::added_outboxes::{self, Skipped};
+use crate::operations::added_outboxes;
+use crate::operations::continuity::{self, report};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -63,7 +65,8 @@ type Queries<'a> = Pin<Box<dyn Future<Output = Result<(), Error>> + 'a>>;
 struct Work {
     /// The transactions that have described a table which is not an outbox.
     describing: Vec<u32>,
-    skipped: Vec<Skipped>,
+    /// The tables whose first row is skipped, with its commit time.
+    skipped: Vec<(TableName, Timestamp)>,
     /// An awaited table that the server has described.
     awaited: Option<TableName>,
 }
@@ -127,10 +130,12 @@ impl<'a> Unlisted<'a> {
             );
             return Err(Error::Ended);
         }
-        for rows in work.skipped {
-            records.mark_skipped(&rows.table, rows.since).await?;
+        for (table, since) in &work.skipped {
+            continuity::apply(self.sql, &self.settings, Event::Unlisted { table, since: *since }).await?;
             // The relay's checks show it until it is resolved.
-            log_finding!(&skipped_finding(&self.settings, &rows));
+            log_finding!(
+                &report::describe(table, Change::Unlisted, Certainty::Probable).also(report::unlisted_hint(table))
+            );
         }
         Ok(())
     }
@@ -148,7 +153,7 @@ impl<S> Watched<'_, S> {
                 if let Some(begin) = self.transaction.filter(|begin| begin.final_lsn >= self.unlisted.start)
                     && let Some(table) = self.skipping.remove(&insert.relation)
                 {
-                    work.skipped.push(Skipped { table, since: begin.commit_time, is_ongoing: true });
+                    work.skipped.push((table, begin.commit_time));
                 }
             }
             // The session reports a damaged message.

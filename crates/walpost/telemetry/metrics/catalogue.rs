@@ -254,8 +254,8 @@ metrics! {
         to.put_known(facts.poll.and_then(|poll| poll.retrying_rows).map(number));
     };
 
-    /// Times that an outbox was removed from its publication and added back, its publication was altered and restored,
-    /// or either was recreated. Rows committed in between may have been skipped, unless the change was one transaction.
+    /// Times that an outbox was removed from its publication and added back, or either was recreated. Rows committed
+    /// in between may have been skipped, unless the change was one transaction.
     Counter "walpost_publication_breaks_total" [] = |facts, to| {
         to.count(facts.snapshot.server.publication_breaks);
     };

@@ -192,15 +192,14 @@ impl StartState {
                 "point source.url at the current primary, or keep this server and repair the gap; {see_options}; \
                  {accept_gap}"
             ),
-            Self::Promoted { .. } => {
-                format!("{see_options}; to continue from this server's slot, run: {}", command("checkpoint adopt-slot"))
-            }
+            // A restored or promoted server often has no slot to adopt, and this state does not say whether it has.
+            Self::Promoted { .. } => see_options,
             Self::OtherSystem { .. } => {
                 format!("point source.url at the right server; after an upgrade or a move, {see_options}; {accept_gap}")
             }
             Self::OtherCheckpoint { .. } => format!(
-                "correct source.url, source.slot or the checkpoint's location; if the configuration is right, run: {}",
-                command("checkpoint adopt-slot")
+                "correct source.url, source.slot or the checkpoint's location; if the configuration is right, \
+                 {see_options}"
             ),
             Self::InRecovery => "point source.url at the primary".to_owned(),
         })

@@ -6,7 +6,7 @@ use walpost_core::internal::codes::{self, Code};
 use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::table::TableName;
 
-use super::row_movement;
+use super::{missed_rows_hint, row_movement};
 use crate::admin::inspect::{InsertPath, Link, Publication, Target};
 use crate::client::identifier::{quote_identifier, quote_table};
 
@@ -93,7 +93,7 @@ impl Report<'_> {
             self.error(
                 if target.link == Link::Outbox { codes::OUTBOX_UNLOGGED } else { codes::OUTBOX_PARTITION_UNLOGGED },
                 format!("{table} is unlogged, so its rows never reach the WAL"),
-                Hint::new("run: ").sql(format!("ALTER TABLE {quoted} SET LOGGED")).also(fill_hint()),
+                Hint::new("run: ").sql(format!("ALTER TABLE {quoted} SET LOGGED")).also(missed_rows_hint()),
             );
         }
         if target.kind == 'f' {
@@ -157,10 +157,6 @@ impl Report<'_> {
             );
         }
     }
-}
-
-fn fill_hint() -> Hint {
-    Hint::new("to publish rows that a relay has missed, run: ").walpost("repair --fill --since TIME")
 }
 
 fn describe_target(target: &Target) -> String {

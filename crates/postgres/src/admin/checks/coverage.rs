@@ -5,6 +5,8 @@
 //! row filter, explains such a rewrite. If everything looks the same, the change was either reverted or had no
 //! effect, and rows committed in between may have been skipped. The catalog does not show whether the change and its
 //! reversal were in one transaction, in which case no row was skipped.
+//!
+//! This comparison is for library users. The relay's own also considers the table's storage and the relay's records.
 
 use std::collections::BTreeMap;
 
@@ -69,21 +71,6 @@ impl Coverage {
             }
         }
         changes
-    }
-
-    /// Unstable. Returns the entries by the text of their table's name, for [`restored`](Self::restored).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn stored(&self) -> BTreeMap<String, Vec<Entry>> {
-        self.0.iter().map(|(table, entries)| (table.to_string(), entries.clone())).collect()
-    }
-
-    /// Unstable. Returns the earlier coverage of the same outboxes.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn restored(&self, mut stored: BTreeMap<String, Vec<Entry>>) -> Self {
-        let earlier = |table: &TableName| (table.clone(), stored.remove(&table.to_string()).unwrap_or_default());
-        Self(self.0.keys().map(earlier).collect())
     }
 
     /// Unstable. Returns the entries that publish an outbox.

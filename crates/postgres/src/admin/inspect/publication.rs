@@ -150,8 +150,12 @@ HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.c
 
 /// Replaces the `MEMBERS_OF(…)` call in a statement with the subquery [`MEMBERS_OF`].
 fn with_members(statement: &str, publication: &str) -> String {
-    let members = MEMBERS_OF.replace("$publication", publication).replace("$relation", "c.oid");
-    statement.replace(&format!("MEMBERS_OF({publication}, c.oid)"), &members)
+    statement.replace(&format!("MEMBERS_OF({publication}, c.oid)"), &members_of(publication, "c.oid"))
+}
+
+/// Returns a subquery for the catalog rows that add a table to a publication. The arguments are expressions for OIDs.
+pub(crate) fn members_of(publication: &str, relation: &str) -> String {
+    MEMBERS_OF.replace("$publication", publication).replace("$relation", relation)
 }
 
 /// Reads the publications with these names, and omits those that do not exist.

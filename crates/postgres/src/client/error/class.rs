@@ -106,7 +106,8 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         "55000" if phase == Phase::Connecting || error.message.contains("accepting connections") => Class::Transient,
         "55000" if phase == Phase::Query => Class::NeedsOperator("correct what the server's message names"),
         "55000" => needs_operator!("the slot is invalidated; to recover its events, run: {}", command("repair")),
-        "42704" if phase == Phase::Streaming => needs_operator!(
+        // A command that decodes a copy of the slot gets the same error from a query.
+        "42704" if phase == Phase::Streaming || error.message.starts_with("publication ") => needs_operator!(
             "the publication is missing at the stream's position, so the slot cannot be read any further: recreate the \
              publication if it does not exist ({} prints the SQL), then, with a TIME before it was dropped, run: {}",
             command("status"),

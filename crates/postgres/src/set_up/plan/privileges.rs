@@ -146,7 +146,7 @@ impl<'a> Planner<'a> {
                 "[role_lacks_replication] the role \"{name}\" lacks the REPLICATION attribute; on a managed service, \
                  grant it the provider's replication role instead"
             );
-            self.plan.differences.push(Difference { message, sql: Some(replication) });
+            self.plan.differences.push(Difference { message, sql: Some(replication), change: None });
         }
     }
 

@@ -7,8 +7,10 @@ use walpost_core::table::TableName;
 
 use super::{Difference, Planner};
 use crate::admin::inspect::Publication;
+use crate::admin::publication_change::PublicationChange;
 use crate::admin::publication_sql::{self, table_list};
 use crate::client::identifier::{do_block, quote_identifier, quote_literal, quote_table};
+use crate::continuity::recorded_sql;
 use crate::objects::{Object, RelayTable};
 use crate::outbox_records::record_sql;
 use crate::set_up::step::Execution;
@@ -110,7 +112,8 @@ impl Planner<'_> {
         let name = &publication.name;
         if publication.all_tables && !wal.needs_all_tables {
             let sql = publication_sql::recreate(name, &Vec::from_iter(&wal.outboxes));
-            self.differ(format!("{} {}", codes::PUBLICATION_ALL_TABLES, publication_sql::ALL_TABLES_COST), Some(sql));
+            let message = format!("{} {}", codes::PUBLICATION_ALL_TABLES, publication_sql::ALL_TABLES_COST);
+            self.suggest(message, sql, PublicationChange::OnlyOutboxes);
         }
         if !publication.inserts {
             let message = format!("the publication \"{name}\" does not publish inserts");
@@ -126,7 +129,7 @@ impl Planner<'_> {
                  server load although walpost uses only inserts"
             );
             let sql = format!("ALTER PUBLICATION {} SET (publish = 'insert')", quote_identifier(name));
-            self.differ(message, Some(sql));
+            self.suggest(message, sql, PublicationChange::OnlyInserts);
         }
         let mut tables = self.facts.outboxes.iter().filter_map(|outbox| outbox.found.as_ref());
         if !publication.via_root && tables.any(|table| table.kind == 'p') {
@@ -134,7 +137,13 @@ impl Planner<'_> {
                 "[publication_by_partition] the publication \"{name}\" sends rows under the names of the partitions, \
                  so walpost would skip the rows of a partitioned outbox"
             );
-            self.differ(message, Some(publication.publish_via_root_sql()));
+            self.suggest(message, publication.publish_via_root_sql(), PublicationChange::ViaRoot);
+        }
+        let creates_partitions = wal.is_partitioned && self.facts.outboxes.iter().any(|outbox| outbox.found.is_none());
+        if creates_partitions && !publication.via_root && wal.publications.first() == Some(name) {
+            let message = format!("the publication \"{name}\" would send the rows under the names of the partitions");
+            let hint = Hint::new("first ").append(PublicationChange::ViaRoot.hint());
+            self.report(Finding::error(codes::PUBLICATION_BY_PARTITION, SUBJECT, message, hint));
         }
         // The members of a publication for all tables are those of its EXCEPT clause.
         let has_others =
@@ -154,7 +163,11 @@ impl Planner<'_> {
     }
 
     fn differ(&mut self, message: String, sql: Option<String>) {
-        self.plan.differences.push(Difference { message, sql });
+        self.plan.differences.push(Difference { message, sql, change: None });
+    }
+
+    fn suggest(&mut self, message: String, sql: String, change: PublicationChange) {
+        self.plan.differences.push(Difference { message, sql: Some(sql), change: Some(change) });
     }
 
     /// Records the outboxes that have no record, in the transaction that adds them to the publication.
@@ -171,7 +184,15 @@ impl Planner<'_> {
             return;
         }
         let description = "records the outboxes, so that no instance skips one unnoticed";
-        let step = Step::new(Action::Record, object, description, &record_sql(&records.relay, &wal.slot, &outboxes));
+        let mut sql = record_sql(&records.relay, &wal.slot, &outboxes);
+        // `init` compares and stores the entries itself.
+        if self.facts.is_assumed
+            && !wal.outboxes.is_empty()
+            && let Some(publication) = wal.publications.first()
+        {
+            sql = format!("{sql};\n{}", recorded_sql::of_added_tables(&wal.slot, publication, &wal.outboxes));
+        }
+        let step = Step::new(Action::Record, object, description, &sql);
         let before_slot = self.plan.steps.partition_point(|step| step.execution == Execution::Shared);
         self.plan.steps.insert(before_slot, step.optional());
     }
@@ -233,15 +254,22 @@ END IF",
 fn publish_if_needed(table: &TableName, publications: &[String]) -> String {
     let quoted = quote_table(table);
     let names: Vec<String> = publications.iter().map(|name| quote_literal(name)).collect();
+    let first = names.first().map_or("NULL", String::as_str);
+    let relation = quote_literal(&quoted);
     format!(
         "IF NOT EXISTS (SELECT FROM pg_publication_tables WHERE pubname IN ({}) AND schemaname = {} AND tablename = {}) THEN
+    IF EXISTS (SELECT FROM pg_class, pg_publication
+               WHERE pg_class.oid = {relation}::regclass AND relkind = 'p' AND pubname = {first} AND NOT pubviaroot) THEN
+        RAISE SQLSTATE 'WP001' USING HINT = 'First run: walpost init --alter-publication via-root',
+            MESSAGE = '[publication_by_partition] the publication would send the rows under the names of the partitions';
+    END IF;
     IF has_slot THEN
         -- An open transaction would be published in part.
         {LIMIT_LOCK_WAIT}
         LOCK TABLE {quoted} IN SHARE MODE;
         PERFORM set_config('lock_timeout', timeout, true);
         IF EXISTS (TABLE {quoted}) THEN
-            RAISE WARNING '[rows_before_publication] the existing rows of % are not published', {};
+            RAISE WARNING '[rows_before_publication] the existing rows of % are not published', {relation};
         END IF;
     END IF;
     {};
@@ -249,7 +277,6 @@ END IF",
         names.join(", "),
         quote_literal(&table.schema),
         quote_literal(&table.table),
-        quote_literal(&quoted),
         publication_sql::add_tables(publications.first().map_or("", String::as_str), &[table])
     )
 }

@@ -128,7 +128,7 @@ impl Plan {
         for finding in plan.findings.iter().filter(|finding| finding.severity != Severity::Error) {
             released.differences.push(Difference { sentence: finding.to_string(), sql: None });
         }
-        for set_up::Difference { message, sql } in plan.differences {
+        for set_up::Difference { message, sql, .. } in plan.differences {
             released.differences.push(Difference { sentence: message, sql });
         }
         released

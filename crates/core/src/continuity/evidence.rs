@@ -1,0 +1,175 @@
+//! Finds the changes of an outbox that could hide a gap.
+//!
+//! The catalog shows only the current state, but its rewritten rows reveal past changes. A table that left a publication
+//! and returned has a new membership, and an altered publication has a new `xmin`. Only the last change leaves a trace,
+//! so a harmless one can hide an earlier one that skipped rows. A harmless cause therefore counts only if a running relay
+//! has seen the old state a few seconds before.
+
+use super::{
+    Bypass, Catalog, Certainty, Change, FormerTable, Leaf, OutboxFacts, Period, PublicationEntry, Range, Records,
+};
+
+/// A change that could hide a gap.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Evidence {
+    pub(super) change: Change,
+    /// Whether a new owner, option, row filter or column definition is enough to explain the trace.
+    has_harmless_cause: bool,
+}
+
+/// What a change means, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Assessment {
+    /// It has a harmless cause, and happened between two checks of a running relay.
+    Harmless,
+    /// It opens a gap.
+    Gap(Certainty),
+}
+
+impl Evidence {
+    fn unexplained(change: Change) -> Self {
+        Self { change, has_harmless_cause: false }
+    }
+
+    pub(super) fn assess(self, is_watched: bool) -> Assessment {
+        if is_watched && self.has_harmless_cause {
+            Assessment::Harmless
+        } else {
+            Assessment::Gap(self.change.certainty())
+        }
+    }
+}
+
+/// Returns the evidence with the worst result.
+pub(super) fn worst(all: impl IntoIterator<Item = Evidence>, is_watched: bool) -> Option<Evidence> {
+    all.into_iter().max_by_key(|evidence| evidence.assess(is_watched))
+}
+
+/// Returns whether the plan depends on an outbox's [`Details`](super::Details) and on the checkpoint.
+#[must_use]
+pub fn needs_details(records: &Records, outbox: &OutboxFacts) -> bool {
+    let stored = records.entries_of(outbox);
+    let has_changed = !stored.is_empty() && (stored != outbox.entries || outbox.bypass.is_some());
+    has_changed || !in_period(records, outbox).is_empty()
+}
+
+/// Returns the leaves that were rewritten or attached again, and whose change has not been judged yet.
+#[must_use]
+pub fn leaves_to_inspect<'a>(records: &Records, outbox: &'a OutboxFacts) -> Vec<&'a Leaf> {
+    let Some(period) = records.period(&outbox.table) else { return Vec::new() };
+    outbox.leaves.iter().filter(|leaf| change_of_leaf(records, period, leaf).is_some()).collect()
+}
+
+/// Returns whether no row can have been written under the outbox's name.
+pub(super) fn never_had_rows(records: &Records, outbox: &OutboxFacts) -> bool {
+    // Until the first event, dropping the table and creating an empty one is only a part of the setup.
+    let had_no_other_table = match outbox.details.former_table {
+        None => true,
+        Some(former) => former == FormerTable::Dropped && records.is_unused,
+    };
+    outbox.details.never_had_rows && had_no_other_table
+}
+
+/// Compares an outbox with its stored entries.
+pub(super) fn in_entries(
+    records: &Records,
+    catalog: &Catalog,
+    outbox: &OutboxFacts,
+    is_watched: bool,
+) -> Option<Evidence> {
+    let stored = records.entries_of(outbox);
+    if stored.is_empty() {
+        return None;
+    }
+    if !outbox.is_streamed() {
+        return absence(catalog, outbox, stored).map(Evidence::unexplained);
+    }
+    // A row is in the stream if any publication has it, so the mildest change counts.
+    let mut changes = Vec::new();
+    for then in stored {
+        for now in &outbox.entries {
+            changes.push(worst(differences(then, now, outbox), is_watched)?);
+        }
+    }
+    changes.into_iter().min_by_key(|evidence| evidence.assess(is_watched))
+}
+
+/// Returns why rows miss the stream now. A table that has only lost its name is still streamed.
+fn absence(catalog: &Catalog, outbox: &OutboxFacts, stored: &[PublicationEntry]) -> Option<Change> {
+    match outbox.bypass {
+        Some(Bypass::Unstreamed) => return Some(Change::Bypassed),
+        Some(Bypass::Diverted) => return Some(Change::Diverted),
+        None => {}
+    }
+    // A file with a wrong publication name says nothing about the relay's stream.
+    let mut names = stored.iter().filter_map(PublicationEntry::publication_name);
+    if !names.all(|name| catalog.publications.contains(&name)) {
+        return None;
+    }
+    let has_left = outbox.is_outside_the_stream() || outbox.details.former_table == Some(FormerTable::Unpublished);
+    has_left.then_some(Change::Unpublished)
+}
+
+fn differences(then: &PublicationEntry, now: &PublicationEntry, outbox: &OutboxFacts) -> Vec<Evidence> {
+    if then.publication != now.publication {
+        return vec![Evidence::unexplained(Change::PublicationReplaced)];
+    }
+    let mut found = Vec::new();
+    if then.writer != now.writer || then.settings != now.settings {
+        found.push(Evidence { change: Change::PublicationAltered, has_harmless_cause: then.settings != now.settings });
+    }
+    let has_same_restriction = then.restriction == now.restriction;
+    // Two tables have the same members if the publication has their whole schema, or all tables.
+    let has_same_members = then.members == now.members;
+    if then.relation != now.relation {
+        let is_atomic = has_same_members || outbox.details.former_table == Some(FormerTable::SwappedAtomically);
+        if !(is_atomic && has_same_restriction) {
+            found.push(Evidence::unexplained(Change::TableReplaced));
+        }
+    } else if !has_same_members && !then.members.iter().any(|member| now.members.contains(member)) {
+        // SET TABLE replaces the membership to change its row filter or its column list.
+        found.push(Evidence { change: Change::MembershipReplaced, has_harmless_cause: !has_same_restriction });
+    }
+    found
+}
+
+/// Compares an outbox with its period and its ranges. A new period erases this evidence.
+pub(super) fn in_period(records: &Records, outbox: &OutboxFacts) -> Vec<Evidence> {
+    let mut found = Vec::new();
+    let Some(period) = records.period(&outbox.table) else { return found };
+    let is_in_any_schema = outbox.entries.iter().any(|entry| entry.members.is_empty());
+    if outbox.has_moved_in(period) && !is_in_any_schema {
+        found.push(Evidence::unexplained(Change::Moved));
+    }
+    let details = &outbox.details;
+    for leaf in outbox.leaves.iter().filter(|leaf| !details.unused_leaves.contains(&leaf.id)) {
+        if let Some(change) = change_of_leaf(records, period, leaf) {
+            let has_harmless_cause =
+                change == Change::Rewritten && details.leaves_with_changed_column.contains(&leaf.id);
+            found.push(Evidence { change, has_harmless_cause });
+        }
+    }
+    found
+}
+
+fn change_of_leaf(records: &Records, period: &Period, leaf: &Leaf) -> Option<Change> {
+    if leaf.rewritten_xid.is_none() && leaf.attached_xid.is_none() {
+        return None;
+    }
+    let all = records.ranges.as_ref()?;
+    let ranges: Vec<&Range> =
+        all.iter().filter(|range| range.is_of(leaf) && range.period_xid == period.since_xid).collect();
+    if ranges.iter().any(|range| range.is_open(leaf, period)) {
+        return None;
+    }
+    if ranges.is_empty() {
+        // Before its attachment, a table's rows were not the outbox's.
+        let relogged_xid = leaf.relogged_xid();
+        let is_in_period = relogged_xid >= Some(period.since_xid) && relogged_xid > leaf.attached_xid;
+        return is_in_period.then_some(Change::Rewritten);
+    }
+    if ranges.iter().all(|range| range.links != leaf.links) {
+        return Some(Change::Reattached);
+    }
+    Some(Change::Rewritten)
+}

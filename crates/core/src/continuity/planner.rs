@@ -1,0 +1,305 @@
+//! Plans the writes for an event. This module decides the entries and the gaps, and its siblings the periods and ranges.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::evidence::{self, Evidence};
+use super::gap::EARLIEST;
+use super::{
+    Assessment, Catalog, Change, Entries, Event, FormerTable, Gap, GapDetails, Moment, Notice, Obstacle, OpenGap,
+    OutboxFacts, OutboxRecord, Plan, Records, Write,
+};
+use crate::table::TableName;
+use crate::time::Timestamp;
+
+/// A relay may publish other rows for this long before it notices that an outbox has left its publication.
+const NOTICED_WITHIN: Duration = Duration::from_secs(30);
+
+/// Decides the periods, the ranges and the gaps after an event.
+#[must_use]
+pub fn plan(records: &Records, catalog: &Catalog, event: Event<'_>) -> Plan {
+    let mut planner = Planner {
+        records,
+        catalog,
+        event,
+        entries: records.entries.clone(),
+        deletes: records.deletes.clone(),
+        gaps: recorded_gaps(records),
+        plan: Plan::default(),
+    };
+    for record in &records.outboxes {
+        planner.complete_record(record);
+    }
+    if event.needs_outboxes() {
+        for outbox in &catalog.outboxes {
+            planner.follow(outbox);
+        }
+    }
+    if event.owns_the_slot() {
+        planner.end_unlisted_periods();
+        planner.forget_unlisted_entries();
+        planner.forget_former_leaves();
+    }
+    planner.apply_event();
+    planner.finish()
+}
+
+fn recorded_gaps(records: &Records) -> BTreeMap<TableName, Gap> {
+    let mut gaps = BTreeMap::new();
+    for record in &records.outboxes {
+        let table = &record.columns.table;
+        if let Some(stored) = &record.gap {
+            gaps.insert(table.clone(), stored.trusted(records.period(table)));
+        }
+    }
+    gaps
+}
+
+/// A plan in the making, with the entries and the gaps as they will be.
+pub(super) struct Planner<'a> {
+    pub(super) records: &'a Records,
+    pub(super) catalog: &'a Catalog,
+    pub(super) event: Event<'a>,
+    entries: Option<Entries>,
+    deletes: BTreeMap<String, i64>,
+    pub(super) gaps: BTreeMap<TableName, Gap>,
+    pub(super) plan: Plan,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) fn configured(&self, table: &TableName) -> Option<&'a OutboxFacts> {
+        self.catalog.outboxes.iter().find(|outbox| outbox.table == *table)
+    }
+
+    pub(super) fn write(&mut self, write: Write) {
+        self.plan.writes.push(write);
+    }
+
+    /// Adds what a migration and version 0.2.0 do not record themselves.
+    fn complete_record(&mut self, record: &OutboxRecord) {
+        let table = &record.columns.table;
+        let outbox = self.configured(table);
+        if let Some(gap) = self.gaps.get_mut(table) {
+            let is_of_migration = gap.details.change == Change::Unknown && gap.since == EARLIEST && record.was_added;
+            // A row that was deleted before the table became an outbox was never meant to be published.
+            if is_of_migration && let Some(outbox) = outbox {
+                gap.details.change = Change::Added;
+                gap.details.kept_xid = self.catalog.read_at.xid;
+                gap.details.deletes = outbox.deletes;
+            }
+        } else if let Some(since) = record.ignored_since {
+            let period = self.records.period(table);
+            let may_have_skipped = if record.is_unlisted {
+                self.catalog.written_unlisted.contains(table)
+            } else {
+                let found_rows =
+                    period.is_some_and(|period| period.since > since && period.had_rows && !period.is_backfilled);
+                record.was_added && found_rows
+            };
+            if may_have_skipped {
+                self.open_gap(table, Change::Unlisted, Moment { time: since, xid: 0 });
+            }
+        }
+    }
+
+    /// Judges the changes of a configured outbox, and makes its current state the stored one.
+    fn follow(&mut self, outbox: &OutboxFacts) {
+        let worst = self.worst_evidence(outbox);
+        let assessment = worst.map(|evidence| evidence.assess(self.event.is_watched()));
+        if let Some((Evidence { change, .. }, assessment)) = worst.zip(assessment) {
+            self.plan.notices.push(Notice::Changed { table: outbox.table.clone(), change, assessment });
+            if assessment != Assessment::Harmless {
+                self.open_gap(&outbox.table, change, self.last_intact(outbox));
+            }
+        }
+        self.locate_gap(outbox, assessment > Some(Assessment::Harmless));
+        // Only the relay knows when it last saw the old state, so a command leaves the evidence to it.
+        let is_left_to_relay = assessment == Some(Assessment::Harmless) && !self.event.owns_the_slot();
+        if is_left_to_relay || matches!(self.event, Event::Skip) {
+            return;
+        }
+        if outbox.is_streamed() {
+            self.store_state(outbox);
+        }
+        self.keep_period(outbox);
+    }
+
+    fn worst_evidence(&self, outbox: &OutboxFacts) -> Option<Evidence> {
+        if evidence::never_had_rows(self.records, outbox) {
+            return None;
+        }
+        let mut all = evidence::in_period(self.records, outbox);
+        // The entries outlast a skip. Whether they still count depends on the slot with which the relay goes on.
+        if !matches!(self.event, Event::Skip) {
+            all.extend(evidence::in_entries(self.records, self.catalog, outbox, self.event.is_watched()));
+        }
+        evidence::worst(all, self.event.is_watched())
+    }
+
+    /// Returns a moment before which a new gap cannot have begun, because a check would have noticed it.
+    fn last_intact(&self, outbox: &OutboxFacts) -> Moment {
+        let records = self.records;
+        let relation = records.entries_of(outbox).first().map_or(outbox.relation, |entry| entry.relation);
+        let xid = if outbox.is_pattern { records.horizon } else { records.checked_xid(relation) };
+        if let Event::Check { previous, .. } = self.event {
+            return Moment { xid: xid.map_or(previous.xid, |xid| xid.min(previous.xid)), ..previous };
+        }
+        let time = match (records.last_commit, records.period(&outbox.table)) {
+            (Some(last_commit), _) => last_commit.before(NOTICED_WITHIN),
+            (None, Some(period)) => period.since,
+            (None, None) => EARLIEST,
+        };
+        Moment { time, xid: xid.unwrap_or(0) }
+    }
+
+    fn open_gap(&mut self, table: &TableName, change: Change, last_intact: Moment) {
+        let details = GapDetails {
+            certainty: change.certainty(),
+            change,
+            noticed_at: self.catalog.read_at.time.postgres_micros(),
+            relation: self.configured(table).and_then(|outbox| outbox.relation),
+            from_xid: last_intact.xid,
+            kept_xid: last_intact.xid,
+            deletes: self.records.deletes.get(&table.to_string()).copied().unwrap_or(0),
+            has_rows_elsewhere: change == Change::Diverted,
+        };
+        let mut gap = Gap { since: last_intact.time, details };
+        if let Some(earlier) = self.gaps.get(table) {
+            gap = earlier.merged(&gap);
+        }
+        self.gaps.insert(table.clone(), gap);
+    }
+
+    /// Notes if rows of an outbox's gap may be in a table or partition that has left the outbox.
+    fn locate_gap(&mut self, outbox: &OutboxFacts, has_new_gap: bool) {
+        if outbox.relation.is_none() || !self.gaps.contains_key(&outbox.table) {
+            return;
+        }
+        let has_lost_leaf = self.has_lost_leaf(outbox, has_new_gap);
+        let Some(gap) = self.gaps.get_mut(&outbox.table) else { return };
+        let is_other_table = gap.details.relation.is_some() && gap.details.relation != outbox.relation;
+        if is_other_table {
+            gap.forget_place();
+        }
+        let was_former_table_outside = outbox.details.former_table == Some(FormerTable::Unpublished);
+        gap.details.has_rows_elsewhere |= has_lost_leaf || is_other_table || was_former_table_outside;
+    }
+
+    fn store_state(&mut self, outbox: &OutboxFacts) {
+        // Without stored entries, the relay's next start looks at the slot's WAL instead.
+        if self.entries.is_none() && !self.event.owns_the_slot() {
+            return;
+        }
+        let name = outbox.table.to_string();
+        self.entries.get_or_insert_default().insert(name.clone(), outbox.entries.clone());
+        if outbox.deletes == 0 {
+            self.deletes.remove(&name);
+        } else {
+            self.deletes.insert(name, outbox.deletes);
+        }
+    }
+
+    /// Forgets the entries that no later file can need. A recorded table keeps its own, because it may return.
+    fn forget_unlisted_entries(&mut self) {
+        let outboxes = &self.catalog.outboxes;
+        let recorded = &self.records.outboxes;
+        let stored = self.entries.get_or_insert_default();
+        stored.retain(|name, entries| {
+            if outboxes.iter().any(|outbox| outbox.table.to_string() == *name) {
+                return true;
+            }
+            let is_recorded = recorded.iter().any(|record| record.columns.table.to_string() == *name);
+            let is_table = entries.iter().all(|entry| entry.relation.is_some());
+            let is_renamed = outboxes.iter().any(|outbox| outbox.is_table_of(entries));
+            is_recorded && is_table && !is_renamed
+        });
+        self.deletes.retain(|name, _| stored.contains_key(name));
+    }
+
+    fn apply_event(&mut self) {
+        match self.event {
+            Event::Skip => self.end_all_periods(),
+            Event::NewSlot => self.start_over(),
+            Event::OtherServer => {
+                self.start_over();
+                self.gaps.values_mut().for_each(Gap::forget_place);
+            }
+            Event::Unlisted { table, since } => self.skip_unlisted(table, since),
+            Event::Backfill { table, started_at } => self.prove_backfill(table, started_at),
+            Event::Delivery { readings, .. } => {
+                for reading in readings {
+                    if let Some(now) = self.describe(&reading.before.table) {
+                        self.close(&now.table, reading.obstacle(&now));
+                    }
+                }
+            }
+            Event::Acceptance { table, .. } => {
+                if let Some(now) = self.describe(table) {
+                    self.close(table, now.is_ongoing.then_some(Obstacle::Ongoing));
+                }
+            }
+            Event::SetUp { .. }
+            | Event::Start { .. }
+            | Event::Check { .. }
+            | Event::Inspection { .. }
+            | Event::Fill
+            | Event::Takeover => {}
+        }
+    }
+
+    fn start_over(&mut self) {
+        self.entries = Some(Entries::new());
+        self.deletes.clear();
+        self.end_all_periods();
+    }
+
+    fn skip_unlisted(&mut self, table: &TableName, since: Timestamp) {
+        let entries = self.records.entries.as_ref().and_then(|stored| stored.get(&table.to_string()));
+        let relation = entries.and_then(|entries| entries.first()?.relation);
+        let xid = self.records.checked_xid(relation).unwrap_or(0);
+        self.open_gap(table, Change::Unlisted, Moment { time: since, xid });
+        if self.records.period(table).is_some() {
+            self.write(Write::EndPeriod(table.clone()));
+        }
+    }
+
+    fn close(&mut self, table: &TableName, obstacle: Option<Obstacle>) {
+        if let Some(obstacle) = obstacle {
+            return self.plan.notices.push(Notice::StillOpen(table.clone(), obstacle));
+        }
+        self.gaps.remove(table);
+        self.write(Write::CloseGap(table.clone()));
+        self.plan.notices.push(Notice::Closed(table.clone()));
+    }
+
+    fn describe(&self, table: &TableName) -> Option<OpenGap> {
+        let record = self.records.outbox(table);
+        let outbox = self.configured(table);
+        let is_being_skipped = record.is_some_and(|record| record.is_being_skipped);
+        Some(OpenGap {
+            table: table.clone(),
+            gap: self.gaps.get(table)?.clone(),
+            is_new: record.is_none_or(|record| record.gap.is_none()),
+            is_unlisted: is_being_skipped || outbox.is_none(),
+            is_ongoing: is_being_skipped || outbox.is_some_and(OutboxFacts::is_outside_the_stream),
+        })
+    }
+
+    fn finish(mut self) -> Plan {
+        let recorded = recorded_gaps(self.records);
+        for (table, gap) in self.gaps.clone() {
+            self.plan.gaps.extend(self.describe(&table));
+            // The details must not look older than a change of the period. See `StoredGap::trusted`.
+            if recorded.get(&table) != Some(&gap) || self.replaces_period(&table) {
+                self.write(Write::StoreGap { table, gap });
+            }
+        }
+        if self.entries != self.records.entries {
+            self.plan.writes.extend(self.entries.map(Write::StoreEntries));
+        }
+        if self.deletes != self.records.deletes {
+            self.plan.writes.push(Write::StoreDeletes(self.deletes));
+        }
+        self.plan
+    }
+}

@@ -1,0 +1,134 @@
+use super::model::Step::{self, *};
+use super::model::{World, table};
+use super::*;
+
+const STEPS: [Step; 12] =
+    [Membership, Inserts, Logging, NewOwner, NewColumnType, OwnSql, Relay, RelayCrashes, Kill, Replay, Delete, Accept];
+
+const INSPECTION: Event<'_> = Event::Inspection { is_watched: false };
+
+fn explore(world: &World, steps: &mut Vec<Step>, remaining: usize) {
+    if remaining == 0 {
+        return;
+    }
+    for step in STEPS {
+        steps.push(step);
+        let next = world.clone().after(&[step]);
+        assert_eq!(next.violation(step), None, "after {steps:?}");
+        explore(&next, steps, remaining - 1);
+        steps.pop();
+    }
+}
+
+#[test]
+fn no_sequence_of_five_steps_proves_an_unsent_row_or_hides_a_gap() {
+    explore(&World::new(), &mut Vec::new(), 5);
+}
+
+#[test]
+fn no_four_steps_during_a_replay_close_a_gap_without_its_rows() {
+    for change in [Membership, Inserts, Logging] {
+        let mut steps = vec![change, change, Relay, Replay];
+        explore(&World::new().after(&steps), &mut steps, 4);
+    }
+}
+
+fn certainty_after(steps: &[Step]) -> Option<Certainty> {
+    World::new().after(steps).gap().map(|open| open.gap.details.certainty)
+}
+
+#[test]
+fn each_change_gets_the_result_that_walpost_can_know() {
+    let warning = Some(Certainty::Possible);
+    let error = Some(Certainty::Probable);
+    let cases: &[(&[Step], Option<Certainty>)] = &[
+        (&[Kill, OwnSql, Relay], None),
+        (&[NewOwner, NewColumnType, Relay], None),
+        (&[NewColumnType, RelayCrashes, Relay], None),
+        (&[NewColumnType, Replay, Relay], None),
+        (&[Kill, NewOwner, Relay], warning),
+        (&[NewColumnType, Kill, Relay], warning),
+        (&[Inserts, Inserts, Relay], warning),
+        (&[Logging, Logging, NewOwner, Relay], warning),
+        (&[Kill, Logging, Logging, OwnSql, Relay], warning),
+        (&[Membership, Membership, NewOwner, Relay], error),
+        (&[Inserts, Relay, Inserts, Relay], error),
+        (&[Kill, Logging, Relay, Logging, Relay], error),
+        (&[Inserts, Inserts, Relay, Membership, Membership, Relay], error),
+        (&[Membership, Membership, Relay, NewOwner, Relay, Inserts, Inserts, Relay], error),
+    ];
+    for (steps, expected) in cases {
+        assert_eq!(certainty_after(steps), *expected, "{steps:?}");
+    }
+}
+
+#[test]
+fn a_closed_gap_does_not_return() {
+    for change in [Membership, Inserts, Logging] {
+        for relay in [Relay, RelayCrashes, Kill] {
+            for closing in [&[Accept][..], &[Replay, Replay]] {
+                let steps = [&[change, relay, change], closing, &[Relay, Kill, Relay]].concat();
+                assert_eq!(certainty_after(&steps), None, "{steps:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_deletes_since_the_gap_keep_it_open() {
+    assert_eq!(certainty_after(&[Delete, Relay, Inserts, Inserts, Replay, Replay]), None);
+    assert!(certainty_after(&[Inserts, Inserts, Delete, Replay, Replay]).is_some());
+}
+
+#[test]
+fn own_sql_keeps_every_row_proven() {
+    assert_eq!(World::new().after(&[OwnSql, Relay]).proven_rows().len(), 4);
+}
+
+#[test]
+fn a_table_that_never_had_a_row_has_no_gap() {
+    let world = World::new().after(&[Membership, Membership]);
+    let mut catalog = world.catalog();
+    catalog.outboxes[0].details.never_had_rows = true;
+    assert_eq!(plan(&world.records, &catalog, INSPECTION).gaps, []);
+}
+
+#[test]
+fn a_file_with_another_publication_sees_no_gap() {
+    let world = World::new();
+    let mut catalog = Catalog { publications: vec!["mistyped".to_owned()], ..world.catalog() };
+    catalog.outboxes[0].entries.clear();
+    assert_eq!(plan(&world.records, &catalog, INSPECTION).writes, []);
+}
+
+#[test]
+fn an_incomplete_reading_names_its_obstacle() {
+    let world = World::new().after(&[Membership, Membership, Relay]);
+    let whole =
+        Reading { before: world.gap().unwrap(), had_open_writer: false, remaining_rows: 0, shows_removal: false };
+    let cases = [
+        (Reading { remaining_rows: 2, ..whole.clone() }, Notice::StillOpen(table(), Obstacle::RowsRemain(2))),
+        (Reading { had_open_writer: true, ..whole.clone() }, Notice::StillOpen(table(), Obstacle::OpenWriter)),
+        (whole, Notice::Closed(table())),
+    ];
+    for (reading, expected) in cases {
+        let event = Event::Delivery { readings: &[reading], is_watched: true };
+        assert_eq!(plan(&world.records, &world.catalog(), event).notices, [expected]);
+    }
+}
+
+#[test]
+fn a_warning_becomes_an_error_only_if_version_0_4_0_may_have_added_a_gap() {
+    let mut world = World::new().after(&[Inserts, Inserts, Relay]);
+    world.records.outboxes[0].gap.as_mut().unwrap().is_rewritten = true;
+    assert_eq!(world.gap().unwrap().gap.details.certainty, Certainty::Possible);
+    world.records.periods.as_mut().unwrap()[0].since = world.catalog().read_at.time;
+    assert_eq!(world.gap().unwrap().gap.details.certainty, Certainty::Probable);
+}
+
+#[test]
+fn a_skip_records_the_evidence_that_it_erases() {
+    let world = World::new().after(&[Kill, Logging, Logging]);
+    let writes = plan(&world.records, &world.catalog(), Event::Skip).writes;
+    assert!(matches!(writes[..], [Write::EndPeriod(_), Write::StoreGap { .. }]), "{writes:?}");
+}

@@ -1,0 +1,105 @@
+//! The changes that `walpost init --alter-publication` makes to a publication that is in use.
+
+use walpost_core::internal::Hint;
+use walpost_core::table::TableName;
+
+use super::inspect::Publication;
+use super::publication_sql::table_list;
+use crate::client::error::Error;
+use crate::client::identifier::{SlotName, quote_identifier};
+use crate::client::sql::{Session, field};
+use crate::continuity::recorded_sql;
+use crate::objects::RelayTable;
+
+/// A change that keeps every outbox published.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PublicationChange {
+    /// Replaces FOR ALL TABLES with a list of the outboxes.
+    OnlyOutboxes,
+    /// Makes it FOR ALL TABLES, without exceptions.
+    AllTables,
+    /// Stops publishing updates, deletes and truncates.
+    OnlyInserts,
+    /// Publishes the rows of partitions under the name of their root table.
+    ViaRoot,
+}
+
+/// A slot of another program that may read a publication.
+#[derive(Debug, Clone)]
+pub struct OtherReader {
+    /// The slot's name.
+    pub slot: String,
+    /// Whether its running stream names the publication. The server stores nothing about a stopped one.
+    pub is_reading: bool,
+}
+
+impl PublicationChange {
+    /// Returns the command that makes this change.
+    #[must_use]
+    pub fn hint(self) -> Hint {
+        let hint = Hint::new("run as the publication's owner: ");
+        match self {
+            Self::OnlyOutboxes => hint.walpost("init --alter-publication only-outboxes"),
+            Self::AllTables => Hint::new("run as a superuser: ").walpost("init --alter-publication all-tables"),
+            Self::OnlyInserts => hint.walpost("init --alter-publication only-inserts"),
+            Self::ViaRoot => hint.walpost("init --alter-publication via-root"),
+        }
+    }
+
+    /// Returns whether it would change this publication.
+    #[must_use]
+    pub fn applies_to(self, publication: &Publication) -> bool {
+        match self {
+            Self::OnlyOutboxes => publication.all_tables,
+            // The members of a publication for all tables are those of its EXCEPT clause.
+            Self::AllTables => !publication.all_tables || !publication.inserts || !publication.members.is_empty(),
+            Self::OnlyInserts => publication.updates || publication.deletes || publication.truncates,
+            Self::ViaRoot => !publication.via_root,
+        }
+    }
+
+    /// Returns the statement that makes and records the change. It is one transaction, because a slot cannot decode WAL
+    /// that was written while its publication did not exist.
+    #[must_use]
+    pub fn sql(self, publication: &Publication, outboxes: &[&TableName]) -> String {
+        let name = quote_identifier(&publication.name);
+        let tables = match self {
+            Self::OnlyOutboxes if outboxes.is_empty() => String::new(),
+            Self::OnlyOutboxes => format!(" FOR TABLE {}", table_list(outboxes)),
+            Self::AllTables => " FOR ALL TABLES".to_owned(),
+            Self::OnlyInserts => {
+                let change = format!("ALTER PUBLICATION {name} SET (publish = 'insert')");
+                return recorded_sql::around(&publication.name, &change, false);
+            }
+            Self::ViaRoot => {
+                return recorded_sql::around(&publication.name, &publication.publish_via_root_sql(), false);
+            }
+        };
+        let change = format!(
+            "DROP PUBLICATION {name};\nCREATE PUBLICATION {name}{tables} WITH (publish = 'insert', \
+             publish_via_partition_root = true)"
+        );
+        recorded_sql::around(&publication.name, &change, true)
+    }
+}
+
+/// Returns the `pgoutput` slots of this database that belong to no relay, unless they are known to read other
+/// publications.
+pub async fn other_readers(session: &Session, own: &SlotName, publication: &str) -> Result<Vec<OtherReader>, Error> {
+    let relays = match RelayTable::Publisher.is_usable(session).await? {
+        true => "SELECT substr(source, 6) FROM walpost.publisher UNION SELECT $1::text",
+        false => "SELECT $1::text",
+    };
+    let query = format!(
+        r#"SELECT slot_name::text AS slot, ($2::text = ANY (names)) IS TRUE AS is_reading
+           FROM pg_replication_slots LEFT JOIN pg_stat_activity ON pid = active_pid,
+                regexp_split_to_array(replace(substring(query FROM $$publication_names"? '([^']*)'$$), '"', ''), ' *, *') AS names
+           WHERE database = current_database() AND plugin = 'pgoutput' AND NOT temporary
+             AND ($2::text = ANY (names)) IS NOT FALSE AND slot_name::text NOT IN ({relays})
+           ORDER BY 1"#
+    );
+    let rows = session.query(&query, &[&own.as_str(), &publication]).await?;
+    rows.iter()
+        .map(|row| Ok(OtherReader { slot: field(row, "slot")?, is_reading: field(row, "is_reading")? }))
+        .collect()
+}

@@ -1,0 +1,84 @@
+//! Selects the rows that could be in a gap.
+//!
+//! A row's time can be anything, so the selection rests on transaction IDs. A row could be in the gap if no range proves
+//! it, and its transaction is not older than the last check before the gap. An update or a rewrite only makes a row look
+//! newer, so it cannot hide one.
+
+use walpost_core::internal::continuity::{Gap, Leaf};
+
+use crate::client::error::Error;
+use crate::client::sql::{Session, field};
+use crate::json_fields::{event_id, expression};
+use crate::retention::proof::Proof;
+use crate::snapshot::Table;
+use crate::snapshot::gap::GapTable;
+use crate::snapshot::stored::RowQuery;
+use crate::xid;
+
+/// The rows of one table that could be in a gap.
+#[derive(Debug, Clone)]
+pub struct GapRows {
+    table: Table,
+    is_recent: String,
+    is_unproven: String,
+}
+
+impl GapRows {
+    /// Describes them.
+    #[must_use]
+    pub fn new(table: Table, gap: &Gap, proof: &Proof) -> Self {
+        Self { table, is_recent: xid::is_row_since(gap.details.from_xid), is_unproven: proof.lacks_row() }
+    }
+
+    /// Passes the event ID of each row to `visit`.
+    pub async fn visit_ids(&self, session: &Session, id_path: &str, mut visit: impl FnMut(&str)) -> Result<(), Error> {
+        let query = format!("SELECT {} {}", event_id(id_path), self.table.source_where([self.condition()]));
+        let mut rows = session.stream(&query, &[]).await?;
+        while let Some(row) = rows.next().await? {
+            visit(field(&row, 0)?);
+        }
+        Ok(())
+    }
+
+    /// Counts the rows that this fill does not select, or without one all of them.
+    pub async fn count_outside(&self, session: &Session, fill: Option<&GapTable>) -> Result<u64, Error> {
+        let mut conditions = vec![self.condition()];
+        conditions.extend(fill.map(|fill| format!("({}) IS NOT TRUE", fill.selects_at_least())));
+        let count: i64 =
+            session.query_value(&format!("SELECT count(*) {}", self.table.source_where(conditions)), &[]).await?;
+        Ok(count.unsigned_abs())
+    }
+
+    /// Lets a query select only these rows.
+    pub fn restrict(&self, query: &mut RowQuery) {
+        query.conditions.push(self.condition());
+    }
+
+    /// Lets a query select these rows and the later ones of their keys, so that no key ends on an old event.
+    pub fn restrict_to_keys(&self, query: &mut RowQuery, key_path: &str) {
+        let key = format!("format('%s', {})", expression("o.", key_path));
+        let source = self.table.source_where([self.condition()]);
+        query.conditions.push(self.is_recent.clone());
+        // Outside an OR, the server can run this as a join, however many keys there are.
+        query.conditions.push(format!("{key} IN (SELECT {key} {source})"));
+    }
+
+    fn condition(&self) -> String {
+        format!("{} AND {}", self.is_recent, self.is_unproven)
+    }
+}
+
+/// Returns whether a leaf may have been truncated in this transaction or a later one.
+///
+/// VACUUM FULL and ALTER TABLE also give it a new file, but they leave rows that are not newer than that file.
+pub async fn may_be_truncated(session: &Session, table: &Table, leaf: &Leaf, since_xid: i64) -> Result<bool, Error> {
+    let Some(refiled_xid) = leaf.refiled_xid.filter(|refiled| *refiled >= since_xid) else { return Ok(false) };
+    let whole = Table { filter: None, ..table.clone() };
+    let survivors = whole.source_where([format!("o.tableoid = {} AND {} <= {refiled_xid}", leaf.id, xid::of_row())]);
+    // A rewrite of a partitioned table also gives new files to the partitions that are still empty.
+    let had_rows = match table.is_partitioned {
+        true => format!("pg_stat_get_tuples_inserted({0}::oid) > pg_stat_get_tuples_deleted({0}::oid)", leaf.id),
+        false => "true".to_owned(),
+    };
+    session.query_value(&format!("SELECT {had_rows} AND NOT EXISTS (SELECT {survivors})"), &[]).await
+}

@@ -1,0 +1,111 @@
+//! Reports the rows that may have missed the stream, and a slot that cannot be read past a dropped publication.
+
+use walpost_core::internal::continuity::{Event, OpenGap};
+use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::wal::startup::StartState;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::repair::{self, TracksCommits};
+use walpost_postgres::internal::checks::precedes_publication;
+
+use super::{Checked, Context, User};
+use crate::operations::continuity::report::{self, Circumstances, SlotCondition};
+use crate::operations::continuity::{self, Continuity, closing};
+use crate::operations::rows::tables::time_column;
+use crate::operations::{added_outboxes, backfill};
+use crate::wall_clock::wall_clock;
+
+pub(crate) async fn skipped_rows(context: &Context) -> Checked {
+    let settings = &context.configured;
+    let sql = context.sql().await?;
+    let mut findings = Vec::new();
+    // A running relay records its gaps itself, so it need not read the catalog again.
+    if matches!(context.user, User::Start | User::Relay) {
+        let records = added_outboxes::records(sql, settings).load().await?;
+        if records.iter().all(|record| record.gap.is_none()) {
+            return Ok(findings);
+        }
+    }
+    let is_watched = continuity::is_watched(sql, settings).await?;
+    let planned = Continuity::new(sql, settings).preview(Event::Inspection { is_watched }).await?;
+    for open in &planned.plan.gaps {
+        if has_other_report(context, open).await? {
+            continue;
+        }
+        let has_deletes =
+            planned.catalog.outboxes.iter().any(|outbox| outbox.table == open.table && outbox.deletes > 0);
+        let circumstances = Circumstances {
+            slot: if is_watched { SlotCondition::Streaming } else { idle_slot(context).await? },
+            can_compare: settings.kafka().is_some()
+                || settings.destination().is_some_and(|other| other.kind.has_reader),
+            has_new_deletes: has_deletes && closing::has_new_deletes(sql, settings, &open.table, &open.gap).await?,
+        };
+        findings.push(report::finding(open, &circumstances));
+    }
+    Ok(findings)
+}
+
+/// Returns whether another finding, or a backfill, takes the place of a gap's report.
+async fn has_other_report(context: &Context, open: &OpenGap) -> Result<bool, PostgresError> {
+    let settings = &context.configured;
+    if open.is_new && !open.is_unlisted {
+        // Another server has other OIDs, which say nothing about a gap.
+        if open.is_ongoing || matches!(context.position().await?.start, Some(StartState::OtherSystem { .. })) {
+            return Ok(true);
+        }
+    }
+    Ok(backfill::is_configured(settings, &open.table)
+        && backfill::may_be_pending(context.sql().await?, settings).await?)
+}
+
+async fn idle_slot(context: &Context) -> Result<SlotCondition, PostgresError> {
+    if context.position().await?.start.as_ref().is_some_and(|state| state.start().is_none()) {
+        return Ok(SlotCondition::Unusable(Hint::new("for the options, run: ").walpost("repair")));
+    }
+    Ok(unreadable_slot(context)
+        .await?
+        .pop()
+        .map_or(SlotCondition::Idle, |finding| SlotCondition::Unusable(finding.hint)))
+}
+
+pub(super) async fn unreadable_slot(context: &Context) -> Checked {
+    let source = context.configured.source();
+    let sql = context.sql().await?;
+    let probe = || precedes_publication(sql, source.connection(), source.slot(), source.publications());
+    if !*context.is_slot_unreadable.get_or_try_init(probe).await? {
+        return Ok(Vec::new());
+    }
+    let message = "the relay cannot read the slot any further, because its publication did not exist at that position";
+    Ok(vec![Finding::error(codes::SLOT_BEFORE_PUBLICATION, "source.slot", message, new_slot_hint(context).await?)])
+}
+
+async fn new_slot_hint(context: &Context) -> Result<Hint, PostgresError> {
+    if !can_fill(context).await? {
+        return Ok(Hint::new("a fill is not possible here, so record the gap with: ")
+            .walpost("init")
+            .text(", replace the slot with: ")
+            .walpost("repair --recreate --accept-gap --yes")
+            .text(", and send the rows with: ")
+            .walpost("replay --gap --yes"));
+    }
+    // The fill also selects every row that the relay has not settled, whatever its time is.
+    let stored = context.position().await?.stored.as_ref().ok().and_then(Option::as_ref);
+    let since = stored.and_then(|stored| stored.commit_time).unwrap_or_else(wall_clock).to_rfc3339();
+    Ok(Hint::new("to replace the slot, and send the missed rows from the table, run: ")
+        .walpost(format!("repair --fill --since {since} --yes")))
+}
+
+/// Returns whether the relay has a checkpoint, and each outbox has something that gives its rows a time.
+async fn can_fill(context: &Context) -> Result<bool, PostgresError> {
+    let settings = context.expanded().await?;
+    if !settings.checkpoint().is_beside_the_slot() {
+        return Ok(false);
+    }
+    for (outbox, inspected) in settings.outboxes().iter().zip(&context.inspection().await?.tables) {
+        if let Some(table) = &inspected.found
+            && !matches!(time_column(settings, outbox, table, None), Ok(Some(_)))
+        {
+            return Ok(repair::tracks_commits(context.sql().await?).await? != TracksCommits::No);
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,122 @@
+//! Gathers the [`Catalog`] from the server and the configuration.
+
+use std::collections::BTreeSet;
+
+use walpost_core::internal::codes::{self, Code};
+use walpost_core::internal::continuity::{Bypass, Catalog, Event, OutboxFacts, Records, Setup, needs_details};
+use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
+use walpost_postgres::Error as PostgresError;
+use walpost_postgres::admin::inspect::{self, InsertPath, Publication};
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::{details, entries_of_patterns, moment, names_of_tables, table_facts};
+use walpost_postgres::internal::preflight;
+use walpost_postgres::internal::retention::Attachments;
+
+use super::Continuity;
+use crate::backends::factory;
+use crate::config::Settings;
+use crate::operations::added_outboxes;
+use crate::operations::rows::{coverage, tables};
+
+/// The bypasses whose rows never reach the outbox.
+const DIVERSIONS: [Code; 3] =
+    [codes::OUTBOX_NOT_A_TABLE, codes::OUTBOX_PARTITION_FOREIGN, codes::OUTBOX_RULE_REPLACES_INSERTS];
+
+impl Continuity<'_> {
+    /// Reads the catalog. If an outbox has changed, it also adds the relay's progress to the records.
+    pub(super) async fn read_catalog(self, records: &mut Records, event: Event<'_>) -> Result<Catalog, PostgresError> {
+        let Self { sql, settings, .. } = self;
+        let mut catalog = Catalog {
+            read_at: moment(sql).await?,
+            publications: settings.source().publications().to_vec(),
+            has_checkpoint_store: settings.checkpoint().is_beside_the_slot(),
+            defers: settings.dead_letter().defers,
+            ..Catalog::default()
+        };
+        for record in records.outboxes.iter().filter(|record| record.ignored_since.is_some() && record.is_unlisted) {
+            if added_outboxes::records(sql, settings).was_written(&record.columns.table).await? {
+                catalog.written_unlisted.insert(record.columns.table.clone());
+            }
+        }
+        if !event.needs_outboxes() {
+            return Ok(catalog);
+        }
+        catalog.outboxes = self.read_outboxes().await?;
+        self.mark_omitted_partitions(&mut catalog.outboxes).await?;
+        catalog.other_leaves = names_of_tables(sql, &other_leaves(records, &catalog)).await?;
+        let mut has_changed = false;
+        for outbox in catalog.outboxes.iter_mut().filter(|outbox| needs_details(records, outbox)) {
+            outbox.details = details(self.store(), records, outbox).await?;
+            has_changed = true;
+        }
+        if has_changed {
+            let checkpoint = factory::readable_checkpoint(settings).await;
+            records.last_commit = checkpoint.as_ref().and_then(|checkpoint| checkpoint.commit_time);
+            records.is_unused = checkpoint.is_some() && records.last_commit.is_none();
+            records.horizon = self.store().horizon().await?;
+        }
+        Ok(catalog)
+    }
+
+    async fn read_outboxes(self) -> Result<Vec<OutboxFacts>, PostgresError> {
+        let Self { sql, settings, .. } = self;
+        let names = settings.source().publications();
+        let paths = inspect::insert_paths(sql, &factory::subject(settings).outboxes).await?;
+        let publications = coverage::publications_on(sql, names, &paths).await?;
+        let mut all = Vec::new();
+        for outbox in settings.outboxes().iter() {
+            let mut facts = of_table(sql, settings, outbox, &publications).await?;
+            let path = paths.iter().find(|path| path.outbox == outbox.table);
+            facts.bypass = path.and_then(|path| bypass(path, &publications));
+            all.push(facts);
+        }
+        for pattern in settings.all_outboxes().iter().filter(|outbox| outbox.input() == Input::Pattern) {
+            let entries = entries_of_patterns(sql, names).await?;
+            all.push(OutboxFacts { is_pattern: true, entries, ..OutboxFacts::missing(pattern.table.clone()) });
+        }
+        Ok(all)
+    }
+
+    async fn mark_omitted_partitions(self, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {
+        let mut attachments = self.attachments.cloned();
+        for leaf in outboxes.iter_mut().flat_map(|outbox| &mut outbox.leaves) {
+            let Some(attached_xid) = leaf.attached_xid else { continue };
+            let included = match &attachments {
+                Some(included) => included,
+                None => attachments.insert(Attachments::of_any_stream(self.sql).await?),
+            };
+            leaf.awaits_reconnect = !included.contains(attached_xid);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the facts about a configured table, apart from its bypasses.
+pub(crate) async fn of_table(
+    sql: &sql::Session,
+    settings: &Settings,
+    outbox: &Outbox,
+    publications: &[Publication],
+) -> Result<OutboxFacts, PostgresError> {
+    // Dead letters name their rows by the ID column.
+    let id = outbox.router.source(&outbox.router.options().table_field_event_id);
+    let sink = settings.sink_type();
+    let setup = Setup { relay: format!("{} {sink} {id}", settings.slot()), filter: tables::configured_filter(outbox) };
+    let scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());
+    Ok(OutboxFacts { setup, scope, ..table_facts(sql, &outbox.table, publications).await? })
+}
+
+fn bypass(path: &InsertPath, publications: &[Publication]) -> Option<Bypass> {
+    let findings = preflight::bypasses(std::slice::from_ref(path), publications);
+    let errors = findings.iter().filter(|finding| finding.is_error());
+    errors.map(|error| if DIVERSIONS.contains(&error.code) { Bypass::Diverted } else { Bypass::Unstreamed }).max()
+}
+
+fn other_leaves(records: &Records, catalog: &Catalog) -> Vec<u32> {
+    let mut ids: BTreeSet<u32> = records.ranges.iter().flatten().map(|range| range.leaf).collect();
+    for leaf in catalog.outboxes.iter().flat_map(|outbox| &outbox.leaves) {
+        ids.remove(&leaf.id);
+    }
+    Vec::from_iter(ids)
+}

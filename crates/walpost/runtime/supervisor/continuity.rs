@@ -1,0 +1,141 @@
+//! Runs the relay's [continuity checks](crate::operations::continuity), and logs and counts what they find.
+
+use std::collections::BTreeSet;
+
+use tokio::sync::Mutex;
+use walpost_core::internal::continuity::{Assessment, Certainty, Change, Entries, Event, Moment, Notice, OutboxFacts};
+use walpost_core::internal::lasting::{self, Lifetime, log_finding};
+use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::table::TableName;
+use walpost_postgres::Error;
+use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::preflight;
+use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::Attachments;
+
+use crate::config::Settings;
+use crate::operations::continuity::{Continuity, Planned, report};
+use crate::telemetry::events;
+use crate::telemetry::status::SharedStatus;
+
+/// What the last check of this process has seen.
+#[derive(Debug, Default)]
+pub(super) struct LastCheck {
+    read_at: Moment,
+    entries: Option<Entries>,
+}
+
+/// The checks of one connection. They run one at a time.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Checker<'a> {
+    pub(super) sql: &'a sql::Session,
+    pub(super) settings: &'a Settings,
+    pub(super) attachments: &'a Attachments,
+    pub(super) status: &'a SharedStatus,
+    pub(super) last: &'a Mutex<LastCheck>,
+}
+
+impl Checker<'_> {
+    /// Judges what has happened since a relay last streamed. `has_published` is whether one has ever published an event.
+    pub(super) async fn start(self, event: Event<'_>, has_published: bool) -> Result<(), Error> {
+        let mut last = self.last.lock().await;
+        let is_first_start = last.entries.is_none();
+        let planned = self.run(&mut last, event).await?;
+        for notice in &planned.plan.notices {
+            // A running relay reports a detach when it happens.
+            if let Notice::Detached(partition) = notice {
+                tracing::warn!(
+                    code = "outbox_partition_detached",
+                    partition,
+                    "a partition was detached while the relay was stopped; rows that are inserted into it are not published"
+                );
+            }
+        }
+        if is_first_start && has_published {
+            self.report_late_members(&planned).await?;
+        }
+        Ok(())
+    }
+
+    /// Judges what has happened since the last check, and extends the ranges to the horizon. Returns whether every outbox
+    /// is streamed.
+    pub(super) async fn check(self, horizon: Option<i64>, dormant: &BTreeSet<u32>) -> Result<bool, Error> {
+        let mut last = self.last.lock().await;
+        let event = Event::Check { previous: last.read_at, horizon, dormant };
+        let planned = self.run(&mut last, event).await?;
+        Ok(planned.catalog.outboxes.iter().all(OutboxFacts::is_streamed))
+    }
+
+    /// Returns whether the last check has seen these entries.
+    pub(super) async fn knows(self, entries: &Entries) -> bool {
+        let last = self.last.lock().await;
+        last.entries.as_ref().is_some_and(|known| entries.iter().all(|(name, now)| known.get(name) == Some(now)))
+    }
+
+    async fn run(self, last: &mut LastCheck, event: Event<'_>) -> Result<Planned, Error> {
+        let continuity = Continuity { attachments: Some(self.attachments), ..Continuity::new(self.sql, self.settings) };
+        let planned = Box::pin(Continuity { remembered: last.entries.as_ref(), ..continuity }.commit(event)).await?;
+        // At the first start, the checks of `status` follow at once.
+        if last.entries.is_some() || !planned.stored.keeps_gaps {
+            for notice in &planned.plan.notices {
+                if let Notice::Changed { table, change, assessment } = notice {
+                    self.report_change(table, *change, *assessment, planned.stored.keeps_gaps);
+                }
+            }
+        }
+        *last = LastCheck { read_at: planned.catalog.read_at, entries: planned.entries().cloned() };
+        Box::pin(continuity.list(&planned)).await?;
+        Ok(planned)
+    }
+
+    fn report_change(self, table: &TableName, change: Change, assessment: Assessment, is_recorded: bool) {
+        match (assessment, change) {
+            // The first is an ordinary migration, and the others stop the relay with an error of their own.
+            (Assessment::Harmless, Change::Rewritten)
+            | (_, Change::Unpublished | Change::Bypassed | Change::Diverted) => {}
+            (Assessment::Harmless, _) => {
+                let message = "its publication was altered, and still includes it";
+                log_finding!(&Finding::warning(codes::PUBLICATION_ALTERED, format!("outbox {table}"), message, ""), %table);
+            }
+            (Assessment::Gap(Certainty::Probable), _) => {
+                self.status.publication_broke(1);
+                events::publication_changed_with(table, preflight::Change::Broken, is_recorded);
+            }
+            (Assessment::Gap(Certainty::Possible), _) => {
+                let finding = report::describe(table, change, Certainty::Possible);
+                if is_recorded {
+                    log_finding!(&finding.also(events::recorded_gap_hint()), %table);
+                } else {
+                    let finding = finding
+                        .also(Hint::new("if so, stop the relay and run: ").walpost("repair --fill --since TIME"));
+                    log_finding!(&finding, %table);
+                    lasting::show(finding, Lifetime::UntilCleared);
+                }
+            }
+        }
+    }
+
+    /// Warns about each outbox whose publication has changed within the slot's WAL, unless the stored entries show that
+    /// this was harmless.
+    async fn report_late_members(self, planned: &Planned) -> Result<(), Error> {
+        let records = &planned.stored.records;
+        let mut changed = Vec::new();
+        for notice in &planned.plan.notices {
+            if let Notice::Changed { table, .. } = notice {
+                changed.push(table.clone());
+            }
+        }
+        if records.entries.is_some() && changed.is_empty() {
+            return Ok(());
+        }
+        let source = self.settings.source();
+        let mut late = inspect::late_members(self.sql, source.slot(), source.publications()).await?;
+        late.retain(|member| records.entries.is_none() || changed.contains(&member.table));
+        // The record of a table shows whether it had rows when it was added.
+        late.retain(|member| {
+            !(member.is_added && records.outbox(&member.table).is_some_and(|record| record.was_added))
+        });
+        events::late_members_with(&late, self.settings.outboxes(), &changed);
+        Ok(())
+    }
+}
