@@ -5,9 +5,16 @@ ENV RUSTUP_TOOLCHAIN=1.95.0
 RUN apt-get update && apt-get install -y --no-install-recommends g++ make perl pkg-config zlib1g-dev \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
+# .dockerignore admits only the sources, so that no other change starts a build.
 COPY . .
-RUN cargo build --profile dist --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls && strip target/dist/walpost
-RUN cargo xtask notices > NOTICES
+# `dist` is the fastest at run time. Compose passes `release`, which compiles much sooner.
+ARG PROFILE=dist
+# The caches keep the downloaded and the compiled dependencies for the next build.
+RUN --mount=type=cache,target=/usr/local/cargo/registry,sharing=locked \
+    --mount=type=cache,id=walpost-target,target=/src/target,sharing=locked \
+    cargo build --profile "$PROFILE" --locked --package walpost --features vendored,all-destinations,msk-iam,library-tls \
+    && strip -o walpost "target/$PROFILE/walpost" \
+    && cargo xtask notices > NOTICES
 
 FROM debian:bookworm-slim
 # A new named volume at /var/lib/walpost inherits the directory's owner, so it can hold a checkpoint file.
@@ -15,7 +22,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && groupadd --system --gid 999 walpost \
     && useradd --system --uid 999 --gid 999 --no-log-init --home-dir /var/lib/walpost --shell /usr/sbin/nologin walpost \
     && install -d -o walpost -g walpost /var/lib/walpost
-COPY --from=build /src/target/dist/walpost /usr/local/bin/walpost
+COPY --from=build /src/walpost /usr/local/bin/walpost
 COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /src/NOTICES /usr/share/doc/walpost/
 # Numeric, because Kubernetes cannot verify runAsNonRoot for a user name.
 USER 999:999

@@ -1,20 +1,27 @@
-# PostgreSQL, one Kafka broker and walpost: `docker compose up --build`, then write to the outbox:
+# A development stack of PostgreSQL, one Kafka broker and walpost. Start it with `docker compose up --build`.
 #
-#   docker compose exec postgres psql -U postgres app -c "insert into public.outbox (id, aggregatetype, aggregateid, type, payload)
-#     values (gen_random_uuid(), 'order', '1', 'OrderCreated', '{\"total\": 10}')"
+#   PostgreSQL    postgres://postgres:postgres@127.0.0.1:15432/app    POSTGRES_PORT
+#   Kafka         127.0.0.1:19092                                     KAFKA_PORT
+#   status page   http://127.0.0.1:9464                               STATUS_PORT
+#
+# The variables on the right change the ports. Then write an event, and read it:
+#
+#   docker compose exec postgres psql -U postgres app -c "INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+#     VALUES ('order', '42', 'OrderPlaced', '{\"total\": 1999}')"
 #   docker compose exec kafka /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka:9092 \
 #     --topic outbox.event.order --from-beginning --property print.key=true --property print.headers=true
 #
-# The status page is at http://127.0.0.1:9464. This file needs Compose 2.23.1 or later.
+# This file needs Compose 2.23.1 or later.
 #
 # `docker compose --profile monitoring up --build` adds Prometheus (http://127.0.0.1:9090) and Grafana
-# (http://127.0.0.1:3000).
+# (http://127.0.0.1:3000). PROMETHEUS_PORT and GRAFANA_PORT change their ports.
 name: walpost
 
 services:
   postgres:
     image: postgres:17
     command: ["postgres", "-c", "wal_level=logical"]
+    ports: ["127.0.0.1:${POSTGRES_PORT:-15432}:5432"]
     environment:
       POSTGRES_DB: app
       POSTGRES_PASSWORD: postgres
@@ -26,14 +33,16 @@ services:
 
   kafka:
     image: apache/kafka:4.1.0
+    ports: ["127.0.0.1:${KAFKA_PORT:-19092}:19092"]
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller
       KAFKA_CONTROLLER_QUORUM_VOTERS: 1@kafka:9093
       KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
-      KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093
-      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092
-      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+      # A client connects to the address that the broker advertises, so the host needs a listener of its own.
+      KAFKA_LISTENERS: PLAINTEXT://:9092,HOST://:19092,CONTROLLER://:9093
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka:9092,HOST://127.0.0.1:${KAFKA_PORT:-19092}
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT,CONTROLLER:PLAINTEXT
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1
@@ -44,7 +53,9 @@ services:
 
   # Creates the outbox table, the publication, the slot and the first checkpoint. Safe to run again.
   init:
-    build: .
+    build:
+      context: .
+      args: { PROFILE: release }
     command: ["init", "--with-outbox"]
     environment:
       PGPASSWORD: postgres
@@ -55,9 +66,11 @@ services:
       postgres: { condition: service_healthy }
 
   walpost:
-    build: .
+    build:
+      context: .
+      args: { PROFILE: release }
     restart: unless-stopped
-    ports: ["127.0.0.1:9464:9464"]
+    ports: ["127.0.0.1:${STATUS_PORT:-9464}:9464"]
     environment:
       PGPASSWORD: postgres
     configs:
@@ -70,14 +83,14 @@ services:
   prometheus:
     profiles: [monitoring]
     image: prom/prometheus:v3.5.0
-    ports: ["127.0.0.1:9090:9090"]
+    ports: ["127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"]
     volumes:
       - ./deploy/prometheus:/etc/prometheus:ro
 
   grafana:
     profiles: [monitoring]
     image: grafana/grafana:12.1.0
-    ports: ["127.0.0.1:3000:3000"]
+    ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
     environment:
       # Read-only access without a login, and no admin account with a default password.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
@@ -99,6 +112,8 @@ configs:
 
       [[outbox]]
       table = "public.outbox"
+      topic = "outbox.event.{route}"
+      type_header = "eventType"
 
       [dead_letter]
       on_closed_route = "defer"
@@ -115,3 +130,4 @@ configs:
 
       [http]
       listen = "0.0.0.0:9464"
+      forwarded_from_loopback = true

@@ -3,6 +3,9 @@
 //! By default glibc gives each new thread its own arena, up to eight per CPU, and one arena cannot reuse memory freed
 //! in another. Each failed record creates a new Kafka client with new threads. Over time, every arena would grow to the
 //! peak usage of the busiest thread, and memory use would depend on the number of CPUs instead of `[limits]`.
+//!
+//! walpost keeps glibc's allocator, which librdkafka shares. With `LD_PRELOAD`, jemalloc 5.3 and mimalloc 2.0 saved 2% and
+//! 7% of the CPU time for a backlog of 500,000 events, which is within the noise, and needed about 40% more memory.
 
 /// Sets the arena limit to one, unless the operator has set `MALLOC_ARENA_MAX`. Call it before starting a second
 /// thread.

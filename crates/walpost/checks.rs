@@ -8,6 +8,8 @@ mod delayed;
 pub(crate) mod dlq;
 pub(crate) mod failover;
 pub(crate) mod gaps;
+pub(crate) mod neighbours;
+pub(crate) mod observer;
 mod poll;
 mod records;
 mod rows;
@@ -17,8 +19,10 @@ mod slot;
 mod wal;
 
 use std::pin::Pin;
+use std::time::Duration;
 
 pub(crate) use context::{Context, Position};
+use futures_util::future::join_all;
 pub(crate) use rows::shared_ids;
 pub(crate) use setup::exposed_dead_letters;
 use walpost_core::diagnostics::failure::chain;
@@ -56,11 +60,23 @@ pub(crate) enum User {
 pub(crate) enum Kind {
     /// An error means that the relay cannot run, or would lose events.
     Setup,
+    /// Like `Setup`, but it depends on the privileges of the session's role, so `status` skips it for an observer.
+    Role,
     /// An error means that delivery needs an operator. It does not prevent a start, so only `status` and `wait`
     /// fail, and the relay logs it as a warning.
     Health,
     /// A warning is about a weak setting of a server. The relay logs it, and then shows it as a note.
     Advice,
+}
+
+impl Kind {
+    /// A command fails if it could not answer its own question.
+    fn severity_if_unfinished(self, user: User) -> Severity {
+        match (self, user) {
+            (Self::Advice, _) | (Self::Setup | Self::Role, User::Status) => Severity::Warning,
+            _ => Severity::Error,
+        }
+    }
 }
 
 /// When a check applies, and which server it needs.
@@ -74,6 +90,9 @@ enum Scope {
     Broker,
     Registry,
 }
+
+/// The pause before a check that has met a lock is tried once more.
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 type Checked = Result<Vec<Finding>, PostgresError>;
 type Running<'a> = Pin<Box<dyn Future<Output = Checked> + 'a>>;
@@ -103,8 +122,10 @@ macro_rules! list {
 
 list! {
     servers::replication_login: Wal, Setup, [Takeover];
-    // A denied function can make any later check fail, which ends the list.
-    servers::functions: Database, Setup, [Check, Status, Start];
+    // A denied function can make any later check fail, which ends the report.
+    servers::functions: Database, Role, [Check, Status, Start];
+    neighbours::connection_limit: Database, Role, [Check, Status, Start];
+    neighbours::locks: Database, Setup, [Check, Status];
     slot::start: Wal, Setup, [Check, Status];
     gaps::unreadable_slot: Wal, Setup, [Check, Status, Wait];
     slot::health: Wal, Health, [Check, Status];
@@ -120,15 +141,15 @@ list! {
     wal::preflight_advice: Wal, Advice, [Check, Start];
     wal::schemas: Wal, Setup, [Check, Status, Takeover];
     wal::standbys: Wal, Advice, [Check, Status, Start];
-    failover::automatic_fill: Wal, Setup, [Check, Status, Relay];
+    failover::automatic_fill: Wal, Role, [Check, Status, Relay];
     failover::standby_slots: Wal, Health, [Check, Status, Relay];
     failover::forecast: Wal, Advice, [Check];
     wal::local_times: Wal, Setup, [Check, Status, Start];
     wal::unfillable_tables: Wal, Setup, [Check, Status, Start];
-    wal::backfills: Wal, Setup, [Check, Status, Takeover];
+    wal::backfills: Wal, Role, [Check, Status, Takeover];
     wal::backfill_suggestions: Wal, Advice, [Check];
-    wal::retention: Wal, Setup, [Check, Status];
-    wal::partitions: Wal, Setup, [Check, Status, Relay];
+    wal::retention: Wal, Role, [Check, Status];
+    wal::partitions: Wal, Role, [Check, Status, Relay];
     dlq::orphans: Wal, Setup, [Check, Status];
     dlq::health: Wal, Health, [Check, Status];
     delayed::deferred_rows: Wal, Health, [Check, Status, Relay];
@@ -143,11 +164,12 @@ list! {
     poll::dead_rows: Poll, Health, [Check, Status, Init, Relay];
     poll::retrying_rows: Poll, Health, [Check, Status, Relay];
     poll::progress: Poll, Health, [Check, Status];
-    records::tables: Database, Setup, [Check, Status, Relay];
+    records::tables: Database, Role, [Check, Status, Relay];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
-    setup::foreign_code: Database, Setup, [Check, Status, Start];
+    setup::foreign_code: Database, Role, [Check, Status, Start];
     records::changes: Database, Setup, [Check, Status];
     records::active_instance: Wal, Setup, [Check, Status, Wait];
+    neighbours::different_standbys: Wal, Setup, [Check, Status, Relay];
     rows::trial: Database, Setup, [Check, Status];
     rows::redactions: Database, Setup, [Check, Status, Drain, Relay];
     rows::filters: Wal, Setup, [Check, Status, Drain, Relay];
@@ -160,6 +182,7 @@ list! {
     rows::asynchronous_writers: Database, Advice, [Check, Start];
     rows::costs: Database, Advice, [Check];
     servers::http_address: Host, Setup, [Check];
+    servers::constant_headers: Host, Setup, [Check, Takeover];
     servers::broker_login: Broker, Setup, [Takeover];
     servers::destination: Broker, Advice, [Check, Start];
     servers::transactions: Broker, Setup, [Check, Start];
@@ -172,7 +195,7 @@ list! {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) findings: Vec<Finding>,
-    /// The query that failed. The later checks did not run.
+    /// The query that failed. The findings of later checks are left out.
     pub(crate) failure: Option<PostgresError>,
 }
 
@@ -202,7 +225,13 @@ impl Check {
     }
 
     pub(crate) async fn findings(&self, context: &Context) -> Checked {
+        if self.kind == Kind::Role && context.observer().is_some() {
+            return Ok(Vec::new());
+        }
         let mut findings = (self.run)(context).await?;
+        if context.observer().is_some() {
+            findings.retain(|finding| !observer::is_about_privileges(finding));
+        }
         match (self.kind, context.user) {
             (Kind::Advice, User::Status) => findings.retain(is_error),
             (Kind::Health, user) if !matches!(user, User::Status | User::Wait | User::Start) => {
@@ -218,23 +247,34 @@ impl Check {
 
 /// Runs the checks of one server for the context's user.
 pub(crate) async fn run(context: &Context, server: Server) -> Report {
+    let checks: Vec<&Check> = LIST.iter().filter(|check| check.server() == server && check.applies(context)).collect();
     let mut report = Report::default();
-    for check in LIST.iter().filter(|check| check.server() == server && check.applies(context)) {
+    if server == Server::Postgres {
+        if !checks.is_empty() {
+            report.failure = report.add_database(context, &checks).await.err();
+        }
+        return report;
+    }
+    for check in checks {
         match check.findings(context).await {
-            Ok(mut findings) => {
-                findings.retain(|finding| !report.findings.iter().any(|earlier| earlier.is_same_problem(finding)));
-                report.findings.extend(findings);
-            }
-            Err(error) => {
-                report.failure = Some(error);
-                return report;
-            }
+            Ok(findings) => report.add(findings),
+            // The checks of the database report the lock.
+            Err(error) if error.is_lock_timeout() => {}
+            Err(error) => return Report { failure: Some(error), ..report },
         }
     }
-    if server == Server::Postgres && matches!(context.user, User::Check | User::Status) {
-        report.failure = setup::merge_missing(context, &mut report.findings).await.err();
-    }
     report
+}
+
+/// Runs a check, and once more if it has met a lock, because most locks are brief.
+async fn with_retry(check: &Check, context: &Context) -> Checked {
+    match check.findings(context).await {
+        Err(error) if error.is_lock_timeout() => {
+            tokio::time::sleep(LOCK_RETRY_PAUSE).await;
+            check.findings(context).await
+        }
+        result => result,
+    }
 }
 
 /// Fails if the relay would not see some events. Otherwise returns the warnings.
@@ -246,6 +286,40 @@ pub(crate) async fn refuse_skipped_events(settings: &Settings, user: User) -> Re
 }
 
 impl Report {
+    /// Runs these checks together, so that they share their round trips.
+    async fn add_database(&mut self, context: &Context, checks: &[&Check]) -> Result<(), PostgresError> {
+        context.sql().await?;
+        let results = join_all(checks.iter().map(|check| with_retry(check, context))).await;
+        let mut blocked = Vec::new();
+        let mut denied = Vec::new();
+        for (check, result) in checks.iter().zip(results) {
+            match result {
+                Ok(findings) => self.add(findings),
+                Err(error) if error.is_lock_timeout() => blocked.push(check.kind),
+                Err(error) if error.is_denied() && context.observer().is_some() => denied.push(check.kind),
+                Err(error) => return Err(error),
+            }
+        }
+        if let Some(severity) = blocked.iter().map(|kind| kind.severity_if_unfinished(context.user)).max() {
+            let known = self.findings.extract_if(.., |finding| finding.code == codes::WAITING_FOR_LOCK);
+            let severity = known.map(|finding| finding.severity).fold(severity, Severity::max);
+            self.findings.push(neighbours::unfinished(context, severity).await);
+        }
+        if let Some(role) = context.observer() {
+            let sees_rows = denied.is_empty() && context.user == User::Status && !context.trial().await.is_denied;
+            self.findings.push(observer::limits(role, &context.configured, denied.contains(&Kind::Health), sees_rows));
+        }
+        if matches!(context.user, User::Check | User::Status) && blocked.is_empty() {
+            setup::merge_missing(context, &mut self.findings).await?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, mut findings: Vec<Finding>) {
+        findings.retain(|finding| !self.findings.iter().any(|earlier| earlier.is_same_problem(finding)));
+        self.findings.extend(findings);
+    }
+
     /// Returns the findings, with the failure as an error among them.
     pub(crate) fn into_findings(mut self) -> Vec<Finding> {
         self.findings.extend(self.failure.as_ref().map(failure_finding));

@@ -346,19 +346,27 @@ fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(millis))
 }
 
-/// Parses an RFC 3339 time, or an age that is subtracted from this machine's clock.
+/// Parses an RFC 3339 time, or a date. The user may have meant a local day, so this says what a date stands for.
+fn instant(text: &str) -> Option<Timestamp> {
+    let midnight = format!("{text}T00:00:00Z");
+    let Some(time) = Timestamp::from_rfc3339(&midnight) else { return Timestamp::from_rfc3339(text) };
+    crate::output::error_line(&format!("note: {text} means midnight UTC at the start of that day, {midnight}"));
+    Some(time)
+}
+
+/// Parses an [`instant`], or an age that is subtracted from this machine's clock.
 fn time(text: &str) -> Result<Timestamp, &'static str> {
     let time = match duration(text) {
         Ok(age) => {
             let unix = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age);
             Timestamp::from_unix_micros(i64::try_from(unix.as_micros()).unwrap_or_default())
         }
-        Err(_) => Timestamp::from_rfc3339(text),
+        Err(_) => instant(text),
     };
     match time {
         Some(time) if time.postgres_micros() > 0 => Ok(time),
         Some(_) => Err("the time is before the year 2000"),
-        None => Err("expected a time with its UTC offset, such as 2026-11-30T07:53:26Z, or an age such as 3d"),
+        None => Err("expected a time with its UTC offset, such as 2026-11-30T07:53:26Z, a date, or an age such as 3d"),
     }
 }
 

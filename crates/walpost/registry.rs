@@ -4,13 +4,15 @@
 //! error, and its caller asks again. Those repeated lookups also drive the retries.
 
 mod client;
+mod login;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::Client;
-pub(crate) use client::{Authorization, FetchError, Server};
+pub(crate) use client::{FetchError, Server};
+pub(crate) use login::Authorization;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
 use walpost_core::internal::{Finding, PendingSchema, RouteError, codes, leading_code};

@@ -68,7 +68,7 @@ fn compose_configuration_is_valid_and_matches_the_services() {
         assert_eq!(text(compose, &["services", service, "environment", "PGPASSWORD"]), password);
     }
     let advertised = text(compose, &["services", "kafka", "environment", "KAFKA_ADVERTISED_LISTENERS"]);
-    let bootstrap = advertised.strip_prefix("PLAINTEXT://").unwrap();
+    let bootstrap = advertised.strip_prefix("PLAINTEXT://").unwrap().split(',').next().unwrap();
     assert!(config.contains(&format!("\"bootstrap.servers\" = \"{bootstrap}\"")), "{config}");
     assert!(strings(at(compose, &["services", "postgres", "command"])).contains(&"wal_level=logical"));
     assert!(config.contains("[sink.topic_creation]"), "{config}");
@@ -98,7 +98,7 @@ fn compose_dependencies_exist_and_can_complete() {
                 image.rsplit_once(':').is_some_and(|(_, tag)| tag.contains(|c: char| c.is_ascii_digit())),
                 "{image}"
             ),
-            None => assert_eq!(text(service, &["build"]), ".", "{name}"),
+            None => assert_eq!(text(service, &["build", "context"]), ".", "{name}"),
         }
     }
     // The image's temporary setup server listens only on the Unix socket.
@@ -133,8 +133,9 @@ fn image_uses_the_pinned_toolchain_and_build_dependencies() {
     for package in ["perl", "make", "g++"] {
         assert!(installed.contains(package), "{package} is missing: {installed:?}");
     }
-    let build = commands.iter().find(|command| command.starts_with("cargo build")).unwrap();
-    for word in ["--profile dist", "--locked", "--package walpost", "--features vendored"] {
+    let build = commands.iter().find(|command| command.contains("cargo build")).unwrap();
+    assert_eq!(arguments_of(&instructions, "ARG"), ["PROFILE=dist"]);
+    for word in ["--profile \"$PROFILE\"", "--locked", "--package walpost", "--features vendored"] {
         assert!(build.contains(word), "{build}");
     }
     assert!(read("Cargo.toml").contains(
@@ -147,7 +148,7 @@ vendored = ["
     let ignored = read(".dockerignore");
     for needed in ["Cargo.lock", "Cargo.toml", "crates", "migrations", "rust-toolchain.toml", "xtask"] {
         assert!(
-            root().join(needed).exists() && !ignored.lines().any(|line| line.trim_matches('/') == needed),
+            root().join(needed).exists() && ignored.lines().any(|line| line.strip_prefix('!') == Some(needed)),
             "{needed}"
         );
     }
@@ -162,7 +163,7 @@ fn image_runs_existing_commands_as_non_root() {
     };
     assert_eq!(arguments("ENTRYPOINT"), ["tini", "-s", "--", "walpost"]);
     assert!(
-        arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("dist/walpost /usr/local/bin/walpost"))
+        arguments_of(&instructions, "COPY").iter().any(|copy| copy.ends_with("/src/walpost /usr/local/bin/walpost"))
     );
     assert_ne!(arguments_of(&instructions, "USER"), ["root"]);
     let user = arguments_of(&instructions, "USER")[0];

@@ -4,6 +4,7 @@ mod answers;
 mod changes;
 mod hints;
 mod later_years;
+mod neighbours;
 mod removal;
 mod setup;
 mod terminal;

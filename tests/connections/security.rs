@@ -1,5 +1,6 @@
 //! Authentication and TLS for PostgreSQL and Kafka. No secret may appear in any output.
 
+mod iam;
 mod kafka_tokens;
 mod leaks;
 mod libpq;

@@ -226,3 +226,15 @@ fn full_server_resumes_once_its_entries_are_too_old() {
     relay.wait_for_log("[destination_failed] … OOM", LIMIT).unwrap();
     shop.call("wait --timeout 100s").assert_success();
 }
+
+#[test]
+fn max_length_caps_a_stream_and_check_says_so() {
+    let (mut shop, server) = shop_and_server("");
+    shop.set(SECTION, "max_length", "10");
+    shop.write(90, "n % 30");
+    shop.call("check").assert_said(5, &["may not run XTRIM"]);
+    server.run("ACL SETUSER walpost +xtrim").unwrap();
+    shop.call("check").assert_said(0, &["ok: destination … newest 10 events … unread"]);
+    shop.catch_up().assert_success();
+    assert_eq!(server.query::<u32>(0, &format!("XLEN {TOPIC}")).unwrap(), 10);
+}

@@ -39,6 +39,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),
     ("fill", 1, &["automatic_fill_seconds", "manual_fill_seconds"]),
+    ("soak", 1, &["latency_drift", "memory_drift", "table_drift", "slot_wal_drift"]),
     ("destinations", 3, &["events_per_second"]),
     ("poll-drain", 3, POLL_METRICS),
     ("poll-10-keys", 2, POLL_METRICS),
@@ -62,7 +63,8 @@ fn small_run_reports_every_metric_of_every_workload() {
     let is_14 = page.contains("| PostgreSQL | 14.");
     for (name, contestants, figures) in WORKLOADS.iter().filter(|(name, ..)| *name != "shards" || !is_14) {
         let mode = if name.starts_with("poll-") { &report["polling"] } else { &report };
-        let mode = if ["cluster", "destinations", "database", "fill"].contains(name) { &report[name] } else { mode };
+        let mode =
+            if ["cluster", "destinations", "database", "fill", "soak"].contains(name) { &report[name] } else { mode };
         let separate = [&report["contracts"]["contest"], &report["deferral"]["contest"]];
         let further = report["further"]["contests"].as_array().unwrap();
         let mut contests = mode["contests"].as_array().unwrap().iter().chain(further).chain(separate);

@@ -12,6 +12,7 @@ mod input;
 mod migrations;
 mod missing;
 mod ownership;
+mod production;
 mod shapes;
 mod shards;
 mod trial;

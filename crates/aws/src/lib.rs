@@ -2,6 +2,8 @@
 //!
 //! Sends each record to an Amazon SQS queue or an SNS topic, with its key as the message group.
 
+#[doc(hidden)]
+pub mod rds;
 #[cfg(feature = "transport")]
 mod transport;
 

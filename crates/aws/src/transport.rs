@@ -5,6 +5,7 @@ mod classify;
 mod entry;
 mod http;
 mod options;
+pub(crate) mod rds;
 mod sdk;
 mod sns;
 mod sqs;

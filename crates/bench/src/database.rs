@@ -1,5 +1,7 @@
 //! The database workload: what walpost costs PostgreSQL. Each turn has a server of its own.
 
+mod round_trips;
+mod soak;
 mod steady;
 
 use std::fmt;
@@ -34,6 +36,9 @@ pub(crate) struct Case {
 pub(crate) enum Work {
     Steady(steady::Load),
     OneEvent,
+    RoundTrips,
+    /// A steady load for this many seconds.
+    Soak(u32),
     WeekOfRows(u32),
     Rows(u32),
     Tenants(u32),
@@ -45,11 +50,18 @@ pub(crate) fn plans(scale: f64) -> Vec<Plan> {
     for polls in [false, true] {
         cases.extend(steady::loads(polls, scale).into_iter().map(|load| Case { polls, work: Work::Steady(load) }));
         cases.push(Case { polls, work: Work::OneEvent });
+        cases.push(Case { polls, work: Work::RoundTrips });
     }
     cases.push(Case { polls: false, work: Work::WeekOfRows(scaled(400_000, scale)) });
     cases.extend([false, true].map(|polls| Case { polls, work: Work::Rows(scaled(100_000, scale)) }));
     cases.push(Case { polls: false, work: Work::Tenants(scaled(2000, scale) / GROWTH) });
     cases.into_iter().map(|case| Plan { task: Task::Database(case), ..Workload::Database.plan(scale) }).collect()
+}
+
+/// Fifteen minutes in each mode.
+pub(crate) fn soak_plans(scale: f64) -> Vec<Plan> {
+    let cases = [false, true].map(|polls| Case { polls, work: Work::Soak(scaled(900, scale).max(3)) });
+    cases.map(|case| Plan { task: Task::Database(case), ..Workload::Soak.plan(scale) }).into()
 }
 
 impl Case {
@@ -64,10 +76,12 @@ impl Case {
     }
 
     pub(crate) fn turn(self, testbed: &Testbed, contestant: Contestant) -> Result<Measurements> {
-        let metered = self.prepare(testbed, contestant)?;
+        let mut metered = self.prepare(testbed, contestant)?;
         Ok(match self.work {
             Work::Steady(load) => steady::measure(&metered, self.mode(), load)?,
             Work::OneEvent => Measurements::default().with(Metric::DrainSeconds, drain_one_event(&metered)?),
+            Work::Soak(seconds) => soak::measure(&mut metered.shop, self.mode(), seconds)?,
+            Work::RoundTrips => round_trips::measure(&metered.shop)?,
             Work::WeekOfRows(rows) => {
                 Measurements::default().with(Metric::WalPerEvent, metered.wal_for_an_event(rows)? as f64)
             }
@@ -127,6 +141,8 @@ impl fmt::Display for Case {
         match self.work {
             Work::Steady(load) => load.fmt(f),
             Work::OneEvent => f.write_str("one event"),
+            Work::Soak(seconds) => write!(f, "{} events/s for {seconds} s", soak::EVENTS_PER_SECOND),
+            Work::RoundTrips => f.write_str("one outbox"),
             Work::WeekOfRows(rows) => write!(f, "a week of {} rows", number(rows, 0)),
             Work::Rows(rows) => write!(f, "{} rows against {}", number(rows * GROWTH, 0), number(rows, 0)),
             Work::Tenants(count) => write!(f, "{} tenants against {}", number(count * GROWTH, 0), number(count, 0)),

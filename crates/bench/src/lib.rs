@@ -140,7 +140,9 @@ fn measure_on_one_broker(run: &mut Run<'_>, testbed: &Testbed, plans: &[Plan]) -
     let options = run.options;
     let is_only_polling = plans.iter().all(|plan| plan.workload.is_polling());
     let warm_up = if is_only_polling { warm_up_for_polling } else { warm_up };
-    if plans.iter().any(|plan| !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill)) {
+    if plans.iter().any(|plan| {
+        !matches!(plan.workload, Workload::Destinations | Workload::Database | Workload::Fill | Workload::Soak)
+    }) {
         warm_up(testbed, options.scale.min(1.0)).context("cannot warm up the broker")?;
     }
     let mut is_warm_for_network = false;

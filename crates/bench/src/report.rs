@@ -74,6 +74,8 @@ pub(crate) struct Report {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     fill: Option<Database>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    soak: Option<Database>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     destinations: Option<Destinations>,
 }
 
@@ -131,9 +133,13 @@ impl Report {
                     Destinations { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
                 self.destinations.get_or_insert(empty).contests.push(contest);
             }
-            _ if matches!(contest.workload, Workload::Database | Workload::Fill) => {
+            _ if matches!(contest.workload, Workload::Database | Workload::Fill | Workload::Soak) => {
                 let empty = Database { command: self.command.clone(), facts: self.facts.clone(), contests: Vec::new() };
-                let results = if contest.workload == Workload::Fill { &mut self.fill } else { &mut self.database };
+                let results = match contest.workload {
+                    Workload::Fill => &mut self.fill,
+                    Workload::Soak => &mut self.soak,
+                    _ => &mut self.database,
+                };
                 results.get_or_insert(empty).contests.push(contest);
             }
             _ if contest.workload.is_in_readme() => self.contests.push(contest),
@@ -165,6 +171,7 @@ impl Report {
             database,
             cluster: self.cluster.take().or(published.cluster.take()),
             further: self.further.take().or(published.further.take()),
+            soak: self.soak.take().or(published.soak.take()),
             fill: self.fill.take().or(published.fill.take()),
             destinations,
             ..if self.contests.is_empty() { published } else { self }

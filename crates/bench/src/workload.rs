@@ -48,6 +48,7 @@ pub(crate) enum Workload {
     Deferral,
     Database,
     Fill,
+    Soak,
     Destinations,
     PollDrain,
     #[value(name = "poll-10-keys")]
@@ -205,7 +206,7 @@ impl Workload {
             }
             Self::Instructions => Task::Instructions(scaled(20_000, scale)),
             Self::Contracts => Task::Contracts(Shape::fifties(300_000).scaled(scale)),
-            Self::Database => Task::Database(database::Case::ONE_EVENT),
+            Self::Database | Self::Soak => Task::Database(database::Case::ONE_EVENT),
             Self::Fill => Task::Fill(fill::Case::at(scale)),
             Self::Deferral => Task::Deferral(deferral::Sizes::at(scale)),
             Self::Destinations => Task::Destination(Case::Drain { sink: Sink::Webhook, rows, round_trip_ms: 0 }),
@@ -251,7 +252,7 @@ impl Workload {
                 Contestant::Hash,
                 Contestant::Encrypt,
             ],
-            Self::Database | Self::Fill => vec![Contestant::Kafka, Contestant::Baseline],
+            Self::Database | Self::Fill | Self::Soak => vec![Contestant::Kafka, Contestant::Baseline],
             Self::Deferral => vec![Contestant::Deferring],
             Self::PollDrain => vec![Poll, Contestant::PollBaseline, Textbook, TextbookParallel, Namastack],
             Self::Destinations => vec![Null, Contestant::Wrk, Contestant::Webhook, Contestant::DebeziumServer],
@@ -275,7 +276,9 @@ impl Workload {
             | Self::Deferral
             | Self::PollTenKeys
             | Self::PollSentRows => 3..=3,
-            Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill => 1..=1,
+            Self::Network | Self::NetworkLatency | Self::Instructions | Self::Database | Self::Fill | Self::Soak => {
+                1..=1
+            }
             _ => 2..=2,
         }
     }

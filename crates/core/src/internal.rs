@@ -71,3 +71,6 @@ pub mod rows {
 pub mod topic_name {
     pub use crate::util::topic_name::*;
 }
+
+pub use crate::diagnostic::finding::TopicId;
+pub use crate::poll::work_time::WorkTime;

@@ -25,6 +25,7 @@ mod publisher;
 #[cfg(test)]
 mod simulation;
 mod slow_keys;
+pub(crate) mod work_time;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -107,6 +107,7 @@ pub fn import_for(
         Some(kind) => destination::sink(kind, stream.as_deref(), &mut options, &mut draft),
         None => kafka_sink(&mut options, &mut worker, connector.runtime, &mut draft),
     }
+    last_steps(&mut draft);
     omit_remaining(&options, connector.runtime, version, &mut draft);
     omit_worker_options(&worker, &mut draft);
     let header = header(connector, everything, version, version_reason);
@@ -280,7 +281,13 @@ fn outboxes(
                 comment_on_tables(name, &listed, &plan, draft);
             }
             match source {
-                Source::Table(table) => write_table(table, name, draft),
+                Source::Table(table) => {
+                    write_table(table, name, draft);
+                    draft.comment(
+                        "A fill, a replay and pruning need each row's time. Once the table has such a column:",
+                    );
+                    draft.comment("time_column = \"created_at\"");
+                }
                 Source::Messages(prefix) => messages::write_prefix(prefix, draft),
             }
             if let Some(column) = &routing.trace_column {
@@ -445,5 +452,23 @@ fn omit_worker_options(worker: &OptionMap, draft: &mut Draft) {
         } else {
             draft.omit(Heading::Unknown, name, value, "unknown option.");
         }
+    }
+}
+
+/// Offers the settings of a new set-up. They are comments, because they would make a rollback to Debezium harder.
+fn last_steps(draft: &mut Draft) {
+    draft.section("# Once you no longer need a rollback, follow \"Finish the handover\" in docs/handover.md.");
+    for line in [
+        "If nothing else reads the publication, narrow it: walpost init --alter-publication only-outboxes",
+        "To let a missing topic delay only its own events:",
+        "[dead_letter]",
+        "on_closed_route = \"defer\"",
+        "When the application no longer deletes its rows, let walpost remove the published ones:",
+        "[retention]",
+        "older_than = \"7d\"",
+        "[guard]",
+        "rows_are_kept = true",
+    ] {
+        draft.comment(line);
     }
 }

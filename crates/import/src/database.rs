@@ -11,6 +11,7 @@ const DEFAULT_PLUGIN: &str = "decoderbufs";
 pub(crate) fn source(options: &mut OptionMap, draft: &mut Draft) {
     draft.section("[source]");
     url(options, draft);
+    iam(options, draft);
     password(options, draft);
     tls(options, draft);
     slot(options, draft);
@@ -61,6 +62,38 @@ fn encoded(value: &str, draft: &mut Draft) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let byte = |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     value.bytes().map(byte).collect()
+}
+
+/// Imports the IAM login of RDS, which Debezium gets from its connection factory or from AWS's JDBC wrapper.
+fn iam(options: &mut OptionMap, draft: &mut Draft) {
+    let mut found = Vec::new();
+    for name in ["database.connection.factory.class", "connection.factory.class"] {
+        if options.get(name).is_some_and(|class| class.trim().ends_with("PostgresAwsIamConnectionFactory")) {
+            found.push(name);
+        }
+    }
+    for name in ["database.wrapperPlugins", "driver.wrapperPlugins"] {
+        if options.get(name).is_some_and(|plugins| plugins.split(',').any(|plugin| plugin.trim() == "iam")) {
+            found.push(name);
+        }
+    }
+    if found.is_empty() {
+        return;
+    }
+    draft.comment(&format!("{}: walpost signs the tokens with the AWS SDK's default credentials.", found.join(", ")));
+    draft.raw("aws_iam", "true");
+    for name in found.into_iter().chain(["database.password"]) {
+        options.take(name);
+    }
+    if let Some(region) = options.take("database.iamRegion").or_else(|| options.take("driver.iamRegion")) {
+        write_translated("aws_region", &region, draft);
+    }
+    let mode = options.get("database.sslmode").unwrap_or("prefer").trim().to_lowercase();
+    if matches!(mode.as_str(), "disable" | "allow" | "prefer") {
+        options.take("database.sslmode");
+        draft.comment("The IAM login needs TLS.");
+        draft.key("sslmode", "require");
+    }
 }
 
 /// Imports `database.password` without printing it.

@@ -15,7 +15,8 @@ const INTRODUCTION: &str = "\
 walpost publishes the same topic, key, value and headers as Debezium's PostgreSQL connector with the Outbox Event
 Router, except in the cases that [Record format and differences](compatibility.md) describes.
 This page lists the deliberate differences, and how walpost supports each
-Debezium option.
+Debezium option. It describes Debezium 3.7.1 with its default settings. The record format is that of 3.6.1, and
+[a few cases differ in 3.7](compatibility.md#differences-from-debezium-37).
 
 `walpost import debezium` uses the same tables to convert a connector's configuration into a walpost.toml.
 [handover.md](handover.md) explains how to migrate and how to roll back.
@@ -36,11 +37,11 @@ The versions column shows which Debezium versions have the option, starting from
 | case | Debezium | walpost | reason |
 |---|---|---|---|
 | restart \
-    | searches the WAL for the last row's LSN, and loses rows that share that LSN (COPY) \
+    | searches the WAL for the last row's LSN. Before 3.7, it could lose rows that share that LSN (COPY) \
     | resumes at a commit, and identifies a row by its transaction and its position in it \
     | no row is lost, however it was written |
 | slot was advanced or recreated \
-    | continues without reporting the gap \
+    | can continue without reporting the gap, unless `offset.mismatch.strategy` is `trust_offset` (since 3.4) \
     | refuses to start, and says what to do \
     | data loss must not go unnoticed |
 | snapshot \
@@ -48,7 +49,7 @@ The versions column shows which Debezium versions have the option, starting from
     | only with `[outbox.backfill]`, which publishes them in order and resumes after a crash \
     | after a handover, the older rows were already published |
 | idle outbox \
-    | the slot does not advance and WAL fills the disk, unless a heartbeat writes to a published table \
+    | the slot can retain WAL, unless you set up a heartbeat or `lsn.flush.mode=connector_and_driver` (since 3.4) \
     | the slot follows the server's WAL while no records are pending \
     | this needs no heartbeat table, query or record |
 | crash \
@@ -83,7 +84,7 @@ The versions column shows which Debezium versions have the option, starting from
     | publishes it like an insert, with a `__debezium.oldkey` header \
     | treats it as an update, according to `table.op.invalid.behavior` \
     | an outbox row is published once, when it is inserted |
-| column type unknown to Debezium (composite types, multiranges, `box`, `pg_lsn`, arrays of domains, …) \
+| column type unknown to Debezium (composite types, multiranges, `pg_lsn`, arrays of domains, …) \
     | omits the column, and the task fails if an option refers to it \
     | publishes PostgreSQL's text output \
     | the text needs no guessing |
@@ -98,7 +99,7 @@ The versions column shows which Debezium versions have the option, starting from
     | hangs forever while its status is running \
     | reports a bad row | |
 | `table.expand.json.payload` cannot expand a payload (numbers beyond 64 bits, arrays of mixed types) \
-    | the task fails, or publishes the text with the wrong schema \
+    | publishes the text as a JSON string. Before 3.7, the task could fail \
     | publishes the payload unchanged, if that needs no guessing \
     | one unusual document should not stop delivery |
 | envelope schema name \
@@ -113,9 +114,10 @@ The versions column shows which Debezium versions have the option, starting from
     | not idempotent, one request in flight \
     | idempotent, one request in flight for each partition \
     | it is faster, and retries create no duplicates |
-| database restart or failover \
-    | the task hangs, or fails and needs a manual restart \
-    | retries indefinitely, and logs what it is waiting for | |
+| lost database connection \
+    | retries without limit (`errors.max.retries`), every ten seconds \
+    | retries without limit, after a delay that grows from 100 ms to 30 s \
+    | a short outage causes only a short delay |
 | publication \
     | FOR ALL TABLES by default, which needs a superuser \
     | only inserts into the outbox tables \

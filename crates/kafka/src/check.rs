@@ -15,6 +15,7 @@ use rdkafka::admin::{ConfigResource, OwnedResourceSpecifier};
 use rdkafka::producer::Producer as _;
 use rdkafka::types::{RDKafkaErrorCode as Code, RDKafkaRespErr};
 use walpost_core::diagnostics::finding as released;
+use walpost_core::internal::TopicId;
 use walpost_core::internal::{Finding, Hint, Severity, codes, topic_name};
 
 use crate::client::context::Context;
@@ -267,7 +268,8 @@ fn missing(settings: &Settings, subject: &str, topic: &str, brokers: usize) -> F
         let message = "the topic does not exist, and walpost does not create it";
         (Severity::Error, message, "set [sink.topic_creation], or run: ")
     };
-    Finding::new(severity, codes::TOPIC_MISSING, subject, message, Hint::new(advice).shell(create))
+    let finding = Finding::new(severity, codes::TOPIC_MISSING, subject, message, Hint::new(advice).shell(create));
+    Finding { missing_topic: Some(TopicId::of(topic)), ..finding }
 }
 
 fn single_replica(topic: &str, replicas: usize) -> Option<Finding> {

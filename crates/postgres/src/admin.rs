@@ -1,5 +1,6 @@
 //! Inspects and prepares the database: preflight checks and repair.
 
+pub(crate) mod blockers;
 pub(crate) mod checks;
 pub(crate) mod discovery;
 pub mod failover;
@@ -11,6 +12,7 @@ pub(crate) mod publication_change;
 pub(crate) mod publication_sql;
 pub(crate) mod removal;
 pub mod repair;
+pub(crate) mod sessions;
 pub(crate) mod standby;
 pub mod synchronous;
 pub(crate) mod table_costs;

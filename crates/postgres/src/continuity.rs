@@ -10,7 +10,9 @@ mod records;
 
 pub use apply::Applied;
 pub(crate) use apply::forget_pruned_leaf;
-pub use catalog::{details, entries_of_patterns, entries_of_table, moment, names_of_tables, table_facts};
+pub use catalog::{
+    details, entries_of_patterns, entries_of_table, moment, names_of_tables, table_facts, written_unlogged_tables,
+};
 pub use gap_rows::{GapRows, may_be_truncated};
 pub use listing::{Lister, UnprovenRows, await_writers};
 pub use records::{RecordStore, Stored, stored_periods, stored_ranges};

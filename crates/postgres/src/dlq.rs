@@ -12,7 +12,7 @@
 pub mod admin;
 pub(crate) mod columns;
 pub(crate) mod deferred;
-mod fetch;
+pub(crate) mod fetch;
 mod headers;
 pub mod orphaned;
 mod parked;

@@ -10,6 +10,7 @@ use walpost_core::position::{Identity, SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
 
+use crate::admin::inspect::table::own_table;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field, lsn};
@@ -25,10 +26,6 @@ SELECT $1, outbox, outbox_schema, outbox_table, id_sha256, $2, $3, timeline, com
 FROM unnest($4::oid[], $5::text[], $6::text[], $7::bytea[], $8::int8[], $9::text[], $10::int8[])
     AS event (outbox, outbox_schema, outbox_table, id_sha256, timeline, commit_lsn, ordinal)
 ON CONFLICT (relay, system_identifier, commit_lsn, ordinal, timeline) DO UPDATE SET id_sha256 = excluded.id_sha256";
-
-const ACCESS: &str = "
-SELECT has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = 'walpost' AND c.relname = $1::text";
 
 const IN_STREAM: &str = "
 SELECT timeline, commit_lsn, ordinal FROM walpost.erased
@@ -74,7 +71,8 @@ impl ErasedIds {
 /// # Errors
 /// The session has ended.
 pub async fn may_read(session: &Session, table: &str) -> Result<Option<bool>, Error> {
-    session.query_prepared(ACCESS, &[&table]).await?.first().map(|row| field(row, 0)).transpose()
+    let table = own_table(session, table, &["SELECT"]).await?;
+    Ok(table.map(|table| table.is_reachable && table.is_writable))
 }
 
 /// Returns the number of erased events that the role can see.

@@ -15,6 +15,9 @@ const FORMAT_VERSION: i32 = 1;
 /// Ends the subject of an operation that was asked to stop. Its progress must stay as it is for earlier releases.
 const STOPPED: &str = ", stopped by a signal";
 
+/// The operation by which an operator acknowledges deletes. Its subject is the table.
+pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
+
 /// An operation that is about to start.
 #[derive(Debug, Clone, Copy)]
 pub struct Start<'a> {
@@ -46,6 +49,9 @@ pub struct Entry {
     pub started_at: String,
     pub finished_at: Option<String>,
     pub events: Option<i64>,
+    /// Whether it was asked to stop.
+    #[serde(skip)]
+    pub was_stopped: bool,
 }
 
 /// Records the start of an operation, and returns its ID.
@@ -146,21 +152,28 @@ pub async fn mark_stopped(session: &Session, id: i64) -> Result<(), Error> {
 /// # Errors
 /// The table cannot be read.
 pub async fn failures(session: &Session, relay: &str, operation: &str, progress: &str) -> Result<Option<i64>, Error> {
-    let query = "SELECT sum((subject NOT LIKE '%' || $4)::int) FROM walpost.history
+    let query = "SELECT * FROM walpost.history
                  WHERE (relay, operation, progress) = ($1, $2, $3::text::jsonb) AND finished_at IS NULL";
-    session.query_value(query, &[&relay, &operation, &progress, &STOPPED]).await
+    let mut failures = None;
+    for row in session.query(query, &[&relay, &operation, &progress]).await? {
+        *failures.get_or_insert(0) += i64::from(!entry(&row)?.was_stopped);
+    }
+    Ok(failures)
 }
 
-/// Returns whether the prunes of a table and the erasures since the last reset of the statistics account for this many
-/// deletes. A prune that is running or was killed has no count, and accounts for all.
+/// Returns how many of a table's deletes since the last reset of the statistics nothing accounts for: no prune, no
+/// erasure and no [acknowledgement](ACCEPT_DELETES). A prune that is running or was killed has no count, and accounts
+/// for all.
 ///
 /// # Errors
 /// The table cannot be read.
-pub async fn explains_deletes(session: &Session, table: &str, deletes: i64) -> Result<bool, Error> {
+pub async fn unexplained_deletes(session: &Session, table: &str, deletes: i64) -> Result<i64, Error> {
     let query = format!(
-        "SELECT (sum(events) >= $2::int8 OR bool_or(finished_at IS NULL AND operation = 'prune')) IS TRUE
+        "SELECT CASE WHEN bool_or(finished_at IS NULL AND operation = 'prune') THEN 0
+                     ELSE greatest($2::int8 - coalesce(sum(events), 0), 0) END::int8
          FROM walpost.history
-         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ') OR operation LIKE '%erase')
+         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ') OR operation LIKE '%erase'
+                OR (operation, subject) = ('{ACCEPT_DELETES}', $1))
            AND coalesce(finished_at, started_at) >= ({RESET_AT})"
     );
     session.query_value(&query, &[&table, &deletes]).await
@@ -200,6 +213,7 @@ fn entry(row: &Row) -> Result<Entry, Error> {
         started_at: text(field(row, "started_at")?),
         finished_at: field::<Option<ServerTime>>(row, "finished_at")?.map(text),
         events: field(row, "events")?,
+        was_stopped: field::<&str>(row, "subject")?.ends_with(STOPPED),
     })
 }
 

@@ -2,6 +2,7 @@
 
 pub use crate::admin::inspect::table::table_shape;
 pub use crate::admin::removal::Removal;
+pub use crate::client::connection::password::token::{TokenRequest, with_tokens};
 pub use crate::client::connection::url_reload::with_url_reload;
 
 /// Where the events of a slot or a polled table go.
@@ -18,6 +19,7 @@ pub mod discovery {
 pub mod dlq {
     pub use crate::dlq::columns::with_current_columns;
     pub use crate::dlq::deferred::{WaitingRows, move_behind_backfill, waiting_rows};
+    pub use crate::dlq::fetch::ahead::{WantedRow, forget_read_ahead, read_ahead};
 }
 
 /// The events that nothing may publish.
@@ -64,6 +66,12 @@ pub mod statistics {
 /// What a standby would offer after a promotion.
 pub mod standby {
     pub use crate::admin::standby::*;
+}
+
+/// The other sessions of the database, and their locks.
+pub mod sessions {
+    pub use crate::admin::blockers::*;
+    pub use crate::admin::sessions::*;
 }
 
 /// The audit trail.
@@ -148,7 +156,9 @@ pub mod retention {
     pub use crate::retention::other_relays::{
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
-    pub use crate::retention::partitions::upkeep::{Upcoming, can_drop, drop_watched, upcoming, watch};
+    pub use crate::retention::partitions::upkeep::{
+        Obstacle, Upcoming, can_drop, drop_watched, obstacle, upcoming, watch,
+    };
     pub use crate::retention::proof::{Confirmed, Proof};
     pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};

@@ -15,6 +15,7 @@
 
 pub mod admin;
 pub mod backfill;
+mod catalog_sql;
 pub mod checkpoint;
 pub mod client;
 mod compat;

@@ -39,12 +39,19 @@ const PROFILE_LACKS_TABLE: &str = r#"NOT profile -> 'filters' ? name AND NOT EXI
         WHERE schema_name || '.' || table_name LIKE translate(pattern, '*"', '%') ESCAPE '')"#;
 
 /// Whether a table that matches `schema_name` and `table_name` may ever have had a row. This needs no privilege on it.
-const WAS_WRITTEN: &str = r"EXISTS (
-        SELECT FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
-        CROSS JOIN LATERAL (SELECT pg_class.oid UNION SELECT relid FROM pg_partition_tree(pg_class.oid)) AS part (id)
-        WHERE nspname LIKE replace(regexp_replace(schema_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
-          AND relname LIKE replace(regexp_replace(table_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
-          AND relkind IN ('r', 'p') AND pg_relation_size(part.id) + pg_stat_get_tuples_inserted(part.id) > 0)";
+///
+/// Reading a table's size waits for a migration, so the statistics come first.
+const WAS_WRITTEN: &str = r"(
+        WITH RECURSIVE part (id) AS (
+            SELECT pg_class.oid FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+            WHERE nspname LIKE replace(regexp_replace(schema_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
+              AND relname LIKE replace(regexp_replace(table_name, '([_%!])', E'!\\1', 'g'), '*', '%') ESCAPE '!'
+              AND relkind IN ('r', 'p')
+            UNION
+            SELECT inhrelid FROM part JOIN pg_inherits ON inhparent = id
+            JOIN pg_class ON pg_class.oid = inhrelid WHERE relispartition)
+        SELECT CASE WHEN EXISTS (SELECT FROM part WHERE pg_stat_get_tuples_inserted(id) > 0) THEN true
+                    ELSE EXISTS (SELECT FROM part WHERE pg_relation_size(id) > 0) END)";
 
 /// The records of one relay. There are none if the role cannot use `walpost.publisher`.
 #[derive(Debug, Clone, Copy)]

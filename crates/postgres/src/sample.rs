@@ -119,8 +119,7 @@ impl Sampler<'_> {
             [only] if shape.kind_of(only).is_some_and(Kind::is_integer) => Some(only.as_str()),
             _ => None,
         };
-        let indexed = self.indexed_columns().await?;
-        let tables = self.tables_with_pages().await?;
+        let (indexed, tables) = tokio::try_join!(self.indexed_columns(), self.tables_with_pages())?;
         let pages: i64 = tables.iter().map(|(_, pages)| pages).sum();
         let is_small = tables.len() < MAX_PARTITIONS && pages <= MAX_SORTED_PAGES;
         let is_cheap = |name: &&str| is_small || indexed.iter().any(|first| first == name);
@@ -137,10 +136,10 @@ impl Sampler<'_> {
     }
 
     async fn last_pages(&self, tables: Vec<(String, i64)>) -> Result<Vec<SampledRow>, Error> {
-        for (table, pages) in tables {
+        for (source, pages) in tables {
             for count in LAST_PAGES {
                 let first = (pages - count).max(0);
-                let rows = self.select(&format!("ONLY {table}"), &format!("ctid >= '({first},0)'"), "ctid").await?;
+                let rows = self.select(&source, &format!("ctid >= '({first},0)'"), "ctid").await?;
                 if !rows.is_empty() {
                     return Ok(rows);
                 }
@@ -169,11 +168,13 @@ impl Sampler<'_> {
         Ok(rows.iter().filter_map(|row| row.text(0)).map(str::to_owned).collect())
     }
 
-    /// Returns the table, or its newest partitions, with their numbers of pages.
+    /// Returns the table, or its newest partitions, for a FROM clause, with their numbers of pages. A privilege on the
+    /// outbox does not extend to a partition, which is then read through the outbox.
     async fn tables_with_pages(&self) -> Result<Vec<(String, i64)>, Error> {
         let table = self.regclass();
         let query = format!(
-            "SELECT format('%s.%I', relnamespace::regnamespace, relname),
+            "SELECT CASE WHEN has_any_column_privilege(oid, 'SELECT')
+                         THEN format('ONLY %s.%I', relnamespace::regnamespace, relname) ELSE {table}::text END,
                  pg_relation_size(oid) / current_setting('block_size')::int8
              FROM pg_class
              WHERE oid = ANY (ARRAY(SELECT {table}::oid UNION SELECT relid FROM pg_partition_tree({table})))

@@ -5,6 +5,8 @@
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::sql::{Session, field};
+use futures_util::future::try_join_all;
+use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
 const SEQUENCES: &str = "
@@ -34,23 +36,23 @@ pub struct Behind {
 /// # Errors
 /// The session has ended.
 pub async fn behind(session: &Session) -> Result<Vec<Behind>, Error> {
-    let mut found = Vec::new();
-    for row in session.query(SEQUENCES, &[]).await? {
-        if !field::<bool>(&row, "is_readable")? {
-            continue;
-        }
-        let name: String = field(&row, "sequence")?;
-        let table: &str = field(&row, "owning_table")?;
-        // The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.
-        let highest = format!(
-            "SELECT max(id) FROM {table} HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM {name})"
-        );
-        if let Some(highest) = session.query(&highest, &[]).await?.first() {
-            let statement = format!("SELECT setval({}, {})", quote_literal(&name), field::<i64>(highest, 0)?);
-            found.push(Behind { name, statement, may_advance: field(&row, "is_writable")? });
-        }
+    let sequences = session.query_fact(SEQUENCES, &[]).await?;
+    let found = try_join_all(sequences.iter().map(|row| if_behind(session, row))).await?;
+    Ok(found.into_iter().flatten().collect())
+}
+
+async fn if_behind(session: &Session, sequence: &Row) -> Result<Option<Behind>, Error> {
+    if !field::<bool>(sequence, "is_readable")? {
+        return Ok(None);
     }
-    Ok(found)
+    let name: String = field(sequence, "sequence")?;
+    let table: &str = field(sequence, "owning_table")?;
+    // The sequence is read after the snapshot is taken, so it is never behind a row that it has numbered.
+    let query =
+        format!("SELECT max(id) FROM {table} HAVING max(id) > (SELECT last_value - (NOT is_called)::int FROM {name})");
+    let Some(highest) = session.query_values::<i64>(&query, &[]).await?.pop() else { return Ok(None) };
+    let statement = format!("SELECT setval({}, {highest})", quote_literal(&name));
+    Ok(Some(Behind { name, statement, may_advance: field(sequence, "is_writable")? }))
 }
 
 /// Returns whether the role owns all of these sequences.

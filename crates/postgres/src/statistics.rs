@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::admin::inspect;
 use crate::admin::repair::Outbox;
+use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
@@ -191,8 +192,7 @@ async fn first_coverage(session: &Session, relay: &str) -> Result<Option<(i64, i
 /// # Errors
 /// The session has ended.
 pub async fn live_rows(session: &Session, table: u32) -> Result<i64, Error> {
-    const LIVE: &str = "
-        SELECT sum(pg_stat_get_live_tuples(relid))::int8
-        FROM (SELECT $1::oid AS relid UNION SELECT relid::oid FROM pg_partition_tree($1::oid)) AS tables";
-    session.query_value(LIVE, &[&table]).await
+    let query =
+        format!("SELECT sum(pg_stat_get_live_tuples(relid))::int8 FROM ({}) AS tables", partition_tree("$1::oid"));
+    session.query_value(&query, &[&table]).await
 }

@@ -68,6 +68,8 @@ struct Broker {
     options: Arc<Options>,
     node: Node,
     link: Link,
+    /// Empty if it is unknown.
+    version: String,
     frame_bytes: u32,
     /// One permit for each channel but the shared one.
     single_channels: Semaphore,
@@ -79,7 +81,7 @@ impl Broker {
     async fn open(options: Arc<Options>, node: Node) -> Result<Arc<dyn Connection>, SendError> {
         let mut stream = options.servers.dial(&node).await?;
         let mut input = frames::Input::default();
-        let limits = login::log_in(&options.servers, &node, &mut stream, &mut input).await?;
+        let (limits, version) = login::log_in(&options.servers, &node, &mut stream, &mut input).await?;
         Ok(Arc::new(Self {
             link: Link::start(node.clone(), stream, input, limits.channel_max),
             frame_bytes: limits.frame_max,
@@ -87,6 +89,7 @@ impl Broker {
             refused_topics: Mutex::default(),
             options,
             node,
+            version,
         }))
     }
 

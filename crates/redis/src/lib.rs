@@ -57,6 +57,13 @@ const KEYS: &[Key] = &[
         doc: &["Each append removes the stream's entries that are older than this, even unread ones. 0 keeps all."],
     },
     Key {
+        name: "max_length",
+        value: ValueType::Number { default: 0, max: 1_000_000_000_000 },
+        is_required: false,
+        samples: ["1000000", "100000"],
+        doc: &["Each append removes the stream's oldest entries beyond this number, even unread ones. 0 keeps all."],
+    },
+    Key {
         name: "replicas",
         value: ValueType::Number { default: 0, max: 100 },
         is_required: false,

@@ -29,6 +29,19 @@ pub fn unsafe_setting(subject: &str, message: &str, remedy: impl Into<Hint>) -> 
     Finding::warning(codes::DESTINATION_UNSAFE, subject, message, remedy)
 }
 
+/// Returns whether a server's version is known to be before this major and minor version.
+///
+/// ```
+/// use walpost_sink::is_older;
+/// assert!(is_older("2.9.10", [2, 10]));
+/// assert!(!is_older("2.10.0-beta", [2, 10]) && !is_older("", [2, 10]));
+/// ```
+#[must_use]
+pub fn is_older(version: &str, oldest: [u32; 2]) -> bool {
+    let numbers: Vec<u32> = version.split('.').take(2).map_while(|part| part.parse().ok()).collect();
+    numbers.len() == 2 && numbers[..] < oldest[..]
+}
+
 /// Returns the note about something that could not be checked.
 #[must_use]
 pub fn untested(subject: &str, message: &str, remedy: impl Into<Hint>) -> Finding {

@@ -19,6 +19,7 @@ use walpost_postgres::client::sql;
 use walpost_postgres::dlq;
 use walpost_postgres::dlq::{DlqTable, Fetched, RowReader};
 use walpost_postgres::internal::dlq::with_current_columns;
+use walpost_postgres::internal::dlq::{WantedRow, forget_read_ahead, read_ahead};
 use walpost_postgres::internal::dropped::{DroppedRow, Owner};
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
@@ -293,7 +294,21 @@ impl AnyDlq {
     }
 
     /// Fetches the source rows that these entries need. Entries beyond [`FETCHED_BYTES`] stay marked for the next poll.
-    async fn fetch(&mut self, mut marked: Vec<Marked>) -> Result<Vec<Marked>, Error> {
+    async fn fetch(&mut self, marked: Vec<Marked>) -> Result<Vec<Marked>, Error> {
+        let mut wanted = Vec::new();
+        for Marked { letter, request, fetched, .. } in &marked {
+            let is_changed = *request == Request::ReplayChanged && fetched.is_none();
+            if is_changed || (*request != Request::Drop && letter.row.reference.is_some()) {
+                wanted.push(WantedRow { entry: letter, is_changed, id_column: id_column(&self.outboxes, letter) });
+            }
+        }
+        read_ahead(&mut self.rows, &wanted, FETCHED_BYTES).await;
+        let fetched = self.fetch_each(marked).await;
+        forget_read_ahead(&mut self.rows);
+        fetched
+    }
+
+    async fn fetch_each(&mut self, mut marked: Vec<Marked>) -> Result<Vec<Marked>, Error> {
         let mut bytes = 0;
         for index in 0..marked.len() {
             if bytes >= FETCHED_BYTES {
@@ -328,9 +343,7 @@ impl AnyDlq {
 
     /// Reads a row of which the dead letter has a copy. `None` means that the stored copy is sent.
     async fn fetch_current(&mut self, id: i64, entry: &DeadLetter) -> Result<Option<Fetched>, Error> {
-        let outbox = outbox::of_table(&self.outboxes, &entry.table);
-        let id_column = outbox.map_or("id", |outbox| &outbox.router.options().table_field_event_id);
-        let cause = match self.rows.fetch_current(entry, id_column).await? {
+        let cause = match self.rows.fetch_current(entry, id_column(&self.outboxes, entry)).await? {
             Some(Ok(row)) => return Ok(Some(Ok(row))),
             // A replay includes the parked rows, which the application may have deleted as usual.
             None if entry.cause == Cause::Parked => return Ok(None),
@@ -342,6 +355,10 @@ impl AnyDlq {
              run: walpost dlq replay --id {id}"
         ))))
     }
+}
+
+fn id_column<'a>(outboxes: &'a [Outbox], entry: &DeadLetter) -> &'a str {
+    outbox::of_table(outboxes, &entry.table).map_or("id", |outbox| &outbox.router.options().table_field_event_id)
 }
 
 /// Counts the open dead letters of `relay` in the DLQ topic. Returns 0 if the topic is missing or forbidden.

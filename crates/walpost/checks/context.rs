@@ -15,6 +15,7 @@ use walpost_postgres::admin::inspect::{self, Inspection, Publication};
 use walpost_postgres::admin::usage::{Usage, usage};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::dlq::{WaitingRows, waiting_rows};
+use walpost_postgres::internal::sessions::{self, Observer};
 use walpost_postgres::internal::setup::Caller;
 use walpost_postgres::poll::{PolledTable, Summary};
 
@@ -30,7 +31,10 @@ use crate::operations::rows::coverage;
 use crate::operations::trial::Trial;
 use crate::operations::wanted::Extras;
 
-/// `status` must answer soon, even while a table is locked.
+/// How long a statement of `status`, `check` or the running relay waits for a lock. The statements behind it wait too.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// `status` must answer soon, even if the server is slow.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most pages of a table that a search for values reads, and the most in the relay and in `wait`.
@@ -47,6 +51,7 @@ pub(crate) struct Context {
     /// The redaction rules of each outbox, which `configured` lacks for some users.
     pub(super) redactions: Vec<(String, Matches)>,
     sql: OnceCell<sql::Session>,
+    observer: OnceCell<Observer>,
     expanded: OnceCell<Settings>,
     publications: OnceCell<Vec<Publication>>,
     inspection: OnceCell<Inspection>,
@@ -81,6 +86,7 @@ impl Context {
             rechecked: None,
             redactions: settings.redaction_matches(),
             sql: OnceCell::new(),
+            observer: OnceCell::new(),
             expanded: OnceCell::new(),
             publications: OnceCell::new(),
             inspection: OnceCell::new(),
@@ -95,8 +101,29 @@ impl Context {
     }
 
     pub(crate) async fn sql(&self) -> Result<&sql::Session, PostgresError> {
+        self.sql.get_or_try_init(|| self.connect()).await
+    }
+
+    async fn connect(&self) -> Result<sql::Session, PostgresError> {
+        let settings = &self.configured;
         let timeout = if self.user == User::Status { STATUS_TIMEOUT } else { STATEMENT_TIMEOUT };
-        self.sql.get_or_try_init(|| self.configured.connect(timeout)).await
+        let mut sql = settings.connect(timeout).await?;
+        sql.keep_facts();
+        if matches!(self.user, User::Status | User::Check | User::Start | User::Relay) {
+            sql.limit_lock_waits(LOCK_TIMEOUT).await?;
+        }
+        if matches!(self.user, User::Status | User::Wait)
+            && let Some(observer) = sessions::observer(&sql, (!settings.is_polling()).then(|| settings.slot())).await?
+        {
+            sql.become_observer();
+            self.observer.get_or_init(async || observer).await;
+        }
+        Ok(sql)
+    }
+
+    /// Returns the role of `status` or `wait`, if it has connected with another one than the relay's.
+    pub(crate) fn observer(&self) -> Option<&Observer> {
+        self.observer.get()
     }
 
     /// Returns the rows that leave the DLQ without an operator, by route.

@@ -66,8 +66,8 @@ pub(super) async fn event_times(context: &Context) -> Checked {
             continue;
         };
         let message = format!(
-            "a prune, a replay and a fill go by the record's timestamp, \"{event_time}\", so they treat a new row with an \
-             earlier value as an old one"
+            "prune, replay, reconcile and a fill go by the record's timestamp, \"{event_time}\", so they treat a new row \
+             with an earlier value as an old one"
         );
         let hint = format!("set time_column = {insert_time:?} in [[outbox]], or {event_time:?} if you mean that");
         let section = context.configured.pattern_of(&outbox.table).unwrap_or(outbox);
@@ -149,10 +149,12 @@ pub(super) async fn deletes(context: &Context) -> Checked {
         let changes = Changes::read(sql, &context.configured, &outbox.table).await?;
         let remedy = match (changes.deleted(sql, &outbox.table, 0).await?, context.configured.rows_are_kept()) {
             (Deleted::No | Deleted::Unknown, _) | (Deleted::Pruned, true) => continue,
-            (Deleted::Pruned, false) => "if only walpost removes rows, set guard.rows_are_kept = true",
-            (Deleted::Unexplained, _) => {
-                "no recorded prune accounts for them, so replace other deletes with [retention]"
-            }
+            (Deleted::Pruned, false) => Hint::new("if only walpost removes rows, set guard.rows_are_kept = true"),
+            (Deleted::Unexplained, _) => Hint::new(
+                "no recorded prune accounts for them, so replace other deletes with [retention]. After a \
+                one-off delete, run: ",
+            )
+            .walpost("repair --accept-deletes --yes"),
         };
         let message = "rows have been deleted. The stream still has them, but if the slot is lost, a fill cannot \
                        publish a row that is gone";

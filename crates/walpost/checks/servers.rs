@@ -43,6 +43,24 @@ pub(super) async fn http_address(context: &Context) -> Checked {
     )])
 }
 
+/// Reports a constant header that the destination would refuse in every event.
+#[expect(clippy::unused_async, reason = "every check is asynchronous")]
+pub(super) async fn constant_headers(context: &Context) -> Checked {
+    let mut findings = Vec::new();
+    for outbox in context.configured.all_outboxes().iter() {
+        for (name, value) in &outbox.router.extensions().constant_headers {
+            if let Err(error) = sink_check::validate_header(&context.configured, name, value) {
+                let subject = format!("outbox.constant_headers.{name}");
+                findings.push(
+                    Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
+                        .because(&error.reason),
+                );
+            }
+        }
+    }
+    Ok(findings)
+}
+
 /// Some refusals show only when an event is sent, such as that of a NATS server whose storage is used up.
 pub(super) async fn refused_events(context: &Context) -> Checked {
     let mut findings: Vec<Finding> = Vec::new();

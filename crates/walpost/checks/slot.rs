@@ -1,6 +1,7 @@
 //! Checks the slot and the checkpoint.
 
 use indicatif::HumanBytes;
+use walpost_core::internal::Severity;
 use walpost_core::internal::recovery::Recovery;
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::wal::startup::StartState;
@@ -14,7 +15,7 @@ use crate::operations::gap::unfinished;
 use crate::operations::support;
 use crate::telemetry::guard::Assessment;
 
-/// The slot is near its limit when less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains.
+/// It is an error if less than 1/`SAFE_SHARE` of `max_slot_wal_keep_size` remains. The warning comes at half.
 const SAFE_SHARE: u64 = 10;
 
 /// Reports why the relay would refuse to start.
@@ -103,13 +104,14 @@ pub(super) async fn health(context: &Context) -> Checked {
                        server's next checkpoint";
         findings.push(Finding::error(codes::SLOT_UNRESERVED, "source.slot", message, remedy));
     } else if let Some((left, limit)) = left.zip(usage.limit)
-        && left < limit / SAFE_SHARE
+        && left < limit / 2
     {
+        let severity = if left < limit / SAFE_SHARE { Severity::Error } else { Severity::Warning };
         let message = format!(
             "the slot may be invalidated after {} more WAL, when it reaches max_slot_wal_keep_size",
             HumanBytes(left)
         );
-        findings.push(Finding::error(codes::SLOT_NEAR_LIMIT, "source.slot", message, remedy));
+        findings.push(Finding::new(severity, codes::SLOT_NEAR_LIMIT, "source.slot", message, remedy));
     }
     Ok(findings)
 }

@@ -60,7 +60,7 @@ impl Comparison {
 
 #[derive(Debug, Args)]
 pub(super) struct Reconcile {
-    /// The start of the period to compare: an age such as 1h, or an RFC 3339 time
+    /// The start of the period to compare: an age such as 1h, a date or an RFC 3339 time
     #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "gap")]
     since: Option<Timestamp>,
     /// The end of the period [default: now]

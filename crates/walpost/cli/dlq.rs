@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::{Arg, Args, Subcommand, ValueEnum};
 use walpost_core::dlq::admin::{CauseKind, Filter, Mark, State, TimeBound};
 use walpost_core::table::TableName;
-use walpost_core::time::Timestamp;
 
 use super::ConfigFile;
 use super::events::Note;
@@ -331,8 +330,8 @@ impl FromStr for Time {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let when = ago(text).map(TimeBound::Ago).or_else(|| Timestamp::from_rfc3339(text).map(TimeBound::At));
-        when.map(Self).ok_or("expected a time such as 2026-01-31T12:00:00Z, or an age: 90s, 30m, 2h, 7d")
+        let when = ago(text).map(TimeBound::Ago).or_else(|| super::instant(text).map(TimeBound::At));
+        when.map(Self).ok_or("expected a time such as 2026-01-31T12:00:00Z, a date, or an age: 90s, 30m, 2h, 7d")
     }
 }
 
@@ -356,7 +355,7 @@ mod tests {
 
     #[test]
     fn parses_rfc_3339_times_and_ages() {
-        let at = |micros| Some(Time(TimeBound::At(Timestamp::from_postgres_micros(micros))));
+        let at = |micros| Some(Time(TimeBound::At(walpost_core::time::Timestamp::from_postgres_micros(micros))));
         let ago = |seconds| Some(Time(TimeBound::Ago(Duration::from_secs(seconds))));
         let cases = [
             ("2000-01-01T00:00:01Z", at(1_000_000)),
@@ -376,7 +375,7 @@ mod tests {
             ("365250d", ago(365_250 * 24 * 3600)),
             ("365251d", None),
             ("99999999999d", None),
-            ("2000-01-01", None),
+            ("2000-01-01", at(0)),
             ("2000-01-01T00:00:01", None),
             ("2000-13-01T00:00:01Z", None),
             ("yesterday", None),

@@ -87,7 +87,7 @@ impl Tail {
 pub(super) struct Replay {
     #[command(flatten)]
     config: ConfigFile,
-    /// Select the rows written from this time on: an age such as 1d, or an RFC 3339 time
+    /// Select the rows from this time on: an age such as 1d, a date or an RFC 3339 time
     #[arg(long, value_name = "TIME", value_parser = time, required_unless_present_any = ["resume", "id", "key", "gap"])]
     since: Option<Timestamp>,
     /// Select the rows written before this time
@@ -125,7 +125,7 @@ pub(super) struct Replay {
     #[arg(long)]
     include_unproven: bool,
     /// Leave out the rows that the current configuration or the sink rejects
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     skip_bad: bool,
     /// Continue the interrupted replay with this ID, with the options that it had
     #[arg(long, value_name = "ID")]
@@ -163,7 +163,7 @@ impl Replay {
 pub(super) struct History {
     #[command(flatten)]
     config: ConfigFile,
-    /// List the operations from this time on: an age such as 7d, or an RFC 3339 time
+    /// List the operations from this time on: an age such as 7d, a date or an RFC 3339 time
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
     /// List at most this many of the latest operations

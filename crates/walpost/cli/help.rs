@@ -1,6 +1,11 @@
 //! Lists the commands by task. clap has no headings for commands.
 
 use clap::{Command, Subcommand as _};
+use console::Term;
+use textwrap::Options;
+
+/// The width of a pipe or a file.
+const UNLIMITED_WIDTH: usize = 200;
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Set up", &["config", "import", "init", "check", "contract", "completions"]),
@@ -14,10 +19,15 @@ const GROUPS: [(&str, &[&str]); 5] = [
 pub(super) fn template() -> String {
     let commands = super::Command::augment_subcommands(Command::new("walpost"));
     let mut template = "{about}\n{usage-heading} {usage} | --help | --version\n".to_owned();
+    let width = Term::stdout().size_checked().map_or(UNLIMITED_WIDTH, |(_, columns)| columns.into());
     for (mut heading, names) in GROUPS {
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
             let about = command.get_about().cloned().unwrap_or_default();
-            template += &format!("{heading:10}{:13}{about}\n", command.get_name());
+            let start = format!("{heading:10}{:13}", command.get_name());
+            let indent = " ".repeat(start.len());
+            let options = Options::new(width).initial_indent(&start).subsequent_indent(&indent).break_words(false);
+            template += &textwrap::fill(&about.to_string(), options);
+            template.push('\n');
             heading = "";
         }
     }

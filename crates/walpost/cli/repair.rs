@@ -32,6 +32,12 @@ pub(super) struct Repair {
     /// Recreate the slot and publish the gap from the outbox tables
     #[arg(long, group = "way")]
     fill: bool,
+    /// Acknowledge the rows that others have deleted so far
+    ///
+    /// Use it after a one-off delete of published rows, such as an erasure. `check` then stops reporting that a fill
+    /// could lose events, until the next such delete. The relay may be running.
+    #[arg(long, group = "way", hide_short_help = true)]
+    accept_deletes: bool,
     /// Confirm that --recreate loses the rows in the gap
     #[arg(long, requires = "recreate")]
     accept_gap: bool,
@@ -43,8 +49,8 @@ pub(super) struct Repair {
     margin: Duration,
     /// Start the fill at this time or earlier
     ///
-    /// Takes an RFC 3339 time or an age such as 3d. The fill starts earlier if the checkpoint's last commit, minus
-    /// the margin, is earlier.
+    /// Takes an RFC 3339 time, a date or an age such as 3d. The fill starts earlier if the checkpoint's last commit,
+    /// minus the margin, is earlier.
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
     /// Take each row's time from this column instead of its commit
@@ -79,9 +85,13 @@ impl Repair {
     }
 
     pub(super) fn perform(self) -> Exit {
+        let accepts_deletes = self.accept_deletes;
         let confirms_sink = self.confirm_sink_change;
         let note = self.note.text.clone();
         with_options(self.into_options(), async |mut settings, request| {
+            if accepts_deletes {
+                return commands::accept_deletes(settings, request.is_agreed, note).await;
+            }
             if confirms_sink {
                 destination::confirm(&mut settings).await?;
             }

@@ -28,6 +28,14 @@ pub async fn check(settings: Settings) -> Outcome {
             (Server::Postgres, Some(sql)) if is_fine => {
                 report!("ok: PostgreSQL at {}, as {}", sql.endpoint(), settings.connection().user());
             }
+            (Server::Broker, _)
+                if is_fine && let Some(length) = settings.destination().and_then(|sink| sink.max_length()) =>
+            {
+                report!(
+                    "ok: destination {}; each stream keeps its newest {length} events, and discards older ones even if they are unread",
+                    settings.sink_place()
+                );
+            }
             (Server::Broker, _) if found.is_empty() => report!("ok: destination {}", settings.sink_place()),
             _ => {}
         }

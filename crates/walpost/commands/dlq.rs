@@ -246,7 +246,9 @@ async fn show(
     }
     match form {
         DlqFormat::Text => {
-            show::lines(&listed, &entry).iter().for_each(|line| say!("{line}"));
+            for line in show::lines(&listed, &entry) {
+                report!("{line}");
+            }
             if suggests_correction {
                 let replay = command(&format!("dlq replay --id {id} --changed"));
                 report!("hint:       if the row is wrong, correct it in its table, then run: {replay}");

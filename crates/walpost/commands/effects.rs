@@ -6,7 +6,7 @@ use walpost_core::internal::{Finding, Severity};
 use crate::output::Problem;
 
 /// Each cause with the findings that follow from it, the most specific cause first.
-const EFFECTS: [(Code, &[Code]); 14] = [
+const EFFECTS: [(Code, &[Code]); 16] = [
     (
         codes::DATABASE_UNAVAILABLE,
         &[
@@ -17,6 +17,8 @@ const EFFECTS: [(Code, &[Code]); 14] = [
             codes::SLOT_METRICS_FAILED,
         ],
     ),
+    (codes::WAITING_FOR_LOCK, &[codes::POLL_ROWS_STUCK, codes::ROWS_NOT_TRIED]),
+    (codes::STATUS_LIMITED, &[codes::DLQ_UNREADABLE]),
     (codes::STANDBY_LAGGING, &[codes::WAL_NOT_SENT, codes::DELIVERY_STALLED]),
     (codes::TOPIC_TOO_FEW_REPLICAS, &[codes::SINK_STALLED, codes::PARTITION_STALLED, codes::DELIVERY_STALLED]),
     (
@@ -78,11 +80,11 @@ fn listed_cause<'a>(findings: &[&'a Finding], effect: &Finding) -> Option<&'a Fi
 
 /// Returns the error about the topic whose absence keeps rows waiting.
 fn missing_topic<'a>(findings: &[&'a Finding], effect: &Finding) -> Option<&'a Finding> {
-    let is_waiting = [codes::ROWS_DEFERRED, codes::POLL_ROWS_RETRYING].contains(&effect.code)
-        && effect.codes_of_cause().any(|code| code == codes::TOPIC_MISSING);
-    let places = [effect.subject.as_str(), effect.cause.as_deref().unwrap_or_default()];
+    if effect.code == codes::TOPIC_MISSING || effect.missing_topic.is_none() {
+        return None;
+    }
     let mut topics = findings.iter().filter(|finding| finding.code == codes::TOPIC_MISSING && finding.is_error());
-    topics.find(|topic| is_waiting && places.iter().any(|place| place.contains(&topic.subject))).copied()
+    topics.find(|topic| topic.missing_topic == effect.missing_topic).copied()
 }
 
 /// Includes the effect's own cause only if that adds a code.
@@ -123,10 +125,12 @@ mod tests {
 
     #[test]
     fn deferred_rows_follow_only_their_own_topic() {
-        let mut findings = vec![Finding::error(codes::TOPIC_MISSING, r#"topic "a""#, "", "")];
-        for subject in [r#"the topic "a""#, r#"the topic "ab""#] {
-            findings.push(Finding::warning(codes::ROWS_DEFERRED, subject, "", "").cause("[topic_missing] b"));
-        }
+        let findings = [(codes::TOPIC_MISSING, "a"), (codes::ROWS_DEFERRED, "a"), (codes::ROWS_DEFERRED, "ab")].map(
+            |(code, topic)| Finding {
+                missing_topic: Some(walpost_core::internal::TopicId::of(topic)),
+                ..Finding::error(code, "", "", "")
+            },
+        );
         assert_eq!(causes(&findings), [None, Some(codes::TOPIC_MISSING), None]);
     }
 

@@ -18,6 +18,7 @@ use walpost_core::wal::preview::Preview;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::checks::is_slow_to_scan;
 use walpost_postgres::internal::long_reads::mark;
+use walpost_postgres::internal::retention::Confirmed;
 use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 
 use crate::compare::label;
@@ -85,8 +86,8 @@ pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
     long_reads::command(&settings, work).await
 }
 
-async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
-    let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
+/// Opens each outbox that the role can read.
+async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<Vec<Table<'a>>, SetupError> {
     let publications = selection::prepare(sql, settings).await?;
     mark(sql).await?;
     let mut tables = Vec::new();
@@ -104,25 +105,56 @@ async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
         }
         complain!("warning: {error}");
     }
-    if settings.reads(Input::Messages) {
-        complain!("note: logical messages leave no rows, so only their dead letters are found");
+    Ok(tables)
+}
+
+/// Reads how far the relay has come. Returns `None` in poll mode, where each row shows that itself.
+async fn progress(sql: &sql::Session, settings: &Settings) -> Result<Option<Confirmed>, SetupError> {
+    if settings.is_polling() {
+        return Ok(None);
     }
+    slot_copy::confirmed(sql, settings).await.map(Some)
+}
+
+async fn check_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
     for finding in destination::changes(sql, settings).await? {
         output::warning(&finding.into());
     }
-    require_setup(sql, settings).await?;
+    if !settings.is_polling() {
+        orphaned_dlq::ensure_none(sql, settings).await?;
+    }
+    require_setup(sql, settings).await
+}
+
+async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
+    let sql = &settings.connect(sql::BULK_TIMEOUT).await?;
+    sql.keep_facts();
+    let mut reader = RowReader::new(settings.connection(), sql.endpoint());
+    let prepare = async {
+        let tables = open_tables(sql, settings).await?;
+        check_setup(sql, settings).await?;
+        // Behind a pooler, its transaction may take the only server connection.
+        if !settings.is_polling() {
+            reader.open().await?;
+        }
+        Ok::<_, SetupError>(tables)
+    };
+    let (tables, progress) = tokio::join!(Box::pin(prepare), Box::pin(progress(sql, settings)));
+    let tables = tables?;
+    if settings.reads(Input::Messages) {
+        complain!("note: logical messages leave no rows, so only their dead letters are found");
+    }
     let explainer = Explainer { sql, settings, tables: &tables };
-    let mut states = States::new(sql, settings, explainer.evidence().await?).await?;
+    let mut states = States::new(sql, settings, explainer.evidence(progress).await?).await?;
     let ids: Vec<String> = options.ids.iter().map(|id| explainer.as_stored(id)).collect();
     let ids = ids.iter().map(|id| Sought::Id(id));
-    let mut reader = RowReader::new(settings.connection(), sql.endpoint());
     let mut found = Vec::new();
     for sought in ids.chain(options.keys.iter().map(|key| Sought::Key(key))) {
         let rows = explainer.rows(&mut reader, &states, sought, found.is_empty()).await?;
         found.push((sought, rows));
     }
-    reader.close().await;
-    let queue = Queue::open(sql, settings, states.read_dead_letters().await?).await?;
+    let ((), dlq) = tokio::join!(reader.close(), states.read_dead_letters());
+    let queue = Queue::open(sql, settings, dlq?).await?;
     let mut of_tables = Vec::new();
     for table in &tables {
         of_tables.push(states.of_table(&table.readable.table).await?);
@@ -143,14 +175,10 @@ fn event_type(outbox: &Outbox, query: &RowQuery, row: &StoredRow) -> Option<Stri
 }
 
 impl<'a> Explainer<'a> {
-    async fn evidence(&self) -> Result<Evidence, SetupError> {
+    async fn evidence(&self, progress: Result<Option<Confirmed>, SetupError>) -> Result<Evidence, SetupError> {
         let Self { sql, settings, .. } = *self;
-        if settings.is_polling() {
-            return Ok(Evidence::Progress(None));
-        }
-        orphaned_dlq::ensure_none(sql, settings).await?;
-        let error = match slot_copy::confirmed(sql, settings).await {
-            Ok(confirmed) => return Ok(Evidence::Progress(Some(confirmed))),
+        let error = match progress {
+            Ok(confirmed) => return Ok(Evidence::Progress(confirmed)),
             Err(error) => CommandError::from(error),
         };
         let what = "using the progress that the relay stored last, so recently published rows count as pending";
@@ -187,8 +215,10 @@ impl<'a> Explainer<'a> {
             };
             let mut query = selection::query(outbox, readable);
             let filter = query.table.filter.take();
-            query.state = states.in_table(outbox, readable).await?.filtered(filter.as_deref());
-            let is_indexed = query.restrict_to_value(self.sql, &path, value).await?;
+            let (state, is_indexed) =
+                tokio::join!(states.in_table(outbox, readable), query.restrict_to_value(self.sql, &path, value));
+            query.state = state?.filtered(filter.as_deref());
+            let is_indexed = is_indexed?;
             if reports_scan && !is_indexed && is_slow_to_scan(self.sql, &outbox.table).await? {
                 scanned.entry(path).or_default().push(&outbox.table);
             }

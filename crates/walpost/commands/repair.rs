@@ -5,12 +5,14 @@
 //! before running it. It never runs alongside a relay: if a process is using the slot or holds the checkpoint file, the
 //! command names that process and stops.
 
+mod deletes;
 mod fill;
 mod json;
 mod options;
 mod recreate;
 mod show;
 
+pub(crate) use deletes::accept_deletes;
 pub(super) use recreate::adopt_slot;
 
 use super::Outcome;

@@ -212,6 +212,7 @@ fn start_http(settings: &Settings, status: &SharedStatus) -> Result<(), CommandE
     let probe = (!settings.is_polling()).then(|| Probe::new(source.connection().clone(), source.slot().clone()));
     let options = server::Options {
         token: settings.http_token().cloned(),
+        is_forwarded_from_loopback: settings.is_forwarded_from_loopback,
         is_polling: settings.is_polling(),
         dead_letters: Some(crate::operations::dlq_listing::cache(settings)),
     };

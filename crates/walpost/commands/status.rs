@@ -11,10 +11,13 @@ mod problems;
 mod report;
 mod watch;
 
+use std::time::Duration;
+
 use delivery::Delivery;
 use problems::Problems;
+use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::Summary;
 pub(crate) use watch::watch;
@@ -25,6 +28,9 @@ use crate::checks::{self, Context, Position, Server, User};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::endpoint::{self, Readiness};
+
+/// How long to wait for a lock before it is reported.
+const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The output format of `walpost status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,12 +72,9 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
             status.source = source;
             status.add_checks(&context).await;
         }
-        Err(error) => {
-            let finding = Finding::error(codes::DATABASE_UNAVAILABLE, "", "cannot query the database", "");
-            status.problems.add(finding.because(&CommandError::from(error).to_string()));
-        }
+        Err(error) => status.problems.add(unreadable_source(&context, error).await),
     }
-    status.problems.add_relay(&status.relay);
+    status.problems.add_relay(&status.relay, context.observer().is_none());
     status.add_delivery(&context).await;
     match format {
         StatusFormat::Table => report::table(&settings, &status),
@@ -80,7 +83,29 @@ pub async fn status(settings: Settings, format: StatusFormat) -> Outcome {
     Ok(if status.problems.is_healthy() { Exit::Success } else { Exit::Unwell })
 }
 
+async fn unreadable_source(context: &Context, error: PostgresError) -> Finding {
+    if error.is_lock_timeout() {
+        return checks::neighbours::unfinished(context, Severity::Error).await;
+    }
+    if let Some(observer) = context.observer().filter(|_| error.is_denied()) {
+        return checks::observer::blind(observer, "the state of the events").because(&chain(&error));
+    }
+    let finding = Finding::error(codes::DATABASE_UNAVAILABLE, "", "cannot query the database", "");
+    finding.because(&CommandError::from(error).to_string())
+}
+
+/// Outlasts a brief lock.
 async fn read_source(context: &Context) -> Result<Option<Source<'_>>, PostgresError> {
+    let deadline = Instant::now() + LOCK_PATIENCE;
+    loop {
+        match try_to_read_source(context).await {
+            Err(error) if error.is_lock_timeout() && Instant::now() < deadline => sleep(LOCK_PATIENCE / 5).await,
+            result => return result,
+        }
+    }
+}
+
+async fn try_to_read_source(context: &Context) -> Result<Option<Source<'_>>, PostgresError> {
     if context.configured.is_polling() {
         return Ok(context.summary().await?.map(Source::Table));
     }
@@ -109,7 +134,7 @@ impl Status<'_> {
         let delivery = match delivery::without_relay(context, source).await {
             Some(delivery) => delivery,
             None if has_answered => return self.add_stuck_event(context, source).await,
-            None => delivery::judge(&context.configured, source, &self.problems).await,
+            None => delivery::judge(context, source, &self.problems).await,
         };
         if let Some(problem) = &delivery.problem {
             self.problems.add(problem.clone());
@@ -123,7 +148,7 @@ impl Status<'_> {
     /// A relay stays ready while one partition or key is stuck and the others flow.
     async fn add_stuck_event(&mut self, context: &Context, source: Source<'_>) {
         if self.relay.oldest_pending() > Some(delivery::MAX_AGE)
-            && let Some(problem) = delivery::judge(&context.configured, source, &self.problems).await.problem
+            && let Some(problem) = delivery::judge(context, source, &self.problems).await.problem
         {
             self.problems.add(problem);
         }

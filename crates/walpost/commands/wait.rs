@@ -91,8 +91,6 @@ impl Waiter {
         let is_first = !self.is_verified;
         if is_first {
             self.verify().await?;
-            // Opening the DLQ now keeps that from delaying the end.
-            self.watch.dead_letters().await?;
             self.is_verified = true;
         }
         let (look, open) = self.watch.look_with_marks(None).await?;
@@ -139,16 +137,24 @@ impl Waiter {
 
     /// Fails if the relay would not see some events, or could not start.
     async fn verify(&mut self) -> Result<(), SetupError> {
-        let sql = self.watch.connect().await?;
-        if !self.settings.is_polling()
-            && let Some(position) = slot_copy::start_state(sql, &self.settings).await?.0.start()
-        {
-            self.watch.skip_to(position);
-        }
-        let warnings = checks::refuse_skipped_events(&self.settings, User::Wait).await?;
-        for warning in warnings.iter().filter(|_| !self.is_verified) {
+        let Self { watch, settings, .. } = self;
+        let (started, warnings) =
+            tokio::join!(start_watching(watch, settings), checks::refuse_skipped_events(settings, User::Wait));
+        started?;
+        for warning in warnings?.iter().filter(|_| !self.is_verified) {
             output::warning(&warning.clone().into());
         }
         Ok(())
     }
+}
+
+async fn start_watching(watch: &mut Watch, settings: &Settings) -> Result<(), SetupError> {
+    let sql = watch.connect().await?;
+    if !settings.is_polling()
+        && let Some(position) = slot_copy::start_state(sql, settings).await?.0.start()
+    {
+        watch.skip_to(position);
+    }
+    // Opening the DLQ now keeps that from delaying the end.
+    watch.dead_letters().await.map(drop)
 }

@@ -85,7 +85,7 @@ impl Overrides {
             let value = without_stray_line_break(&name, &value).to_owned();
             // That is how an operator runs one command as another role.
             if name == "WALPOST_SOURCE__URL" && ConnectionSettings::parameter_in(&value, "password").is_some() {
-                remove(root.get_mut("source"), &["password_file", "password_command"]);
+                remove(root.get_mut("source"), &["password_file", "password_command", "aws_iam"]);
             }
             if set(root, &path_of(&name), value, FIRST + overrides.names.len()).is_some() {
                 overrides.names.push(name);
@@ -113,7 +113,7 @@ impl Overrides {
 pub(super) fn remove_servers(root: &mut DeTable<'_>) {
     remove(
         root.get_mut("source"),
-        &["password_file", "password_command", "sslmode", "sslrootcert", "sslcert", "sslkey"],
+        &["password_file", "password_command", "aws_iam", "sslmode", "sslrootcert", "sslcert", "sslkey"],
     );
     if let Some(DeValue::Array(outboxes)) = root.get_mut("outbox").map(Spanned::get_mut) {
         for outbox in outboxes.iter_mut() {

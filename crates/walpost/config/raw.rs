@@ -173,6 +173,11 @@ section! {
         /// runs it with `/bin/sh -c` for each connection, and it must finish within the connect timeout. Conflicts with
         /// `password_file` and with a password in `url`.
         password_command: Option<Text> = None, "\"gcloud sql generate-login-token\"" | "\"/usr/local/bin/database-token\"";
+        /// Logs in to Amazon RDS or Aurora with an IAM token instead of a password. walpost signs a new token for each
+        /// connection, with the AWS SDK's default credentials. Needs `sslmode` `require` or stricter.
+        aws_iam: bool = false, "true" | "false";
+        /// The region for `aws_iam`. Defaults to the one in the host's name, and then to `AWS_REGION`.
+        aws_region: Option<Text> = None, "\"eu-west-1\"" | "\"us-east-1\"";
         /// The TLS mode, as in libpq. `prefer` uses TLS if the server offers it, and `require` fails without TLS.
         /// `verify-ca` also verifies the certificate's issuer, and `verify-full` verifies the host name too. Use
         /// `verify-full` on an untrusted network. Defaults to `PGSSLMODE`, then `prefer`. Conflicts with `sslmode` in
@@ -315,6 +320,9 @@ section! {
         /// The name of this outbox's function in the schema `walpost`, which `init --with-enqueue` creates. It must
         /// start with `enqueue`. Set it if the database has several outboxes.
         enqueue_function: Option<Text> = None, "\"enqueue_invoice\"" | "\"enqueue_order\"";
+        /// Headers that every record of this outbox gets, each as `name = "text"`.
+        constant_headers: Properties<true> = Properties::default(),
+            "{ source = \"shop\" }" | "{ source = \"billing\" }";
         /// Values from inside a `json`, `jsonb`, `text` or `bytea` column, each as `name = "column:$.path"`. The router
         /// options, `headers_column`, `trace_column` and `type_column` can then use the name like a text column. See
         /// `docs/outboxes.md`.

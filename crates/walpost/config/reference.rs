@@ -82,7 +82,8 @@ A command that deletes something refuses an empty variable that selects its data
 | `WALPOST_SINK__TYPE` | `type` under `[sink]`, which is required |
 | `WALPOST_SINK__KAFKA__BOOTSTRAP_SERVERS` | `bootstrap.servers`; in the names of Kafka's and Debezium's options, `_` stands for a dot |
 
-A password in `WALPOST_SOURCE__URL` replaces the file's `password_file` or `password_command`, so one command can run as
+A password in `WALPOST_SOURCE__URL` replaces the file's `password_file`, `password_command` or `aws_iam`, so one
+command can run as
 another role.
 
 If a variable defines an outbox, then `walpost.toml` and `/etc/walpost/walpost.toml` need not exist. A variable that the

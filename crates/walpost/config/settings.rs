@@ -64,6 +64,8 @@ pub struct Settings {
     stop_timeout: Duration,
     http: Http,
     http_token: Option<HttpToken>,
+    /// `http.forwarded_from_loopback`.
+    pub(crate) is_forwarded_from_loopback: bool,
     log: Log,
 }
 

@@ -144,7 +144,7 @@ impl Pending {
             Err(error @ PostgresError::Server { .. })
                 if !matches!(error.class(), Class::Transient | Class::ShuttingDown) =>
             {
-                let cause = format!("the server rejects the condition: {}", chain(&error).replace("; ", ", "));
+                let cause = format!("the server rejects the condition: {}", chain(&error));
                 return invalid(cause, "correct `where` under [outbox.backfill], and qualify names with their schema");
             }
             result => result?,

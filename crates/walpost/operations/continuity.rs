@@ -94,7 +94,7 @@ impl<'a> Continuity<'a> {
     }
 
     async fn read_and_plan(self, event: Event<'_>) -> Result<Planned, PostgresError> {
-        let mut stored = self.store().read().await?;
+        let mut stored = Box::pin(self.store().read()).await?;
         if !stored.keeps_gaps {
             stored.records.entries = self.remembered.cloned();
         }

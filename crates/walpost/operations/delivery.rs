@@ -41,6 +41,7 @@ pub(crate) struct Watch {
     marked: u64,
     last_duration: Duration,
     created_at: Instant,
+    is_observer: bool,
 }
 
 enum Source {
@@ -89,7 +90,13 @@ impl Watch {
             marked: 0,
             last_duration: Duration::ZERO,
             created_at: Instant::now(),
+            is_observer: false,
         }
+    }
+
+    /// Says whether the role is another one than the relay's, and may only read its tables.
+    pub(crate) fn for_observer(self, is_observer: bool) -> Self {
+        Self { is_observer, ..self }
     }
 
     /// Counts the events before a checkpoint as settled. The slot may be behind it.
@@ -183,7 +190,14 @@ impl Watch {
     async fn take_session(&mut self) -> Result<sql::Session, SetupError> {
         let sql = match self.sql.take() {
             Some(sql) => sql,
-            None => self.settings.connect(STATEMENT_TIMEOUT).await?,
+            None => {
+                let mut sql = self.settings.connect(STATEMENT_TIMEOUT).await?;
+                if self.is_observer {
+                    sql.become_observer();
+                }
+                sql.keep_facts();
+                sql
+            }
         };
         if self.source.is_none() {
             self.source = Some(match Polled::of(&self.settings) {

@@ -51,6 +51,28 @@ pub struct Fill {
     pub skips_bad: bool,
 }
 
+impl Fill {
+    /// Returns these options as they follow `repair --fill`, each after a space.
+    pub(crate) fn arguments(&self) -> String {
+        let mut arguments = self.since.map(|since| format!(" --since {}", since.to_rfc3339())).unwrap_or_default();
+        if self.margin != Self::default().margin {
+            arguments.push_str(&format!(" --margin {}s", self.margin.as_millis().div_ceil(1000)));
+        }
+        if let Some(by) = &self.by {
+            let is_plain = by.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
+            let word = if is_plain { by.clone() } else { format!("'{}'", by.replace('\'', r"'\''")) };
+            arguments.push_str(&format!(" --by {word}"));
+        }
+        if self.rows_are_kept {
+            arguments.push_str(" --rows-are-kept");
+        }
+        if self.skips_bad {
+            arguments.push_str(" --skip-bad");
+        }
+        arguments
+    }
+}
+
 impl Default for Fill {
     fn default() -> Self {
         let margin = Duration::from_secs(300);

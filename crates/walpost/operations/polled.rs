@@ -66,6 +66,9 @@ impl<'a> Polled<'a> {
             source.options.order_column = time.map(str::to_owned);
         }
         let mut plan = setup::plan(&wanted, &facts);
+        if sql.is_observer() {
+            plan.missing_relay_privileges.clear();
+        }
         // Refuse before the existing rows are numbered in the wrong order.
         if lacks_id {
             plan.findings.extend(self.time_column_error(table));

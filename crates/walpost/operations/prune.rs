@@ -30,6 +30,7 @@ use walpost_postgres::client::identifier::{quote_identifier, quote_literal, quot
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::internal::reads::earliest_from;
+use walpost_postgres::internal::retention::Obstacle;
 use walpost_postgres::internal::retention::{self, Confirmed, OtherRelay, Proof, SideEffects, Upcoming};
 use walpost_postgres::retention::{Criteria, Removed, may_delete, partitions};
 use walpost_postgres::snapshot::{Table, Time};
@@ -148,10 +149,27 @@ pub(crate) async fn table_findings(
                        partitions and leaves them empty";
         findings.push(Finding::warning(codes::PARTITIONS_NOT_DROPPED, &subject, message, support::remedy(sql).await?));
     }
-    if retention::upcoming(sql, table).await? == Upcoming::Blocked {
+    if let Some(obstacle) = retention::obstacle(sql, table).await? {
+        findings.push(partitions_obstructed(table, obstacle));
+    } else if retention::upcoming(sql, table).await? == Upcoming::Blocked {
         findings.push(partitions_blocked(table));
     }
     Ok(findings)
+}
+
+fn partitions_obstructed(table: &TableName, obstacle: Obstacle) -> Finding {
+    let (cause, hint) = match obstacle {
+        Obstacle::Owner(role) => (
+            "it has another owner than walpost's functions",
+            Hint::new("give its partitions and the partition functions in the schema walpost to its owner, or run: ")
+                .sql(format!("ALTER TABLE {} OWNER TO {role}", quote_table(table))),
+        ),
+        Obstacle::Names(statements) => {
+            ("it was renamed or moved without its partitions", Hint::new("as its owner, run: ").sql(statements))
+        }
+    };
+    let message = format!("the relay cannot create its daily partitions, because {cause}");
+    Finding::warning(codes::PARTITIONS_NOT_CREATED, format!("outbox {table}"), message, hint)
 }
 
 /// Returns the warning about a default partition that is too large for new partitions.

@@ -26,6 +26,7 @@ use walpost_core::router::Input;
 use walpost_core::time::Timestamp;
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
+use walpost_postgres::snapshot::Time;
 
 use crate::compare::{Ignored, Kind, Report};
 use crate::config::Settings;
@@ -158,6 +159,9 @@ pub(crate) async fn compare(
             result.report.notes = unverifiable.notes;
         }
     }
+    if options.by.is_none() && options.gaps != Gaps::Selected {
+        result.report.notes.extend(tables.iter().find_map(|table| business_time_note(settings, table)));
+    }
     result.report.notes.extend(note.into_iter().chain(notes(sql, configured, &result.report).await?));
     let not_found = collector.sought;
     drop(states);
@@ -173,6 +177,21 @@ async fn ensure_discards_are_known(sql: &sql::Session, settings: &Settings) -> R
         orphaned_dlq::ensure_none(sql, settings).await?;
     }
     Ok(())
+}
+
+/// Says so if the rows were selected by a time that the application chooses.
+fn business_time_note(settings: &Settings, compared: &Table) -> Option<String> {
+    let table = &compared.query.table;
+    let outbox = settings.outboxes().iter().find(|outbox| outbox.table == table.name)?;
+    let column = outbox.router.options().table_field_event_timestamp.as_ref()?;
+    if settings.time_column(&table.name).is_some() || table.time != Time::Column(column.clone()) {
+        return None;
+    }
+    Some(format!(
+        "the rows of {} were selected by the record's timestamp, \"{column}\", which leaves out those with NULL or \
+         another time there; to go by their insert time, set outbox.time_column",
+        table.name
+    ))
 }
 
 /// Returns the usual harmless causes of the differences, and the tables that were left out.

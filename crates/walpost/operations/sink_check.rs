@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::{Finding, Severity, codes};
+use walpost_core::position::{Identity, Timeline};
+use walpost_core::protocol::lsn::Lsn;
+use walpost_core::record::Header;
 use walpost_core::record::Record;
 use walpost_sink::{Connection, ErrorKind, Message, SendError};
 
@@ -39,4 +42,23 @@ pub(crate) fn validate(settings: &Settings, record: &Record) -> Result<(), RowEr
     let Some(Ok(destination)) = settings.destination().map(Destination::build) else { return Ok(()) };
     let message = Message { record: Arc::new(record.clone()), relay: settings.name().into() };
     destination.validate(&message).map_err(|error| RowError::new(error.message.to_string()))
+}
+
+/// Fails if the destination refuses a plain record only because of this header.
+pub(crate) fn validate_header(settings: &Settings, name: &str, value: &str) -> Result<(), RowError> {
+    let plain = Record {
+        identity: Identity { timeline: Timeline(1), commit_lsn: Lsn::INVALID, ordinal: 0 },
+        topic: "topic".into(),
+        key: Some("key".into()),
+        value: Some("{}".into()),
+        headers: Vec::new().into(),
+        timestamp_ms: 0,
+        is_dated_by_row: false,
+        partition: None,
+    };
+    if validate(settings, &plain).is_err() {
+        return Ok(());
+    }
+    let header = Header { name: name.into(), value: Some(value.to_owned().into()) };
+    validate(settings, &Record { headers: vec![header].into(), ..plain })
 }

@@ -26,8 +26,11 @@ pub(crate) async fn findings(sql: &sql::Session, settings: &Settings) -> Result<
         return Ok(findings);
     }
     let subject = unusable.iter().map(|table| format!("walpost.{}", table.name())).collect::<Vec<_>>().join(", ");
-    let purposes = unusable.iter().map(|table| table.purpose()).collect::<Vec<_>>().join(", or ");
-    let message = format!("missing or not writable, so walpost cannot {purposes}");
+    let effect = match unusable.as_slice() {
+        [only] => format!("walpost cannot {}", only.purpose()),
+        _ => "walpost cannot keep the records that protect events in a prune, a failover or a change".to_owned(),
+    };
+    let message = format!("missing or not writable, so {effect}");
     findings.push(Finding::warning(codes::SUPPORT_TABLE_MISSING, subject, message, remedy(sql).await?));
     Ok(findings)
 }

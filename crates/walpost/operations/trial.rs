@@ -29,8 +29,12 @@ use super::schema_check;
 use crate::config::Settings;
 use crate::operations::rows::coverage;
 
-/// No further table is tried after this time, and no schema is awaited.
+/// No further table is tried after this time, apart from the first few, however distant the database is.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
+const ALWAYS_TRIED: usize = 5;
+
+/// How long the rows of a table may wait for their schemas.
+const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
 
 /// The most topics, and the most causes of failure, that are listed for one outbox.
 const MAX_LISTED: usize = 10;
@@ -41,6 +45,8 @@ pub(crate) struct Trial {
     pub(crate) findings: Vec<Finding>,
     /// The topics that the rows need.
     pub(crate) topics: BTreeSet<String>,
+    /// Whether the role may not read the rows of some table.
+    pub(crate) is_denied: bool,
     topics_by_table: BTreeMap<TableName, BTreeSet<String>>,
 }
 
@@ -63,7 +69,7 @@ impl Trial {
         let deadline = Instant::now() + TIME_LIMIT;
         let mut trial = Self::default();
         for (index, outbox) in settings.outboxes().iter().enumerate() {
-            if index > 0 && Instant::now() > deadline {
+            if index >= ALWAYS_TRIED && Instant::now() > deadline {
                 let total = settings.outboxes().len();
                 let message = format!("there was time to try the rows of {index} of {total} tables");
                 trial.findings.push(Finding::note(codes::ROWS_NOT_TRIED, "outboxes", message, ""));
@@ -77,10 +83,13 @@ impl Trial {
                 Ok(Some(sample)) => {
                     trial.findings.extend(table.large_object_in_text(sql, &sample).await?);
                     trial.findings.extend(table.repeated_id(&sample));
-                    table.try_rows(&sample, deadline, &mut trial).await;
+                    table.try_rows(&sample, Instant::now() + SCHEMA_LIMIT, &mut trial).await;
                 }
                 Ok(None) => {}
-                Err(unsampled) => trial.findings.push(table.not_tried(&unsampled)),
+                Err(unsampled) => {
+                    trial.is_denied |= unsampled == Unsampled::Denied;
+                    trial.findings.push(table.not_tried(&unsampled));
+                }
             }
         }
         Ok(trial)
@@ -184,8 +193,7 @@ impl TableTrial<'_> {
 
     async fn try_rows(&self, sample: &Sample<'_>, deadline: Instant, trial: &mut Trial) {
         if sample.rows.is_empty() {
-            let message = "no rows were tried, because none were found";
-            return trial.findings.push(Finding::note(codes::ROWS_NOT_TRIED, &self.subject, message, ""));
+            return;
         }
         let mut topics = BTreeSet::new();
         let mut failures: BTreeMap<String, (usize, String)> = BTreeMap::new();

@@ -1,11 +1,9 @@
 //! The one call of the registry's REST API that walpost needs: `GET /subjects/{subject}/versions/{version}`.
 
-use std::fmt;
-use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{ACCEPT, AUTHORIZATION, HeaderValue};
+use hyper::header::{ACCEPT, AUTHORIZATION, HeaderMap};
 use hyper::{Request, StatusCode, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -13,6 +11,8 @@ use serde_json::Value;
 use walpost_core::diagnostics::failure::chain;
 use walpost_events::registry::Encoder;
 use walpost_http::{Client as HttpClient, Error as HttpError, Limits, Response, TlsFiles};
+
+use super::login::{Authorization, Login};
 
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(10), max_bytes: 4 << 20 };
 
@@ -31,27 +31,9 @@ pub(crate) struct Server {
     /// Has no credentials and no query.
     pub(crate) url: Uri,
     pub(crate) authorization: Option<Authorization>,
+    /// The further headers of each request.
+    pub(crate) headers: HeaderMap,
     pub(crate) tls_files: TlsFiles,
-}
-
-/// The header from startup, and a function that builds it from the current secret files.
-pub(crate) struct Authorization {
-    pub(crate) first: HeaderValue,
-    pub(crate) reread: Box<dyn Fn() -> Option<HeaderValue> + Send + Sync + RefUnwindSafe>,
-}
-
-impl PartialEq for Authorization {
-    fn eq(&self, other: &Self) -> bool {
-        self.first == other.first
-    }
-}
-
-impl Eq for Authorization {}
-
-impl fmt::Debug for Authorization {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
 }
 
 /// Why a subject has no encoder. Each variant holds the whole message.
@@ -121,6 +103,7 @@ fn refuse_encryption(version: &Version, subject: &str) -> Result<(), FetchError>
 #[derive(Debug, Default)]
 pub(super) struct Client {
     http: Option<HttpClient>,
+    login: Login,
 }
 
 impl Client {
@@ -171,8 +154,16 @@ impl Client {
             format!("[registry_unavailable] cannot read subject {subject:?} from {}: {reason}", server.url)
         };
         let unavailable = |reason: &str| FetchError::Unavailable(message(reason));
-        let response = self.send(server, subject, version).await;
+        let mut headers = server.headers.clone();
+        if let Some(authorization) = &server.authorization {
+            let header = self.login.header(authorization).await;
+            headers.insert(AUTHORIZATION, header.map_err(|error| unavailable(&error.to_string()))?);
+        }
+        let response = self.send(server, headers, subject, version).await;
         let Response { status, body, .. } = response.map_err(|error| unavailable(&chain(&error)))?;
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            self.login.forget();
+        }
         let is_missing = || {
             let error = serde_json::from_slice::<ErrorBody>(body.as_deref().unwrap_or_default());
             error.is_ok_and(|error| NOT_FOUND_CODES.contains(&error.error_code))
@@ -203,16 +194,20 @@ impl Client {
         }
     }
 
-    async fn send(&mut self, server: &Server, subject: &str, version: Option<u32>) -> Result<Response, HttpError> {
+    async fn send(
+        &mut self,
+        server: &Server,
+        headers: HeaderMap,
+        subject: &str,
+        version: Option<u32>,
+    ) -> Result<Response, HttpError> {
         let base = server.url.path().trim_end_matches('/');
         let subject = utf8_percent_encode(subject, ESCAPED);
         let version = version.map_or("latest".to_owned(), |version| version.to_string());
         let mut request = Request::get(format!("{base}/subjects/{subject}/versions/{version}"))
             .header(ACCEPT, "application/vnd.schemaregistry.v1+json, application/json")
             .body(Bytes::new())?;
-        if let Some(Authorization { first, reread }) = &server.authorization {
-            request.headers_mut().insert(AUTHORIZATION, reread().unwrap_or_else(|| first.clone()));
-        }
+        request.headers_mut().extend(headers);
         let http = self.http.take().map_or_else(|| HttpClient::new(&server.url, &server.tls_files), Ok)?;
         let response = http.send(request, LIMITS).await?;
         self.http = Some(http);

@@ -30,17 +30,27 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// The name under which the findings about standbys are kept.
 const STANDBYS: &str = "standbys";
 
+/// The name under which the finding about a lock is kept.
+const LOCKS: &str = "locks";
+
 struct Checker {
     status: SharedStatus,
     /// The last result of each check that has run, so that a finding is logged once.
     results: BTreeMap<&'static str, Vec<Finding>>,
     standbys: Standbys,
     idle_slots: IdleSlots,
+    /// Whether a lock has kept a check of the last round from finishing.
+    is_blocked: bool,
 }
 
 pub(crate) async fn run(settings: Settings, status: SharedStatus) {
-    let mut checker =
-        Checker { status, results: BTreeMap::new(), standbys: Standbys::default(), idle_slots: IdleSlots::default() };
+    let mut checker = Checker {
+        status,
+        results: BTreeMap::new(),
+        standbys: Standbys::default(),
+        idle_slots: IdleSlots::default(),
+        is_blocked: false,
+    };
     let finding = Finding::warning(codes::CHECK_FAILED, "source.url", "cannot check the database", "");
     let mut upkeep = Upkeep::of(&settings, &checker.status, finding.clone());
     let _ = timeout(FIRST_DELAY, until_awaited(&checker.status)).await;
@@ -77,20 +87,24 @@ impl Checker {
             context.rechecked = Some(self.results.values().flatten().cloned().collect());
         }
         let mut outcome = Ok(());
+        let mut is_blocked = false;
         for check in checks::LIST.iter().filter(|check| check.applies(&context)) {
             if !self.is_due(check) || (outcome.is_err() && check.server() == Server::Postgres) {
                 continue;
             }
             match check.findings(&context).await {
                 Ok(findings) => self.record(check, findings),
+                Err(error) if error.is_lock_timeout() => is_blocked = true,
                 Err(error) => outcome = Err(error),
             }
         }
         outcome?;
+        self.record_lock(&context, is_blocked).await;
         if settings.connection().endpoints().len() > 1 && !settings.is_polling() {
             self.watch_standbys(&context).await?;
         }
         if let Some(polled) = Polled::of(settings)
+            && !is_blocked
             && let Some(table) = context.table().await?
         {
             let sql = context.sql().await?;
@@ -100,6 +114,17 @@ impl Checker {
             observed::store_delete_limit(sql, settings, &table, true).await?;
         }
         Ok(())
+    }
+
+    /// Reports a lock that has kept checks from finishing in two rounds in a row.
+    async fn record_lock(&mut self, context: &Context, is_blocked: bool) {
+        let was_blocked = std::mem::replace(&mut self.is_blocked, is_blocked);
+        let mut findings = Vec::new();
+        if was_blocked && is_blocked {
+            findings.push(checks::neighbours::unfinished(context, Severity::Warning).await);
+        }
+        self.status.show_findings(LOCKS, findings.clone(), true);
+        self.log_new(LOCKS, findings, Severity::Warning);
     }
 
     /// Lets the end of such a problem show soon. The next round reports a failed query.

@@ -17,8 +17,9 @@ use crate::telemetry::upkeep::Upkeep;
 const INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long a write may take, because the last one delays the exit.
-const LIMIT: Duration = Duration::from_secs(2);
+/// How long a write may take, and how long the last one may delay the exit.
+const LIMIT: Duration = Duration::from_secs(20);
+const LAST_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs the relay, and records what its producer sees meanwhile. At the end, it also records the last redactions.
 pub(crate) async fn recording<T>(settings: &Settings, status: &SharedStatus, relay: impl Future<Output = T>) -> T {
@@ -29,7 +30,7 @@ pub(crate) async fn recording<T>(settings: &Settings, status: &SharedStatus, rel
         outcome = relay => outcome,
         never = recorder.run() => match never {},
     };
-    tokio::join!(recorder.try_to_record(), redactions::record_last(settings));
+    let _ = tokio::join!(timeout(LAST_LIMIT, recorder.try_to_record()), redactions::record_last(settings));
     outcome
 }
 
@@ -62,6 +63,7 @@ impl PartitionRecorder<'_> {
             return Ok(());
         }
         let sql = self.settings.connect(LIMIT).await?;
+        sql.keep_facts();
         let mut recorded = observed::partitions(&sql, self.settings).await?;
         // The producer has reported the changes that it saw itself, and a check may have found the others.
         recorded.extend(self.seen.clone());

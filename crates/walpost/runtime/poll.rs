@@ -23,6 +23,7 @@ use walpost_core::poll::{Fatal, Poller, Request};
 use walpost_core::port::{Delivery, Sink as _};
 use walpost_core::time::Moment;
 use walpost_core::util::backoff::Backoff;
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::poll::PolledTable;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
@@ -38,6 +39,7 @@ use crate::runtime::signals::Stop;
 use crate::runtime::table_session::seed;
 use crate::telemetry::clock::Clock;
 use crate::telemetry::events;
+use crate::telemetry::lock_wait;
 use crate::telemetry::log::instance;
 use crate::telemetry::recorder::Recorder;
 use crate::telemetry::server::wall_clock;
@@ -95,6 +97,7 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             if polled.settings.source().may_create() {
                 polled.create(&sql).await?;
             }
+            sql.keep_facts();
             let table = polled.open(&sql, None).await?;
             if let Some(refusal) = destination::refusal(&sql, polled.settings).await? {
                 return Err(CommandError::refusal(&refusal).into());
@@ -107,9 +110,12 @@ async fn open(polled: Polled<'_>, recorder: &mut Recorder) -> Result<(PolledTabl
             origin::advance_sequences(&sql).await?;
             Ok((table, membership))
         };
-        let reason = match attempt.await {
+        let status = recorder.status();
+        let report = |wait: &_| lock_wait::record(status, wait);
+        let reason = match lock_wait::reporting(polled.settings.connection(), report, Box::pin(attempt)).await {
             Err(SetupError::Postgres(error))
-                if error.class().is_retried() || matches!(error, walpost_postgres::Error::PasswordCommand { .. }) =>
+                if error.class().is_retried()
+                    || matches!(error, PostgresError::PasswordCommand { .. } | PostgresError::LoginToken { .. }) =>
             {
                 CommandError::from(error).to_string()
             }

@@ -59,7 +59,7 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
             warnings.failed(SUBJECT, &error.into());
         }
         warnings.end_round(settings.retention().interval);
-        sleep(settings.retention().interval).await;
+        sleep(warnings.pause(settings.retention().interval)).await;
     }
 }
 

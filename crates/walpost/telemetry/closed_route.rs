@@ -4,7 +4,7 @@
 //! A person who reads about the route needs none of that again.
 
 use walpost_core::internal::hint::Part;
-use walpost_core::internal::{Diagnostic, Finding, Hint, codes, deferral};
+use walpost_core::internal::{Diagnostic, Finding, Hint, TopicId, codes, deferral};
 
 /// Adds the cause and the next step from a record's reason to a finding.
 pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
@@ -19,10 +19,11 @@ pub(crate) fn explain(finding: Finding, reason: &str) -> Finding {
         _ => return finding.because(reason),
     };
     let Some((command, topic)) = command.zip(quoted_topic(reason)) else { return finding.because(reason) };
+    let missing_topic = (code == codes::TOPIC_MISSING).then(|| TopicId::of(topic));
     let topic = format!("the topic \"{topic}\"");
     let name = if finding.subject == topic { "it" } else { &topic };
     let hint = Hint::new(advice).shell(command).also(finding.hint.clone());
-    Finding { hint, ..finding }.cause(format!("{code} {name} {state}"))
+    Finding { hint, missing_topic, ..finding }.cause(format!("{code} {name} {state}"))
 }
 
 fn quoted_topic(reason: &str) -> Option<&str> {

@@ -164,7 +164,7 @@ pub(crate) struct Detail {
 
 impl Detail {
     pub(crate) fn new(list: List, finding: &Finding, is_rechecked: bool) -> Self {
-        let Finding { severity, code, subject, message, cause, hint } = finding.clone();
+        let Finding { severity, code, subject, message, cause, hint, .. } = finding.clone();
         let severity = severity_name(severity).to_owned();
         Self { list, severity, code: code.name().to_owned(), subject, message, cause, hint, rechecked: is_rechecked }
     }
@@ -177,7 +177,7 @@ impl Detail {
             Some(entry) => (entry.code, message),
             None => (codes::RELAY_REPORTS, format!("[{code}] {message}")),
         };
-        Finding { severity, code, subject, message, cause, hint }
+        Finding { severity, code, subject, message, cause, hint, missing_topic: None }
     }
 }
 

@@ -71,6 +71,7 @@ pub fn spawn(listener: TcpListener, status: SharedStatus, about: About, probe: P
 #[derive(Default)]
 pub(crate) struct Options {
     pub(crate) token: Option<HttpToken>,
+    pub(crate) is_forwarded_from_loopback: bool,
     pub(crate) is_polling: bool,
     /// Without it, the page shows only the number of dead letters.
     pub(crate) dead_letters: Option<ListingCache>,
@@ -151,8 +152,9 @@ struct Handler {
 
 impl Handler {
     fn new(address: SocketAddr, status: SharedStatus, about: About, options: Options) -> Self {
-        let Options { token, is_polling, dead_letters } = options;
-        Self { status, about, policy: Policy::new(address, token), is_polling, history: Mutex::default(), dead_letters }
+        let Options { token, is_forwarded_from_loopback, is_polling, dead_letters } = options;
+        let policy = Policy::new(address, token).forwarded_from_loopback(is_forwarded_from_loopback);
+        Self { status, about, policy, is_polling, history: Mutex::default(), dead_letters }
     }
 
     fn respond(&self, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Full<Bytes>> {

@@ -58,7 +58,7 @@ fn an_added_outbox_is_readable_and_a_second_relay_leaves_it_published() {
     shell.run(&format!(
         "WALPOST_SOURCE__URL={} {}",
         shop.url(Role::Owner),
-        documented(&shop, "outboxes", "walpost init")
+        documented(&shop, "outboxes", "walpost init --with-outbox")
     ));
     shop.sql(Role::Relay, "TABLE shipping").unwrap();
 
@@ -73,4 +73,22 @@ fn an_added_outbox_is_readable_and_a_second_relay_leaves_it_published() {
 
     shop.sql(Role::Owner, "REVOKE ALL ON shipping FROM walpost").unwrap();
     call(&shop, "explain --key 1").assert_said(0, &["pending:", "warning: … shipping"]);
+}
+
+#[test]
+fn a_constant_header_arrives_and_a_date_selects_its_utc_day() {
+    for mode in MODES {
+        let mut shop = prepare(mode);
+        shop.configure(|config| config.outbox_key("constant_headers", "{ id = 'shop' }")).unwrap();
+        call(&shop, "config check").assert_said(3, &["[config_conflict]"]);
+        shop.configure(|config| config.outbox_key("constant_headers", "{ source = 'the shop' }")).unwrap();
+        let today = shop.value("SELECT (now() AT TIME ZONE 'UTC')::date").unwrap();
+        shop.insert("order", "1", "1").unwrap();
+        call(&shop, "run --drain").assert_success();
+        let mut consumer = shop.consumer("order").unwrap();
+        assert_eq!(consumer.read_count(1, crate::support::rig::LIMIT).unwrap()[0].header("source"), Some("the shop"));
+        call(&shop, &format!("reconcile --since {today}")).assert_said(0, &["midnight UTC", "matching … 1"]);
+        call(&shop, &format!("reconcile --since 2020-01-01 --until {today}")).assert_said(0, &["matching … 0"]);
+        call(&shop, &format!("dlq list --since {today}")).assert_said(0, &["midnight UTC"]);
+    }
 }

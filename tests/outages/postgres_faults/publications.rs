@@ -74,8 +74,10 @@ fn exits_when_outbox_is_unpublished_renamed_or_dropped_and_fill_recovers() {
 
 #[track_caller]
 fn fill_and_resume(rig: &Rig) {
-    fill(rig).assert_said(0, &["rows published", "walpost run"]);
-    assert!(!rig.call(&["status"]).output.contains("_skipped]"));
+    let filled = fill(rig);
+    filled.assert_said(0, &["rows published", "walpost run"]);
+    let status = rig.call(&["status"]).output;
+    assert!(!status.contains("_skipped]"), "{filled:?}\n{status}");
     resume(rig);
 }
 
@@ -207,7 +209,13 @@ fn reports_briefly_unpublished_outbox_and_fill_recovers() {
                 wait_until_ready(&relay);
                 assert!(rig.call(&["status"]).output.says(reported));
                 relay.stop(LIMIT).unwrap().assert_success();
-                fill_and_resume(&rig);
+                if label != "replaced" {
+                    return fill_and_resume(&rig);
+                }
+                // The fill leaves out the copied rows, and only a comparison can show that they have arrived.
+                fill(&rig).assert_said(0, &["10 rows published", "gap_stays_open"]);
+                rig.call(&["reconcile", "--gap"]).assert_said(0, &["the gap of public.outbox is closed"]);
+                resume(&rig);
             });
         }
     });

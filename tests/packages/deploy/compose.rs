@@ -49,3 +49,19 @@ fn monitoring_profile_is_optional_and_connects_its_services() {
     assert_eq!(grafana["environment"]["GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH"], dashboard);
     assert_eq!(mounted(grafana, &dashboard).parse::<Value>().unwrap()["uid"], "walpost");
 }
+
+#[test]
+#[ignore = "slow: installs Docker Compose"]
+fn the_host_reaches_both_servers_on_ports_of_its_choice() {
+    let mut compose = Tool::COMPOSE.command().unwrap();
+    compose.env("KAFKA_PORT", "29999").args(["config", "--format", "json"]);
+    let services = &output_of(&mut compose).parse::<Value>().unwrap()["services"];
+    for (name, published) in [("postgres", "15432"), ("kafka", "29999")] {
+        let port = &services[name]["ports"][0];
+        assert!(port["host_ip"] == "127.0.0.1" && port["published"] == published, "{port}");
+    }
+    let listeners = |name: &str| services["kafka"]["environment"][name].as_str().unwrap();
+    assert!(listeners("KAFKA_ADVERTISED_LISTENERS").ends_with("HOST://127.0.0.1:29999"));
+    assert!(listeners("KAFKA_LISTENERS").contains(&format!("HOST://:{}", services["kafka"]["ports"][0]["target"])));
+    assert_eq!(services["walpost"]["build"]["args"]["PROFILE"], "release");
+}

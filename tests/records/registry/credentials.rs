@@ -2,6 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use walpost_testkit::servers::{Certificates, Scratch, StubRegistry};
+use walpost_testkit::token_endpoint::TokenEndpoint;
 
 use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held};
@@ -90,4 +91,35 @@ fn rotated_file_needs_no_restart() {
         events.assert_numbers(&[(id, 1)]);
         stop(relay);
     }
+}
+
+#[test]
+#[ignore = "slow: waits for a hold"]
+fn oauth_outlasts_an_outage_and_sends_the_headers_of_confluent_cloud() {
+    let mut events = Events::new("registry_oauth", Mode::Wal);
+    let registry = StubRegistry::start().unwrap();
+    let id = registry.register("Placed", &numbered());
+    let certificates = Certificates::make(events.walpost.folder()).unwrap();
+    let endpoint = TokenEndpoint::start(&certificates, "relay", SECRET, LIMIT * 10).unwrap();
+    let keys = format!(
+        "{BY_TYPE}, token_url = {:?}, client_id = 'relay', client_secret = {SECRET:?}, scope = 'schemas', ca_file = {:?}, \
+         logical_cluster = 'lsrc-1', identity_pool_id = 'pool-2'",
+        endpoint.url(),
+        certificates.authority
+    );
+    events.use_registry(&registry.url(), &keys);
+    endpoint.state().is_down = true;
+    events.insert_number("Placed", 1);
+    let relay = events.start();
+    wait_until_held(&relay, "registry_unavailable");
+    relay.wait_for_log("no OAuth token is available", LIMIT).unwrap();
+    assert_eq!(registry.requests(), 0);
+    endpoint.state().is_down = false;
+    events.assert_numbers(&[(id, 1)]);
+    let log = relay.stop(LIMIT).unwrap().log;
+    let (request, token) = endpoint.state().issued.last().unwrap().clone();
+    assert!(request.contains("scope=schemas") && !log.contains(SECRET) && !log.contains(&token), "{request}\n{log}");
+    let sent = ["authorization", "target-sr-cluster", "confluent-identity-pool-id"]
+        .map(|name| registry.last_header(name).unwrap());
+    assert_eq!(sent, [format!("Bearer {token}").as_str(), "lsrc-1", "pool-2"]);
 }

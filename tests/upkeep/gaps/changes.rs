@@ -111,7 +111,7 @@ fn a_bypassed_outbox_does_not_stop_the_pruning_of_another() {
     let rig = begin(rig);
     rig.sql("CREATE RULE discard AS ON INSERT TO other DO INSTEAD NOTHING");
     call(&rig, "run --drain").assert_said(4, &["[outbox_rule_replaces_inserts]"]);
-    prune_published(&rig);
+    call(&rig, "prune --outbox public.events --older-than published --yes").assert_success();
     assert_eq!(keys(&rig), "");
 }
 
@@ -161,4 +161,18 @@ fn check_names_time_column_if_a_business_time_replaces_the_insert_time() {
     call(&rig, "check").assert_said(0, &["[time_column_ambiguous]", "time_column = \"created_at\""]);
     rig.configure(|config| config.outbox_key("time_column", "'happened'"));
     assert!(!call(&rig, "check").output.says("[time_column_ambiguous]"));
+}
+
+#[test]
+fn a_pattern_has_a_gap_if_one_of_its_tables_was_seen_unlogged() {
+    let (mut rig, _) = events_rig("gap_pattern_unlogged");
+    rig.configure(|config| config.outbox_key("table_pattern", &toml_string("public.event*")));
+    let rig = begin(rig);
+    change(&rig, &["ALTER TABLE events SET UNLOGGED", MISS]);
+    let inserts = "SELECT pg_stat_get_tuples_inserted('events'::regclass) > 0";
+    crate::support::rig::eventually("the statistics", || rig.value(inserts) == "t");
+    crate::support::events::stop(rig.start_streaming());
+    change(&rig, &["ALTER TABLE events SET LOGGED"]);
+    rig.catch_up();
+    assert_eq!(alarm(&rig), Some(ERROR));
 }

@@ -118,6 +118,7 @@ fn only_a_backfill_without_a_condition_closes_a_gap() {
     {
         let mut rig = with_gap("gap_backfill", &[LEAVE, MISS, JOIN]);
         rig.configure(|config| config.outbox_key("backfill", backfill));
+        rig.init();
         rig.catch_up();
         assert_eq!(alarm(&rig), expected, "{backfill}");
     }
@@ -147,4 +148,28 @@ fn a_fill_names_the_statement_that_init_cannot_run_without_the_slot() {
     change(&rig, &[JOIN]);
     call(&rig, fill).assert_success();
     assert_eq!((arrivals(&rig, "missed"), alarm(&rig)), (1, None));
+}
+
+#[test]
+#[ignore = "slow: waits for the statistics"]
+fn a_removal_keeps_the_gap_open_whatever_follows_it() {
+    let insert = "INSERT INTO events (aggregateid) VALUES ('later')";
+    let at_once = format!("BEGIN; TRUNCATE events; {insert}; COMMIT");
+    let removals: [(&[&str], &str); 3] = [
+        (&[&at_once], "SELECT 1"),
+        (&["TRUNCATE events", insert], "VACUUM FULL events"),
+        (&["DELETE FROM events WHERE aggregateid = 'missed'"], "SELECT pg_stat_reset()"),
+    ];
+    for (removal, cover) in removals {
+        let rig = plain("gap_removal");
+        change(&rig, &[LEAVE, MISS, JOIN]);
+        change(&rig, removal);
+        let counted = "SELECT n_tup_ins + n_tup_del FROM pg_stat_user_tables WHERE relname = 'events'";
+        eventually("the statistics", || rig.value(counted) == "3");
+        rig.catch_up();
+        change(&rig, &[cover]);
+        rig.catch_up();
+        call(&rig, "replay --gap --yes").assert_said(0, &[STAYS_OPEN]);
+        assert_eq!(alarm(&rig), Some(ERROR), "{removal:?}");
+    }
 }

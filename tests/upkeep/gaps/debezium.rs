@@ -6,15 +6,17 @@ use walpost_testkit::relay::{Relay, Says as _, toml_string};
 use super::{ERROR, JOIN, LEAVE, MISS, NO_INSERTS, SAME_OPTIONS, WARNING};
 use super::{add, alarm, arrivals, begin, change, suggestions};
 use crate::support::events::{call, keys, prune_published, stop};
+use crate::support::manual::{blocks, read};
 use crate::support::rig::{LIMIT, Rig, eventually};
+use crate::support::shell::section;
 
 const PUBLICATIONS: [&str; 2] = ["FOR TABLE events", "FOR ALL TABLES"];
 
 fn inherited(tables: &str) -> Rig {
     let mut rig = Rig::empty("gap_debezium");
     rig.sql(
-        "CREATE TABLE events (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text, aggregateid text,
-                              type text, payload jsonb)",
+        "CREATE TABLE events (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), aggregatetype text DEFAULT 'order',
+                              aggregateid text, type text, payload jsonb)",
     );
     rig.add_table("public.events", "events", &[]);
     change(&rig, &[&format!("CREATE PUBLICATION $ {tables}")]);
@@ -174,4 +176,34 @@ fn the_broker_can_change_and_a_fill_without_times_changes_nothing() {
         rig.configure(|config| config.kafka(&other_address));
         assert_clean(&rig, rig.start_streaming(), "events");
     }
+}
+
+#[test]
+fn the_time_column_of_the_handover_rewrites_nothing_and_resends_no_old_row() {
+    let mut rig = inherited("FOR ALL TABLES");
+    let page = read("docs/handover.md");
+    let file = rig.value("SELECT pg_relation_filenode('events')");
+    rig.sql(&blocks(section(&page, "Finish the handover"), "sql")[0].replace("outbox", "events"));
+    assert_eq!(rig.value("SELECT pg_relation_filenode('events')"), file);
+    rig.configure(|config| config.outbox_key("time_column", "'created_at'"));
+    add(&rig, "new");
+    assert_clean(&rig, rig.start_streaming(), "events");
+    call(&rig, "replay --since 1h --yes").assert_success();
+    assert_eq!(arrivals(&rig, "new"), 2);
+    rig.drop_slot();
+    add(&rig, "missed");
+    call(&rig, "repair --fill --yes").assert_success();
+    assert_eq!(["first", "missed"].map(|key| arrivals(&rig, key)), [1, 1]);
+}
+
+#[test]
+fn widening_the_publication_never_drops_a_row_filter() {
+    if Rig::empty("gap_version").value("SELECT current_setting('server_version_num')::int < 150000") == "t" {
+        return;
+    }
+    let rig = inherited("FOR TABLE events WHERE (aggregateid <> 'secret') WITH (publish = 'insert')");
+    call(&rig, "init --alter-publication all-tables").assert_said(4, &["[publication_row_filter]"]);
+    add(&rig, "secret");
+    rig.catch_up();
+    assert_eq!(arrivals(&rig, "secret"), 0);
 }

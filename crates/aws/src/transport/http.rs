@@ -20,8 +20,15 @@ const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Without a `pool`, each request connects to the host in its URL. That is for the services that issue credentials.
 pub(super) fn sdk_client(pool: Option<Arc<Client>>, options: &Options) -> SharedHttpClient {
-    let timeout = options.timeout;
-    let proxy = options.network.proxy.clone();
+    client(pool, options.network.proxy.clone(), options.timeout)
+}
+
+/// Returns a client for the services that issue credentials, without a proxy.
+pub(super) fn credentials_client(timeout: Duration) -> SharedHttpClient {
+    client(None, None, timeout)
+}
+
+fn client(pool: Option<Arc<Client>>, proxy: Option<Proxy>, timeout: Duration) -> SharedHttpClient {
     http_client_fn(move |settings, _| {
         // The SDK gives up quickly on a metadata service, which may not exist. It would wait 15 minutes for SQS.
         let wanted = settings.connect_timeout().zip(settings.read_timeout()).map(|(connect, read)| connect + read);

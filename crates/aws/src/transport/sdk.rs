@@ -12,6 +12,7 @@ use aws_config::stalled_stream_protection::StalledStreamProtectionConfig;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials as _, SharedCredentialsProvider};
+use aws_smithy_runtime_api::client::http::SharedHttpClient;
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::chain;
 use walpost_http::{Client, Uri};
@@ -75,17 +76,27 @@ pub(super) async fn configure(options: &Options, endpoint: &Uri, client: Arc<Cli
         .build())
 }
 
+pub(super) async fn provider_config(region: Region, client: SharedHttpClient) -> ProviderConfig {
+    let config = ProviderConfig::without_region()
+        .with_behavior_version(Some(BehaviorVersion::latest()))
+        .with_region(Some(region))
+        .with_http_client(client);
+    config
+        .clone()
+        .with_use_fips(use_fips_provider(&config).await)
+        .with_use_dual_stack(use_dual_stack_provider(&config).await)
+}
+
+pub(super) fn describe(error: &CredentialsError) -> String {
+    // The SDK lists each provider of the chain on its own line.
+    let cause = chain(error).split_whitespace().collect::<Vec<_>>().join(" ");
+    format!("cannot load AWS credentials: {cause}")
+}
+
 /// Returns a provider that has worked once. The SDK renews temporary credentials through it.
 async fn credentials(options: &Options) -> Result<SharedCredentialsProvider, SendError> {
     let region = Region::new(options.region.clone());
-    let config = ProviderConfig::without_region()
-        .with_behavior_version(Some(BehaviorVersion::latest()))
-        .with_region(Some(region.clone()))
-        .with_http_client(sdk_client(None, options));
-    let config = config
-        .clone()
-        .with_use_fips(use_fips_provider(&config).await)
-        .with_use_dual_stack(use_dual_stack_provider(&config).await);
+    let config = provider_config(region.clone(), sdk_client(None, options)).await;
     let provider = match &options.login {
         Login::Key(key) => SharedCredentialsProvider::new(key.clone()),
         Login::Profile(name) => {
@@ -105,13 +116,11 @@ async fn credentials(options: &Options) -> Result<SharedCredentialsProvider, Sen
         CredentialsError::CredentialsNotLoaded(_) | CredentialsError::InvalidConfiguration(_) => ErrorKind::Denied,
         _ => ErrorKind::Unreachable,
     };
-    // The SDK lists each provider of the chain on its own line.
-    let cause = chain(&error).split_whitespace().collect::<Vec<_>>().join(" ");
     let hint = match &options.login {
         Login::Profile(name) => format!("check that the AWS configuration files have the profile {name:?}"),
         _ => "give walpost an IAM role, or set profile or access_key_id".to_owned(),
     };
-    Err(SendError::new(kind, format!("cannot load AWS credentials: {cause}")).hint(hint))
+    Err(SendError::new(kind, describe(&error)).hint(hint))
 }
 
 #[cfg(test)]

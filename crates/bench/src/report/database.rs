@@ -1,4 +1,4 @@
-//! Holds and renders the results of the database and fill workloads, which can each be published separately.
+//! Holds and renders the results of the database, fill and soak workloads, which can each be published separately.
 
 use std::fmt;
 
@@ -19,6 +19,23 @@ const STEADY: &[Metric] = &[
     Metric::P50Ms,
 ];
 const SINGLE: &[Metric] = &[Metric::DrainSeconds, Metric::WalPerEvent];
+const ROUND_TRIPS: &[Metric] = &[
+    Metric::StatusRoundTrips,
+    Metric::CheckRoundTrips,
+    Metric::ExplainRoundTrips,
+    Metric::WaitRoundTrips,
+    Metric::StartRoundTrips,
+];
+const SOAK: &[Metric] = &[
+    Metric::P50Ms,
+    Metric::LatencyDrift,
+    Metric::PeakMb,
+    Metric::MemoryDrift,
+    Metric::TableMb,
+    Metric::TableDrift,
+    Metric::SlotWalMb,
+    Metric::SlotWalDrift,
+];
 const FILL: &[Metric] = &[Metric::AutomaticFillSeconds, Metric::ManualFillSeconds];
 const ROWS: &[Metric] = &[
     Metric::PruneGrowth,
@@ -52,7 +69,15 @@ impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Measured with `{}`. The baseline's results are in brackets.\n", self.command)?;
         let growth = "growth of the buffers";
-        let tables = [("`database`", STEADY), ("job", SINGLE), (growth, ROWS), (growth, TENANTS), ("`fill`", FILL)];
+        let tables = [
+            ("`database`", STEADY),
+            ("job", SINGLE),
+            ("round trips", ROUND_TRIPS),
+            (growth, ROWS),
+            (growth, TENANTS),
+            ("`fill`", FILL),
+            ("`soak`", SOAK),
+        ];
         for (title, metrics) in tables {
             if self.contests.iter().all(|contest| metrics_of(contest) != metrics) {
                 continue;
@@ -71,6 +96,8 @@ fn metrics_of(contest: &Contest) -> &'static [Metric] {
     match case.work {
         Work::Steady(_) => STEADY,
         Work::OneEvent | Work::WeekOfRows(_) => SINGLE,
+        Work::RoundTrips => ROUND_TRIPS,
+        Work::Soak(_) => SOAK,
         Work::Rows(_) => ROWS,
         Work::Tenants(_) => TENANTS,
     }

@@ -61,6 +61,17 @@ pub(crate) enum Metric {
     ManualFillSeconds,
     WalPerEvent,
     MostLogins,
+    TableMb,
+    SlotWalMb,
+    LatencyDrift,
+    MemoryDrift,
+    TableDrift,
+    SlotWalDrift,
+    StatusRoundTrips,
+    CheckRoundTrips,
+    ExplainRoundTrips,
+    WaitRoundTrips,
+    StartRoundTrips,
     StartGrowth,
     CheckGrowth,
     StatusGrowth,
@@ -87,6 +98,7 @@ impl Metric {
     }
 
     /// Returns the explanation for the page's table of columns.
+    #[expect(clippy::too_many_lines, reason = "it has one text for each variant")]
     pub(super) fn description(self) -> &'static str {
         match self {
             Self::EventsPerSecond => {
@@ -144,6 +156,16 @@ impl Metric {
                 "time from the start of the process to its first event"
             }
             Self::WalPerEvent => "WAL of an insert and its commit",
+            Self::StatusRoundTrips
+            | Self::CheckRoundTrips
+            | Self::ExplainRoundTrips
+            | Self::WaitRoundTrips
+            | Self::StartRoundTrips => "round trips to the database, one after another",
+            Self::TableMb => "largest size of the outbox with its indexes",
+            Self::SlotWalMb => "most WAL that the slot retained",
+            Self::LatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => {
+                "the last third of the time, divided by the second"
+            }
             Self::MostLogins => "new connections of the job that opens most",
             Self::StartGrowth
             | Self::CheckGrowth
@@ -209,6 +231,14 @@ impl Metric {
             Self::AutomaticFillSeconds => ("automatic s", 2),
             Self::ManualFillSeconds => ("by hand s", 2),
             Self::WalPerEvent => ("WAL bytes for an event", 0),
+            Self::StatusRoundTrips => ("`status`", 0),
+            Self::CheckRoundTrips => ("`check`", 0),
+            Self::ExplainRoundTrips => ("`explain`", 0),
+            Self::WaitRoundTrips => ("`wait`", 0),
+            Self::StartRoundTrips => ("start to first event", 0),
+            Self::TableMb => ("table MB", 1),
+            Self::SlotWalMb => ("retained WAL MB", 1),
+            Self::LatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => ("drift", 2),
             Self::MostLogins => ("most logins", 0),
             Self::StartGrowth => ("start", 1),
             Self::CheckGrowth => ("check", 1),

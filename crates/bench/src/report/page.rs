@@ -25,6 +25,8 @@ const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not ed
 const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
 const BEGIN_DATABASE: &str = "<!-- Begin generated database results. Do not edit. -->";
 const END_DATABASE: &str = "<!-- End generated database results. -->";
+const BEGIN_SOAK: &str = "<!-- Begin generated soak results. Do not edit. -->";
+const END_SOAK: &str = "<!-- End generated soak results. -->";
 const BEGIN_FILL: &str = "<!-- Begin generated fill results. Do not edit. -->";
 const END_FILL: &str = "<!-- End generated fill results. -->";
 const BEGIN_DEFERRAL: &str = "<!-- Begin generated deferral results. Do not edit. -->";
@@ -55,6 +57,8 @@ pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
     let page = replace(&page, BEGIN_DATABASE, END_DATABASE, &database)?;
     let fill = report.fill.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_FILL, END_FILL, &fill)?;
+    let soak = report.soak.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
+    let page = replace(&page, BEGIN_SOAK, END_SOAK, &soak)?;
     let deferral = report.deferral.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
     let page = replace(&page, BEGIN_DEFERRAL, END_DEFERRAL, &deferral)?;
     replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
@@ -166,6 +170,7 @@ mod tests {
             (BEGIN_DATABASE, END_DATABASE),
             (BEGIN_DEFERRAL, END_DEFERRAL),
             (BEGIN_FILL, END_FILL),
+            (BEGIN_SOAK, END_SOAK),
             (BEGIN_DESTINATIONS, END_DESTINATIONS),
         ];
         let page =

@@ -34,6 +34,8 @@ section! {
             "Wait if PostgreSQL is decoding a large transaction. If a standby in `synchronized_standby_slots` lags, \
              restore it or remove it from that setting.");
     WAITING_FOR_STANDBY = "waiting_for_standby": "A commit waits for a synchronous standby. Connect one.";
+    CONNECTION_LIMIT_LOW = "connection_limit_low" (Lasting):
+        "The `CONNECTION LIMIT` of the role or the database is too low for an instance. Raise it.";
     WAITING_FOR_LOCK = "waiting_for_lock" (Passing): "A statement waits for another session's lock. End that session.";
 }
 
@@ -53,6 +55,8 @@ section! {
         "PostgreSQL rejected the login. After a successful start, the relay retries.",
         Advice::cause(Severity::Error, "The PostgreSQL login fails", "the-relay-keeps-reconnecting",
             "Correct the password file, the role or `pg_hba.conf`.");
+    IAM_TOKEN_FAILED = "iam_token_failed":
+        "`source.aws_iam` found no AWS credentials. See [IAM login](managed-services.md#iam-login).";
     PASSWORD_COMMAND_FAILED = "password_command_failed":
         "`source.password_command` did not print a password. Run it by hand.";
     PASSWORD_RELOAD_FAILED = "password_reload_failed" (Lasting):

@@ -125,7 +125,9 @@ impl<'a> Planner<'a> {
     }
 
     fn worst_evidence(&self, outbox: &OutboxFacts) -> Option<Evidence> {
-        if evidence::never_had_rows(self.records, outbox) {
+        // The remaining partitions say nothing about the rows of one that has left.
+        let has_lost_partition = outbox.details.former_table.is_none() && self.has_lost_leaf(outbox, true);
+        if evidence::never_had_rows(self.records, outbox) && !has_lost_partition {
             return None;
         }
         let mut all = evidence::in_period(self.records, outbox);
@@ -181,8 +183,15 @@ impl<'a> Planner<'a> {
         if is_other_table {
             gap.forget_place();
         }
+        // A reset of the statistics erases the only sign of the deletes since the start of the gap.
+        let counted_before = self.records.deletes.get(&outbox.table.to_string()).copied().unwrap_or(0);
+        if outbox.deletes < counted_before && !is_other_table {
+            gap.details.has_rows_elsewhere |= counted_before > gap.details.deletes;
+        }
         let was_former_table_outside = outbox.details.former_table == Some(FormerTable::Unpublished);
-        gap.details.has_rows_elsewhere |= has_lost_leaf || is_other_table || was_former_table_outside;
+        // A restored table has another OID too, but all its rows.
+        let is_replaced = is_other_table && outbox.details.former_table.is_some();
+        gap.details.has_rows_elsewhere |= has_lost_leaf || is_replaced || was_former_table_outside;
     }
 
     fn store_state(&mut self, outbox: &OutboxFacts) {

@@ -1,6 +1,7 @@
 //! A problem that a check or the running relay has found.
 
 use std::fmt;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::Diagnostic;
 use super::hint::Hint;
@@ -22,6 +23,21 @@ pub struct Finding {
     pub cause: Option<String>,
     /// The next step. It may be empty.
     pub hint: Hint,
+    /// The missing topic that it is about, or that causes it.
+    pub missing_topic: Option<TopicId>,
+}
+
+/// Links the findings about one topic. It is a hash, because many functions return a finding, which must stay small.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicId([u8; 6]);
+
+impl TopicId {
+    /// Returns the ID of the topic with this name.
+    #[must_use]
+    pub fn of(name: &str) -> Self {
+        let [id @ .., _, _] = BuildHasherDefault::<DefaultHasher>::default().hash_one(name).to_be_bytes();
+        Self(id)
+    }
 }
 
 impl Finding {
@@ -33,7 +49,15 @@ impl Finding {
         message: impl Into<String>,
         hint: impl Into<Hint>,
     ) -> Self {
-        Self { severity, code, subject: subject.into(), message: message.into(), cause: None, hint: hint.into() }
+        Self {
+            severity,
+            code,
+            subject: subject.into(),
+            message: message.into(),
+            cause: None,
+            hint: hint.into(),
+            missing_topic: None,
+        }
     }
 
     /// Creates a finding that stops delivery or loses events.
@@ -54,7 +78,7 @@ impl Finding {
     /// Gives a diagnostic a severity and a subject.
     pub fn of(severity: Severity, subject: impl Into<String>, diagnostic: Diagnostic) -> Self {
         let Diagnostic { code, what, cause, hint } = diagnostic;
-        Self { severity, code, subject: subject.into(), message: what, cause, hint }
+        Self { severity, code, subject: subject.into(), message: what, cause, hint, missing_topic: None }
     }
 
     /// Adds the cause.

@@ -9,6 +9,7 @@ use super::batch::{Batch, OrderKey};
 use super::leases::{Leases, valid_until};
 use super::pace::Pace;
 use super::publisher::{Fatal, Publisher};
+use super::work_time::WorkTime;
 use super::{BUCKETS, Grant, Outcomes, Read, Request, Row, Rows, Settings, slow_keys};
 use crate::delivery::breaker::Breaker;
 use crate::diagnostics::failure::Failure;
@@ -109,6 +110,7 @@ pub struct Poller {
     writing: Option<Writing>,
     next_write_at: Moment,
     next_sweep_at: Moment,
+    sweep_time: WorkTime,
     write_backoff: Backoff,
     /// When the first write was requested that has not succeeded yet.
     unwritten_since: Option<Moment>,
@@ -142,6 +144,7 @@ impl Poller {
             writing: None,
             next_write_at: now,
             next_sweep_at: now,
+            sweep_time: WorkTime::default(),
             write_backoff: backoff,
             unwritten_since: None,
             offer_at: None,
@@ -291,12 +294,12 @@ impl Poller {
     /// Handles the result of a sweep: whether it released rows, or `None` if it failed.
     pub fn swept(&mut self, has_released: Option<bool>, now: Moment) {
         let Some(Writing::Sweep(started_at)) = self.writing.take() else { return };
+        let work = self.sweep_time.after_run(has_released.map(|_| now.since(started_at)).unwrap_or_default());
         if has_released == Some(true) {
             (self.active_at, self.next_read_at) = (now, now);
-            self.next_sweep_at = now.after(now.since(started_at));
+            self.next_sweep_at = now.after(work);
         } else {
-            let cost = has_released.map(|_| now.since(started_at) * SWEEP_PAUSE_FACTOR).unwrap_or_default();
-            self.next_sweep_at = now.after(SWEEP_INTERVAL.max(cost));
+            self.next_sweep_at = now.after(SWEEP_INTERVAL.max(work * SWEEP_PAUSE_FACTOR));
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::Outcomes;
 use super::batch::{Batch, OrderKey};
+use super::work_time::WorkTime;
 use crate::time::Moment;
 
 const DETACH_INTERVAL: Duration = Duration::from_secs(1);
@@ -26,6 +27,7 @@ pub(super) struct Skipping {
     pub(super) hidden_buckets: BTreeSet<u8>,
     is_running: bool,
     not_before: Option<Moment>,
+    read_time: WorkTime,
 }
 
 impl Skipping {
@@ -48,7 +50,7 @@ impl Skipping {
 
     pub(super) fn read_ended(&mut self, requested_at: Moment, now: Moment) {
         if self.is_running {
-            self.not_before = Some(now.after(now.since(requested_at) * SKIP_PAUSE_FACTOR));
+            self.not_before = Some(now.after(self.read_time.after_run(now.since(requested_at)) * SKIP_PAUSE_FACTOR));
         }
     }
 }

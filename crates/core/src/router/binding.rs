@@ -136,6 +136,9 @@ impl Binding {
         placed.extend(extensions.schema_header.iter().map(|name| {
             Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(finder.schema.to_owned().into()) })
         }));
+        for (name, value) in &extensions.constant_headers {
+            placed.push(Placed::Constant(Header { name: Arc::from(name.as_str()), value: Some(value.clone().into()) }));
+        }
         if extensions.has_type_header {
             let column = finder.find(&extensions.type_column, Role::EVENT_TYPE).map(|(column, _)| column);
             placed.push(Placed::Type(Arc::from(super::internal::TYPE_HEADER), column));

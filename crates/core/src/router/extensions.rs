@@ -42,6 +42,9 @@ pub struct Extensions {
     /// Unstable. The values that are read from inside JSON columns. Each hides a column with its name.
     #[doc(hidden)]
     pub json_fields: Vec<super::internal::JsonField>,
+    /// Unstable. The names and values of the headers that every record gets.
+    #[doc(hidden)]
+    pub constant_headers: Vec<(String, String)>,
     /// Unstable. Whether the records have no key.
     #[doc(hidden)]
     pub is_keyless: bool,

@@ -42,7 +42,19 @@ pub(super) fn import(import: &mut Import<'_>) {
 fn credentials(import: &mut Import<'_>, login: Option<String>) {
     let prefixes = ["apicurio.auth.", "apicurio.registry.auth."];
     let mut take = |name: &str| prefixes.iter().find_map(|prefix| import.take(&format!("{prefix}{name}")));
-    if let Some(username) = take("username") {
+    if let Some(client_id) = take("client.id") {
+        let url = take("service.token.endpoint");
+        let secret = take("client.secret").unwrap_or_default();
+        if let Some(scope) = take("client.scope") {
+            import.value("scope", &scope);
+        }
+        match url {
+            Some(url) => import.value("token_url", &url),
+            None => import.variable("token_url"),
+        }
+        import.value("client_id", &client_id);
+        import.secret("client_secret", &secret);
+    } else if let Some(username) = take("username") {
         let password = take("password").unwrap_or_default();
         import.value("username", &username);
         import.secret("password", &password);

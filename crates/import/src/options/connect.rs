@@ -136,16 +136,15 @@ pub(super) const TRANSFORMS: Group = Group {
         "org.apache.kafka.connect.transforms.TimestampRouter", "", "" .. "", Decide:
             "walpost does not add timestamps to topic names; write the time into the route.by.field column.";
         "org.apache.kafka.connect.transforms.Filter", "", "" .. "", Decide:
-            "walpost publishes every outbox row; on PostgreSQL 15 and later, add a row filter (WHERE) to the \
-             publication.";
+            "walpost does not run predicates or scripts; filter by route or type with the keys under \"Filters\" in \
+             docs/outboxes.md, or on PostgreSQL 15 and later with a row filter (WHERE) of the publication.";
         "io.debezium.transforms.Filter", "", "1.2" .. "", Decide:
-            "walpost publishes every outbox row; on PostgreSQL 15 and later, add a row filter (WHERE) to the \
-             publication.";
+            "walpost does not run predicates or scripts; filter by route or type with the keys under \"Filters\" in \
+             docs/outboxes.md, or on PostgreSQL 15 and later with a row filter (WHERE) of the publication.";
         "io.debezium.transforms.ContentBasedRouter", "", "1.2" .. "", Decide:
             "walpost does not run scripts; write the topic into the route.by.field column.";
         "org.apache.kafka.connect.transforms.InsertHeader", "", "" .. "", Decide:
-            "a constant header needs a column; run ALTER TABLE … ADD COLUMN … DEFAULT '…' and add it to \
-             table.fields.additional.placement.";
+            "add the header to constant_headers in [[outbox]].";
         "org.apache.kafka.connect.transforms.DropHeaders", "", "" .. "", Decide:
             "records have the headers that the router adds; set extended.headers.enabled = false to drop the context \
              headers.";

@@ -47,7 +47,9 @@ pub(super) const DATABASE: Group = Group {
         "driver.*", "", "2.0" .. "", Cannot:
             "Debezium passes it to pgjdbc, which walpost does not use. You can add libpq parameters to `source.url`.";
         "connection.validation.timeout.ms", "60000", "3.2" .. "", Better: "use `source.connect_timeout_ms`.";
-        "connection.factory.class", "", "1.3" .. "", Cannot: "walpost cannot load Java classes.";
+        "connection.factory.class", "", "1.3" .. "", Cannot:
+            "walpost cannot load Java classes. Only `PostgresAwsIamConnectionFactory` is converted, to \
+             `source.aws_iam`.";
     },
 };
 

@@ -18,7 +18,8 @@ pub(crate) const CONFLUENT: Group = Group {
         "schema.registry.url", "", "" .. "", Same: "becomes `url`. Of several URLs, walpost uses the first.";
         "value.subject.name.strategy", "TopicNameStrategy", "" .. "", Same:
             "Confluent's three strategies become `subject`. The record's name comes from `record_name`.";
-        "auto.register.schemas", "true", "" .. "", Better: "walpost never registers a schema.";
+        "auto.register.schemas", "true", "" .. "", Cannot:
+            "walpost never registers a schema, so register each version yourself.";
         "use.latest.version", "false", "" .. "", Better: "walpost uses the latest version, unless you set `version`.";
         "use.schema.id", "-1", "" .. "", Decide: "set `version` in [outbox.registry] to that schema's version.";
         "use.latest.with.metadata", "", "" .. "", Decide: "set `version` in [outbox.registry] to the version to use.";
@@ -33,8 +34,15 @@ pub(crate) const CONFLUENT: Group = Group {
             "with the source `USER_INFO`, it becomes `username` and `password`. The password becomes a reference.";
         "bearer.auth.token", "", "" .. "", Same: "becomes `token`, as a reference.";
         "bearer.auth.credentials.source", "STATIC_TOKEN", "" .. "", Decide:
-            "walpost does not fetch OAuth tokens; set `token`, or `username` and `password`, in [outbox.registry].";
-        "bearer.auth.*", "", "" .. "", Cannot: "walpost does not fetch OAuth tokens for a registry.";
+            "`OAUTHBEARER` and `SASL_OAUTHBEARER_INHERIT` are converted. walpost cannot load a custom provider; set \
+             `token` or `token_url` in [outbox.registry].";
+        "bearer.auth.issuer.endpoint.url", "", "" .. "", Same: "becomes `token_url`.";
+        "bearer.auth.client.id", "", "" .. "", Same: "becomes `client_id`.";
+        "bearer.auth.client.secret", "", "" .. "", Same: "becomes `client_secret`, as a reference.";
+        "bearer.auth.scope", "", "" .. "", Same: "becomes `scope`.";
+        "bearer.auth.logical.cluster", "", "" .. "", Same: "becomes `logical_cluster`.";
+        "bearer.auth.identity.pool.id", "", "" .. "", Same: "becomes `identity_pool_id`.";
+        "bearer.auth.*", "", "" .. "", Cannot: "walpost renews a token after half its lifetime, and checks no claims.";
         "schema.registry.ssl.truststore.*", "", "" .. "", Same: "the store becomes `ca_file`, a PEM file.";
         "schema.registry.ssl.keystore.*", "", "" .. "", Same:
             "the store becomes `certificate_file` and `key_file`, which are PEM files.";
@@ -58,7 +66,8 @@ pub(crate) const APICURIO: Group = Group {
         "apicurio.registry.id-handler", "", "" .. "", Same: "walpost writes a four-byte ID.";
         "apicurio.registry.headers.enabled", "", "" .. "", Same: "walpost writes the ID into the value.";
         "apicurio.registry.use-id", "", "" .. "", Same: "the Confluent API returns content IDs.";
-        "apicurio.registry.auto-register", "false", "" .. "", Better: "walpost never registers a schema.";
+        "apicurio.registry.auto-register", "false", "" .. "", Cannot:
+            "walpost never registers a schema, so register each version yourself.";
         "apicurio.registry.find-latest", "false", "" .. "", Better:
             "walpost uses the latest version, unless you set `version`.";
         "apicurio.registry.artifact-resolver-strategy", "TopicIdStrategy", "" .. "", Decide:
@@ -70,9 +79,11 @@ pub(crate) const APICURIO: Group = Group {
         "apicurio.registry.avro.encoding", "BINARY", "" .. "", Decide: "walpost writes Avro's binary encoding.";
         "apicurio*auth.username", "", "" .. "", Same: "becomes `username`.";
         "apicurio*auth.password", "", "" .. "", Same: "becomes `password`, as a reference.";
-        "apicurio*auth.client.id", "", "" .. "", Decide:
-            "walpost does not fetch OAuth tokens; set `token`, or `username` and `password`, in [outbox.registry].";
-        "apicurio*auth.*", "", "" .. "", Cannot: "walpost does not fetch OAuth tokens for a registry.";
+        "apicurio*auth.client.id", "", "" .. "", Same: "becomes `client_id`.";
+        "apicurio*auth.client.secret", "", "" .. "", Same: "becomes `client_secret`, as a reference.";
+        "apicurio*auth.client.scope", "", "" .. "", Same: "becomes `scope`.";
+        "apicurio*auth.service.token.endpoint", "", "" .. "", Same: "becomes `token_url`.";
+        "apicurio*auth.*", "", "" .. "", Cannot: "give the whole address of the token endpoint as `token_url`.";
         "apicurio.registry.*.truststore.*", "", "" .. "", Same: "the store becomes `ca_file`, a PEM file.";
         "apicurio.registry.*.keystore.*", "", "" .. "", Same:
             "the store becomes `certificate_file` and `key_file`, which are PEM files.";

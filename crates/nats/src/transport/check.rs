@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use walpost_core::internal::Finding;
 use walpost_sink::{
-    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, blocked, closed_route, unsafe_setting, untested,
+    ErrorKind, SHORT_RETENTION_SECONDS, SendError, Servers, blocked, closed_route, is_older, unsafe_setting, untested,
 };
 
 use super::JetStream;
@@ -16,12 +16,20 @@ use super::options::TLS;
 
 pub(super) async fn findings(jetstream: &JetStream, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let mut findings = Vec::from_iter(jetstream.options.servers.exposure(TLS));
+    findings.extend(old_version(&jetstream.session.client.server_info().version));
     let types =
         if jetstream.options.subjects.has_type() { ", and that a stream has the subject of its type" } else { "" };
     findings.push(untested("sink.nats", &format!("only an event can test the permission to publish{types}"), ""));
     let subjects =
         topics.iter().filter(|topic| is_subject(topic)).flat_map(|topic| jetstream.options.subjects.all(topic));
     check_subjects(jetstream, subjects.collect(), findings).await
+}
+
+fn old_version(version: &str) -> Option<Finding> {
+    let message = format!(
+        "the server has version {version}, which can evict a stored event from a full stream despite `discard: new`"
+    );
+    is_older(version, [2, 10]).then(|| unsafe_setting("sink.nats", &message, "upgrade to NATS 2.10.27 or later"))
 }
 
 /// Checks the streams that may take the topics with these prefixes.

@@ -10,7 +10,7 @@ use crate::client::sql::{Session, field};
 /// The functions without which a relay cannot publish: in both modes, in WAL mode, and in poll mode.
 const RELAY: &str = "pg_current_xact_id pg_get_expr pg_is_in_recovery pg_last_wal_replay_lsn pg_partition_ancestors";
 const WAL_RELAY: &str = "pg_current_snapshot pg_current_wal_flush_lsn pg_current_wal_insert_lsn \
-    pg_get_publication_tables pg_partition_tree pg_size_bytes pg_snapshot_xmax pg_snapshot_xmin \
+    pg_size_bytes pg_snapshot_xmax pg_snapshot_xmin \
     pg_stat_get_bgwriter_stat_reset_time pg_stat_get_db_stat_reset_time pg_stat_get_wal_senders pg_visible_in_snapshot";
 const POLL_RELAY: &str = "pg_advisory_xact_lock pg_postmaster_start_time pg_relation_filenode";
 
@@ -26,7 +26,8 @@ const OTHER: &str = "pg_advisory_lock_shared pg_advisory_unlock pg_advisory_unlo
 const WAL_OTHER: &str = "pg_advisory_xact_lock pg_control_checkpoint pg_copy_logical_replication_slot \
                          pg_create_logical_replication_slot pg_drop_replication_slot \
                          pg_logical_slot_get_binary_changes pg_logical_slot_peek_binary_changes pg_relation_filenode \
-                         pg_sleep_for pg_stat_get_tuples_inserted pg_postmaster_start_time pg_try_advisory_lock_shared";
+                         pg_sleep_for pg_stat_get_tuples_inserted pg_postmaster_start_time pg_try_advisory_lock_shared \
+                         pg_get_publication_tables";
 
 const DENIED: &str = "
 SELECT proname::text AS name, oid::regprocedure::text AS signature, quote_ident(current_user) AS role FROM pg_proc

@@ -13,11 +13,12 @@ mod server;
 pub(crate) mod table;
 
 pub use crate::wal::slot::slot_state;
+use futures_util::future::try_join_all;
 pub use insert_path::{InsertPath, insert_paths};
 pub(crate) use insert_path::{Link, Target};
 pub use locks::{LockWait, Writer, describe_processes, lock_wait, writers};
-pub(crate) use publication::members_of;
 pub use publication::{Entry, LateMember, Publication, PublishedTable, late_members, publications, publications_of};
+pub(crate) use publication::{members_of, publications_around};
 pub(crate) use server::read_server;
 pub use server::{Role, Server, encoding, is_walsender_busy, role, server_state, verified_role, version};
 pub use table::{
@@ -90,26 +91,35 @@ pub struct Inspection {
 /// The session has ended, or a catalog cannot be read. A failed replication connection is not an error, and is returned
 /// in [`Inspection::replication_refused`].
 pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: &Subject) -> Result<Inspection, Error> {
-    let (mut server, pid) = read_server(session).await?;
-    let mut role = role(session).await?;
-    let slot = slot_state(session, &subject.slot).await?;
-    let slot_names = slot_names(session).await?;
-    let publication_names = publication::publication_names(session).await?;
-    let checkpoint_table = table::checkpoint_table(session).await?;
-    let dead_letter_table = table::dead_letter_table(session).await?;
-    let publications = publications(session, &subject.publications).await?;
-    let mut tables = Vec::new();
-    for outbox in &subject.outboxes {
-        tables.push(inspect_table(session, outbox).await?);
-    }
-    let (_, pid_afterwards) = read_server(session).await?;
+    let replication = async {
+        if session.is_observer() {
+            return Ok(None);
+        }
+        Ok(Some(replication::identify_system(settings, session.endpoint()).await))
+    };
+    // The server's walsenders are counted before this function's own one starts.
+    let ((mut server, pid), mut role, slot, slot_names, publication_names, checkpoint_table, dead_letter_table) = tokio::try_join!(
+        read_server(session),
+        role(session),
+        slot_state(session, &subject.slot),
+        slot_names(session),
+        publication::publication_names(session),
+        table::checkpoint_table(session),
+        table::dead_letter_table(session),
+    )?;
+    let outboxes: Vec<&str> = subject.outboxes.iter().map(|outbox| outbox.table.table.as_str()).collect();
+    let (publications, tables, pid_afterwards, replication) = tokio::try_join!(
+        publications_around(session, &subject.publications, &outboxes),
+        inspect_tables(session, &subject.outboxes),
+        session.query_value::<i32>("SELECT pg_backend_pid()", &[]),
+        replication,
+    )?;
     server.is_direct &= pid == pid_afterwards;
-    let replication = replication::identify_system(settings, session.endpoint()).await;
-    if let Ok(identity) = &replication {
+    if let Some(Ok(identity)) = &replication {
         (server.system, server.timeline) = *identity;
         role.may_replicate = true;
     }
-    let replication_refused = replication.err();
+    let replication_refused = replication.and_then(Result::err);
     Ok(Inspection {
         server,
         role,
@@ -122,6 +132,21 @@ pub async fn inspect(session: &Session, settings: &ConnectionSettings, subject: 
         tables,
         replication_refused,
     })
+}
+
+/// Reads the outboxes, several in each round trip.
+pub(crate) async fn inspect_tables(
+    session: &Session,
+    outboxes: &[OutboxSubject],
+) -> Result<Vec<InspectedTable>, Error> {
+    const TOGETHER: usize = 25;
+    let mut tables = Vec::new();
+    // The first one prepares the statements for the others.
+    let (first, others) = outboxes.split_at(outboxes.len().min(1));
+    for chunk in std::iter::once(first).chain(others.chunks(TOGETHER)) {
+        tables.extend(try_join_all(chunk.iter().map(|outbox| inspect_table(session, outbox))).await?);
+    }
+    Ok(tables)
 }
 
 /// Runs a query and returns its `name` column.

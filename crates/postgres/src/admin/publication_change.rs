@@ -37,7 +37,7 @@ impl PublicationChange {
     /// Returns the command that makes this change.
     #[must_use]
     pub fn hint(self) -> Hint {
-        let hint = Hint::new("run as the publication's owner: ");
+        let hint = Hint::new("as the publication's owner, run: ");
         match self {
             Self::OnlyOutboxes => hint.walpost("init --alter-publication only-outboxes"),
             Self::AllTables => Hint::new("run as a superuser: ").walpost("init --alter-publication all-tables"),

@@ -10,10 +10,12 @@
 //! transaction ids, and a row without a timestamp is older than that whole range. If any known timestamp is before the
 //! gap, so is every unknown one ([`TracksCommits::reaches`]).
 
+use std::sync::LazyLock;
 use walpost_core::internal::fill::Counts;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 
+use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::server_time::ServerTime;
@@ -66,7 +68,8 @@ pub struct Changes {
 }
 
 // Statistics are kept for each partition; the root has none.
-const OUTBOX: &str = "
+static OUTBOX: LazyLock<String> = LazyLock::new(|| {
+    format!("
 SELECT c.oid, c.relkind = 'p' AS is_partitioned, has_table_privilege(c.oid, 'SELECT') AS may_be_read,
        row_security_active(c.oid) AS hides_rows,
        s.inserts, s.updates, s.deletes
@@ -74,8 +77,9 @@ FROM pg_class c
 CROSS JOIN LATERAL (
     SELECT sum(pg_stat_get_tuples_inserted(relid))::int8 AS inserts, sum(pg_stat_get_tuples_updated(relid))::int8 AS updates,
            sum(pg_stat_get_tuples_deleted(relid))::int8 AS deletes
-    FROM (SELECT c.oid AS relid UNION SELECT relid::oid FROM pg_partition_tree(c.oid)) AS tables) AS s
-WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text AND c.relkind IN ('r', 'p')";
+    FROM ({}) AS tables) AS s
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = $1::text) AND c.relname = $2::text AND c.relkind IN ('r', 'p')", partition_tree("c.oid"))
+});
 
 // The oldest tracked transaction may have rolled back or written nothing, so the next 10,000 are searched too.
 const OLDEST_COMMIT_TIME: &str = "
@@ -91,7 +95,7 @@ const KEY: &str = "hashtextextended('walpost repair of ' || $1::text, 0)";
 /// # Errors
 /// The session has ended.
 pub async fn outbox(session: &Session, name: &TableName) -> Result<Option<Outbox>, Error> {
-    let rows = session.query_prepared(OUTBOX, &[&name.schema, &name.table]).await?;
+    let rows = session.query_prepared(&OUTBOX, &[&name.schema, &name.table]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Outbox {
         id: field(row, "oid")?,

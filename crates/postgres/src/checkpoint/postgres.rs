@@ -187,6 +187,7 @@ impl PostgresStore {
                 Ok(rows) => return Ok(rows),
                 Err(source) => {
                     let is_dead = self.session.as_ref().is_none_or(Session::is_closed)
+                        || source.is_end_of_session()
                         || matches!(
                             source,
                             SqlError::Unreachable { .. } | SqlError::Connection { .. } | SqlError::Deadline { .. }

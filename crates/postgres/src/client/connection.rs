@@ -9,7 +9,7 @@ mod keywords;
 mod parameters;
 mod parse;
 mod passfile;
-mod password;
+pub(crate) mod password;
 pub(crate) mod require_auth;
 mod service;
 pub(crate) mod tls_options;

@@ -135,6 +135,13 @@ pub enum Error {
         /// The value.
         value: String,
     },
+    /// Unstable. `source.aws_iam` did not produce a token.
+    #[doc(hidden)]
+    #[error("[iam_token_failed] cannot get a token for the IAM login: {reason}")]
+    LoginToken {
+        /// Why not.
+        reason: String,
+    },
 }
 
 impl fmt::Display for Phase {
@@ -176,6 +183,25 @@ impl fmt::Display for ServerError {
 }
 
 impl Error {
+    /// Unstable. Returns whether a statement gave up waiting for a lock (`lock_not_available`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_lock_timeout(&self) -> bool {
+        self.sqlstate() == Some("55P03")
+    }
+
+    /// Unstable. Returns whether the role lacks a privilege (`insufficient_privilege`).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        self.sqlstate() == Some("42501")
+    }
+
+    /// Returns whether the session is gone. The server's last message (`admin_shutdown`) can answer the next statement.
+    pub(crate) fn is_end_of_session(&self) -> bool {
+        matches!(self, Self::Connection { .. } | Self::Ended) || self.sqlstate() == Some("57P01")
+    }
+
     /// Returns the SQLSTATE, if the server sent one.
     #[must_use]
     pub fn sqlstate(&self) -> Option<&str> {

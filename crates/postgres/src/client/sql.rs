@@ -6,11 +6,15 @@
 //! Every statement has two deadlines: the server's `statement_timeout`, and a slightly later one in the client, because
 //! a frozen or unreachable server cannot enforce its own.
 //!
+//! A statement takes one round trip. Statements that are awaited together share it, and the server runs them in order.
+//! Cast a result column whose type is not built in, because the client would have to ask for that type in mid-result.
+//!
 //! A session can hang while the server is healthy, and its watcher then reports nothing. A caller that detects this
 //! with [`Session::ping`] calls [`Session::give_up`], which notifies the watchers as if the session had ended.
 //!
 //! A session never reconnects. Its owner opens a new one.
 
+mod facts;
 mod plans;
 mod pooled;
 mod transport;
@@ -18,12 +22,13 @@ mod transport;
 use std::collections::HashMap;
 use std::fmt::Display;
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_core::Stream as _;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_postgres::row::RowIndex;
 use tokio_postgres::types::{FromSql, FromSqlOwned, PgLsn, ToSql};
 use tokio_postgres::{Client, Config, CopyOutStream, Row, RowStream, Statement};
@@ -62,6 +67,11 @@ pub struct Session {
     /// The prepared statements of [`Session::query_prepared`].
     prepared: Mutex<HashMap<&'static str, Statement>>,
     plans: Mutex<plans::Plans>,
+    /// `None` unless the session [keeps facts](Session::keep_facts).
+    facts: Mutex<Option<facts::Facts>>,
+    /// When the last statement ended, and so when the server began the next one in its queue.
+    answered_at: Mutex<Instant>,
+    is_observer: bool,
 }
 
 /// Reports when a session has ended. It can outlive the session.
@@ -140,10 +150,12 @@ impl Session {
             local_settings,
             prepared: Mutex::default(),
             plans: Mutex::default(),
+            facts: Mutex::default(),
+            answered_at: Mutex::new(Instant::now()),
+            is_observer: false,
         };
         if !settings.is_stateless {
-            session.undo_defaults().await?;
-            session.reject_fenced(settings).await?;
+            tokio::try_join!(biased; session.undo_defaults(), session.reject_fenced(settings))?;
         }
         Ok(session)
     }
@@ -200,10 +212,11 @@ impl Session {
 
     /// Runs a statement and returns all of its rows.
     pub(crate) async fn query(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
+        // Callers await many statements together, so these large futures are kept off the stack.
         if self.local_settings.is_some() {
-            return self.query_unnamed(statement, parameters).await;
+            return Box::pin(self.query_unnamed(statement, parameters)).await;
         }
-        self.with_timeout(self.client.query(statement, parameters)).await
+        Box::pin(self.with_timeout(self.client.query_typed(statement, &pooled::typed(parameters)))).await
     }
 
     /// Like [`query`](Self::query), but keeps the statement prepared. Use it for a catalog query that runs for each
@@ -215,18 +228,17 @@ impl Session {
         parameters: &[Parameter<'_>],
     ) -> Result<Vec<Row>, Error> {
         if self.local_settings.is_some() {
-            return self.query_unnamed(statement, parameters).await;
+            return self.query(statement, parameters).await;
         }
         let cached = self.prepared().get(statement).cloned();
-        let prepared = match cached {
-            Some(prepared) => prepared,
-            None => {
-                let prepared = self.with_timeout(self.client.prepare(statement)).await?;
-                self.prepared().insert(statement, prepared.clone());
-                prepared
-            }
-        };
-        self.with_timeout(self.client.query(&prepared, parameters)).await
+        if let Some(prepared) = cached {
+            return Box::pin(self.with_timeout(self.client.query(&prepared, parameters))).await;
+        }
+        // Waiting for the prepared statement would take another round trip.
+        let prepare = Box::pin(self.with_timeout(self.client.prepare(statement)));
+        let (rows, prepared) = tokio::try_join!(biased; self.query(statement, parameters), prepare)?;
+        self.prepared().insert(statement, prepared);
+        Ok(rows)
     }
 
     /// Like [`query_prepared`](Self::query_prepared), for a statement that returns exactly one row.
@@ -245,10 +257,7 @@ impl Session {
     /// Runs a statement and returns its rows as they arrive. The session runs nothing else until all are read. A
     /// stateless session must have [begun](Self::begin) a transaction.
     pub(crate) async fn stream(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Results, Error> {
-        let rows = match self.local_settings {
-            Some(_) => self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?,
-            None => self.with_timeout(self.client.query_raw(statement, parameters.iter().copied())).await?,
-        };
+        let rows = self.with_timeout(self.client.query_typed_raw(statement, pooled::typed(parameters))).await?;
         Ok(Results::Streamed(Box::pin(rows)))
     }
 
@@ -272,10 +281,7 @@ impl Session {
 
     /// Runs a statement that returns exactly one row.
     pub(crate) async fn query_one(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Row, Error> {
-        if self.local_settings.is_some() {
-            return pooled::only(self.query_unnamed(statement, parameters).await?);
-        }
-        self.with_timeout(self.client.query_one(statement, parameters)).await
+        pooled::only(self.query(statement, parameters).await?)
     }
 
     /// Like [`query_one`](Self::query_one), with `limit` as the statement timeout.
@@ -313,7 +319,47 @@ impl Session {
         &self,
         result: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Error> {
-        within(self.statement_timeout.saturating_add(RESPONSE_GRACE), result).await
+        let after = self.statement_timeout.saturating_add(RESPONSE_GRACE);
+        let mut result = pin!(result);
+        let mut started_at = Instant::now();
+        loop {
+            let outcome = tokio::time::timeout(after.saturating_sub(started_at.elapsed()), &mut result).await;
+            let mut answered_at = self.answered_at.lock().unwrap_or_else(PoisonError::into_inner);
+            match outcome {
+                Ok(result) => {
+                    *answered_at = Instant::now();
+                    return result.map_err(|error| Error::from_sql(error, Phase::Query));
+                }
+                // The statement was queued behind others.
+                Err(_) if *answered_at > started_at => started_at = *answered_at,
+                Err(_) => return Err(Error::Deadline { phase: Phase::Query, after }),
+            }
+        }
+    }
+
+    /// Unstable. Makes each statement give up after it has waited this long for a lock.
+    #[doc(hidden)]
+    pub async fn limit_lock_waits(&mut self, limit: Duration) -> Result<(), Error> {
+        let millis = limit.as_millis();
+        let Some(settings) = &mut self.local_settings else {
+            return self.execute_batch(&format!("SET lock_timeout = {millis}")).await;
+        };
+        *settings += &format!(", pg_catalog.set_config('lock_timeout', '{millis}', true)");
+        Ok(())
+    }
+
+    /// Unstable. Declares that the session only looks at another role's relay. It then needs no privilege to write to
+    /// walpost's tables, or to replicate.
+    #[doc(hidden)]
+    pub fn become_observer(&mut self) {
+        self.is_observer = true;
+    }
+
+    /// Unstable. Returns whether the session has [become an observer](Self::become_observer).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_observer(&self) -> bool {
+        self.is_observer
     }
 
     /// Returns the server that this session connected to. The replication session must use the same one.

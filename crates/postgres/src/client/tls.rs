@@ -30,6 +30,10 @@ use crate::client::warnings;
 /// Without a buffer, OpenSSL makes two system calls for each record.
 const READ_BUFFER_BYTES: usize = 32 << 10;
 
+/// The reset can overtake the server's alert. A network fault looks the same, so the relay still retries.
+const CLOSED_AFTER_HANDSHAKE: &str = "the server closed the connection right after the TLS handshake, as it does when it \
+    rejects the client certificate in sslcert";
+
 /// The channel binding data of type `tls-server-end-point` (RFC 5929, section 4.1).
 pub(crate) struct CertificateHash(pub(crate) Vec<u8>);
 
@@ -39,6 +43,8 @@ pub(crate) struct Stream<S> {
     /// An error that followed data in the same read. The next read returns it.
     deferred: Option<io::Error>,
     has_written: bool,
+    /// Whether the client has a certificate, and the server has sent nothing since the handshake.
+    awaits_acceptance: bool,
 }
 
 /// Reads the certificate files, performs the handshake and verifies the server as `sslmode` requires.
@@ -68,7 +74,8 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(Error::from_socket(error.into_io_error().unwrap_or_else(io::Error::other), Phase::Connecting));
     }
     check_peer(inner.ssl(), host, &files)?;
-    Ok(Stream { inner, deferred: None, has_written: false })
+    let awaits_acceptance = inner.ssl().certificate().is_some();
+    Ok(Stream { inner, deferred: None, has_written: false, awaits_acceptance })
 }
 
 impl TlsMode {
@@ -134,7 +141,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
             return Poll::Ready(Err(error));
         }
         let mut filled = into.filled().len();
-        std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into))?;
+        let result = std::task::ready!(Pin::new(&mut self.inner).poll_read(context, into));
+        let is_closed = match &result {
+            Ok(()) => into.filled().len() == filled && into.remaining() > 0,
+            Err(error) => matches!(error.kind(), io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe),
+        };
+        if std::mem::take(&mut self.awaits_acceptance) && is_closed {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, CLOSED_AFTER_HANDSHAKE)));
+        }
+        result?;
         while into.filled().len() > filled && into.remaining() > 0 && !self.inner.get_ref().buffer().is_empty() {
             filled = into.filled().len();
             if let Poll::Ready(Err(error)) = Pin::new(&mut self.inner).poll_read(context, into) {

@@ -12,6 +12,7 @@ use super::RecordStore;
 use crate::admin::inspect::{Entry, Publication, members_of};
 use crate::client::error::Error;
 use crate::client::server_time::ServerTime;
+use crate::client::sql::table_name;
 use crate::client::sql::{Session, field};
 use crate::retention::leaves::{leaves, widen};
 use crate::xid;
@@ -39,7 +40,7 @@ WHERE pubname::text = ANY ($1) AND puballtables AND pubinsert ORDER BY pubname";
 
 // A change of a column also rewrites a table, and it updates the column's row in the same transaction.
 const CHANGED_LEAVES: &str = "
-SELECT id, (pg_relation_size(id) + pg_stat_get_tuples_inserted(id) = 0) IS TRUE AS is_unused,
+SELECT id, (CASE WHEN pg_stat_get_tuples_inserted(id) = 0 THEN pg_relation_size(id) = 0 END) IS TRUE AS is_unused,
        EXISTS (SELECT FROM pg_attribute
                WHERE attrelid = id AND attnum > 0 AND xmin::text::int8 = rewriter AND rewriter <> creator) AS has_changed_column
 FROM unnest($1::oid[], $2::int8[], $3::int8[]) AS leaf(id, rewriter, creator)";
@@ -104,6 +105,16 @@ pub async fn entries_of_patterns(session: &Session, publications: &[String]) -> 
     Ok(entries)
 }
 
+/// Returns the tables that have had a row, and that are unlogged or have an unlogged partition.
+pub async fn written_unlogged_tables(session: &Session) -> Result<Vec<TableName>, Error> {
+    const UNLOGGED: &str = "
+        SELECT (SELECT nspname::text FROM pg_namespace WHERE oid = root.relnamespace) AS schema, root.relname::text AS name
+        FROM pg_class AS root WHERE oid = ANY (ARRAY(
+            SELECT coalesce(pg_partition_root(oid)::oid, oid) FROM pg_class
+            WHERE CASE WHEN relpersistence = 'u' AND relkind = 'r' THEN pg_stat_get_tuples_inserted(oid) > 0 END))";
+    session.query_prepared(UNLOGGED, &[]).await?.iter().map(|row| table_name(row, "schema", "name")).collect()
+}
+
 /// Returns the name of each table with one of these OIDs, or `None` for a dropped one.
 pub async fn names_of_tables(session: &Session, ids: &[u32]) -> Result<BTreeMap<u32, Option<String>>, Error> {
     const NAMES: &str =
@@ -115,7 +126,8 @@ pub async fn names_of_tables(session: &Session, ids: &[u32]) -> Result<BTreeMap<
     rows.iter().map(|row| Ok((field(row, "id")?, field(row, "name")?))).collect()
 }
 
-/// Reads the facts about an outbox that has changed. This waits for an exclusive lock on it.
+/// Reads the facts about an outbox that has changed. If the statistics show no insert, this waits for an exclusive lock
+/// on it.
 pub async fn details(store: RecordStore<'_>, records: &Records, outbox: &OutboxFacts) -> Result<Details, Error> {
     let mut details = Details {
         never_had_rows: !store.outboxes().was_written(&outbox.table).await?,

@@ -74,11 +74,24 @@ impl GapRows {
 pub async fn may_be_truncated(session: &Session, table: &Table, leaf: &Leaf, since_xid: i64) -> Result<bool, Error> {
     let Some(refiled_xid) = leaf.refiled_xid.filter(|refiled| *refiled >= since_xid) else { return Ok(false) };
     let whole = Table { filter: None, ..table.clone() };
-    let survivors = whole.source_where([format!("o.tableoid = {} AND {} <= {refiled_xid}", leaf.id, xid::of_row())]);
+    let rows_before =
+        |xid: i64| whole.source_where([format!("o.tableoid = {} AND {} < {xid}", leaf.id, xid::of_row())]);
+    // Only ALTER TABLE gives the old rows its own transaction ID.
+    let is_altered = leaf.rewritten_xid == Some(refiled_xid);
+    let survivors = rows_before(refiled_xid + i64::from(is_altered));
+    // A later VACUUM FULL hides the TRUNCATE, but the table then lacks rows, and has none from before the gap.
+    let has_kept_ids = leaf.rewritten_xid < Some(since_xid);
+    let lacks_rows = format!(
+        "{has_kept_ids} AND NOT EXISTS (SELECT {}) AND (SELECT count(*) {})
+             < pg_stat_get_tuples_inserted({id}::oid) - pg_stat_get_tuples_deleted({id}::oid)",
+        rows_before(since_xid),
+        rows_before(i64::MAX),
+        id = leaf.id
+    );
     // A rewrite of a partitioned table also gives new files to the partitions that are still empty.
     let had_rows = match table.is_partitioned {
         true => format!("pg_stat_get_tuples_inserted({0}::oid) > pg_stat_get_tuples_deleted({0}::oid)", leaf.id),
         false => "true".to_owned(),
     };
-    session.query_value(&format!("SELECT {had_rows} AND NOT EXISTS (SELECT {survivors})"), &[]).await
+    session.query_value(&format!("SELECT {had_rows} AND NOT EXISTS (SELECT {survivors}) OR {lacks_rows}"), &[]).await
 }

@@ -64,9 +64,7 @@ impl<'a> RecordStore<'a> {
              FROM (SELECT {observed} AS observed) AS publisher"
         );
         // The version comes first, so that it reveals a write between the other reads.
-        let row = session.query_one(&query, &[]).await?;
-        let (periods, ranges, outboxes) =
-            tokio::try_join!(stored_periods(session, relay), stored_ranges(session, relay), self.outboxes().load())?;
+        let (row, periods, ranges, outboxes) = tokio::try_join!(biased; session.query_one(&query, &[]), stored_periods(session, relay), stored_ranges(session, relay), self.outboxes().load())?;
         let records = Records {
             periods,
             ranges,

@@ -22,6 +22,7 @@ use super::row::{COLUMNS, field, outbox};
 use super::statements::IS_DEFERRED;
 use super::text::{self, Charset};
 use super::{Error, row};
+use crate::admin::inspect;
 use crate::client::connection::ConnectionSettings;
 use crate::client::sql::Session;
 
@@ -116,9 +117,9 @@ impl DlqAdmin {
     /// The database cannot be reached.
     pub async fn connect(connection: &ConnectionSettings, relay: impl Into<String>) -> Result<Self, Error> {
         let session = Session::connect(connection, READ_TIMEOUT).await?;
-        session.execute_batch("SET synchronous_commit = on; SET default_transaction_read_only = off").await?;
-        let row = session.query_one("SELECT current_setting('server_encoding') AS server_encoding", &[]).await?;
-        let charset = Charset::of(field(&row, "server_encoding")?);
+        let settings = "SET synchronous_commit = on; SET default_transaction_read_only = off";
+        let ((), encoding) = tokio::try_join!(session.execute_batch(settings), inspect::encoding(&session))?;
+        let charset = Charset::of(&encoding);
         Ok(Self { session, relay: relay.into(), charset })
     }
 

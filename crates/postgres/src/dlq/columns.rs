@@ -39,7 +39,7 @@ pub async fn with_current_columns(reader: &mut RowReader, entry: &DeadLetter) ->
 }
 
 /// Column lists (`prattrs`) exist from PostgreSQL 15 on, so the query reads them through `to_jsonb`.
-fn statement(table: &TableName) -> String {
+pub(super) fn statement(table: &TableName) -> String {
     let schema = quote_literal(&table.schema);
     let name = quote_literal(&table.table);
     format!(

@@ -7,12 +7,16 @@
 //! A missing table, column or privilege is returned as the reason why this entry cannot be replayed. It is not an
 //! [`Error`], because entries of other tables can still be replayed.
 
+pub(crate) mod ahead;
+
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_core::Stream as _;
+use tokio_postgres::CopyOutStream;
 use walpost_core::dlq::DeadLetter;
 use walpost_core::protocol::pgoutput::{Cell, Insert, Message, Relation};
 use walpost_core::table::TableName;
@@ -39,6 +43,8 @@ pub struct RowReader {
     connection: ConnectionSettings,
     /// The idle session. A query takes ownership of it, so that a broken connection or a cancelled call closes it.
     session: Option<Session>,
+    /// The results that were [read ahead](ahead), by their statements.
+    ahead: HashMap<String, Vec<Bytes>>,
 }
 
 /// The `Insert` message of a dead letter's row, or the reason why the row cannot be replayed.
@@ -48,7 +54,7 @@ impl RowReader {
     /// Creates a reader for this database.
     #[must_use]
     pub fn new(connection: ConnectionSettings) -> Self {
-        Self { connection, session: None }
+        Self { connection, session: None, ahead: HashMap::new() }
     }
 
     /// Returns the `Insert` message of the row that a dead letter references.
@@ -96,9 +102,12 @@ impl RowReader {
 
     /// Retries once if an idle connection turns out to be closed.
     pub(super) async fn rows_with_retry(&mut self, statement: &str) -> Result<Vec<Bytes>, SqlError> {
+        if let Some(lines) = self.ahead.get(statement) {
+            return Ok(lines.clone());
+        }
         let was_open = self.session.is_some();
         match self.rows(statement).await {
-            Err(SqlError::Connection { .. } | SqlError::Ended) if was_open => self.rows(statement).await,
+            Err(error) if was_open && error.is_end_of_session() => self.rows(statement).await,
             result => result,
         }
     }
@@ -114,7 +123,7 @@ impl RowReader {
         // Keep the session unless a large row has enlarged its buffers, or the error did not come from the server.
         let is_reusable = match &rows {
             Ok(rows) => rows.iter().all(|row| row.len() < LARGE_ROW),
-            Err(error) => error.sqlstate().is_some(),
+            Err(error) => error.sqlstate().is_some() && !error.is_end_of_session(),
         };
         if is_reusable {
             self.session = Some(session);
@@ -132,10 +141,14 @@ impl RowReader {
 
 async fn read(session: &mut Session, statement: &str) -> Result<Vec<Bytes>, SqlError> {
     let failed = |error| SqlError::from_sql(error, Phase::Query);
-    let mut stream = pin!(session.client_mut().copy_out(statement).await.map_err(failed)?);
+    lines_of(session.client_mut().copy_out(statement).await.map_err(failed)?).await.map_err(failed)
+}
+
+async fn lines_of(stream: CopyOutStream) -> Result<Vec<Bytes>, tokio_postgres::Error> {
+    let mut stream = pin!(stream);
     let mut lines = Vec::new();
     while let Some(line) = poll_fn(|context| stream.as_mut().poll_next(context)).await {
-        lines.push(line.map_err(failed)?);
+        lines.push(line?);
     }
     Ok(lines)
 }

@@ -156,9 +156,7 @@ impl DlqTable {
     async fn execute(&mut self, statements: &[Statement<'_>]) -> Result<Vec<Row>, Error> {
         let was_open = self.session.is_some();
         match self.attempt(statements).await {
-            Err(Error::Postgres { source: SqlError::Connection { .. } | SqlError::Ended }) if was_open => {
-                self.attempt(statements).await
-            }
+            Err(Error::Postgres { source }) if was_open && source.is_end_of_session() => self.attempt(statements).await,
             result => result,
         }
     }

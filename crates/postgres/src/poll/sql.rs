@@ -13,6 +13,7 @@ use walpost_core::table::TableName;
 use super::time::TimeColumn;
 use super::{Columns, Options, Statuses};
 use crate::admin::inspect::Table;
+use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal, quote_table};
 use crate::client::sql::{Session, TextRow};
@@ -335,15 +336,7 @@ pub(crate) fn oid_of(table: &TableName) -> String {
 
 /// Returns a query for the OIDs of a table and of its partitions. Unlike `pg_partition_tree`, it takes no lock.
 pub(crate) fn with_partitions(table: &TableName) -> String {
-    format!(
-        "WITH RECURSIVE tree (oid) AS (
-             SELECT {}
-             UNION ALL
-             SELECT inhrelid FROM tree JOIN pg_inherits ON inhparent = tree.oid
-             JOIN pg_class AS child ON child.oid = inhrelid WHERE child.relispartition)
-         TABLE tree",
-        oid_of(table)
-    )
+    format!("SELECT relid AS oid FROM ({}) AS tree", partition_tree(&oid_of(table)))
 }
 
 /// Returns an array literal of type `int8[]`.

@@ -22,7 +22,7 @@ SELECT EXISTS (SELECT FROM pg_class c
 const EXPIRED: &str = r"
 SELECT oid, name, bounds[1]::timestamptz AS first, bounds[2]::timestamptz AS last
 FROM (SELECT c.oid, c.relname::text AS name,
-             regexp_match(pg_get_expr(c.relpartbound, c.oid), $$FROM \('([^']*)'\) TO \('([^']*)'\)$$) AS bounds
+             regexp_match(pg_get_expr(c.relpartbound, 0), $$FROM \('([^']*)'\) TO \('([^']*)'\)$$) AS bounds
       FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = $1) AS partitions
 WHERE bounds[2]::timestamptz <= $2 AND isfinite(bounds[1]::timestamptz) ORDER BY 3";
 

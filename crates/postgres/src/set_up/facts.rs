@@ -6,7 +6,7 @@ pub(super) mod schema;
 
 use std::collections::BTreeMap;
 
-use walpost_core::diagnostics::code;
+use walpost_core::internal::Diagnostic;
 use walpost_core::internal::Finding;
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
@@ -52,8 +52,8 @@ pub struct Facts {
     pub(super) is_assumed: bool,
     pub(super) database: Option<String>,
     pub(super) is_failover_slot: bool,
-    /// The message and hint to report if all replication slots are in use.
-    pub(super) no_room: Option<String>,
+    /// What to report if all replication slots are in use.
+    pub(super) no_room: Option<Diagnostic>,
     /// The outboxes that are recorded for the slot.
     pub(super) recorded: Vec<TableName>,
     /// The existing schemas of the outboxes, and whether the role may create tables in each.
@@ -74,12 +74,14 @@ impl Facts {
     /// # Errors
     /// The session has ended, or the catalog cannot be read.
     pub async fn read(session: &Session, wanted: &Wanted) -> Result<Self, Error> {
-        let mut facts = Self::empty(inspect::role(session).await?);
-        (facts.version, facts.schema) = Schema::read(session, wanted).await?;
-        for table in wanted.outboxes() {
-            let subject = OutboxSubject { table: table.clone(), columns: Vec::new() };
-            facts.outboxes.push(inspect::inspect_table(session, &subject).await?);
-        }
+        let subjects: Vec<OutboxSubject> =
+            wanted.outboxes().iter().map(|table| OutboxSubject { table: table.clone(), columns: Vec::new() }).collect();
+        let (role, (version, schema), outboxes) = tokio::try_join!(
+            inspect::role(session),
+            Schema::read(session, wanted),
+            inspect::inspect_tables(session, &subjects)
+        )?;
+        let mut facts = Self { version, schema, outboxes, ..Self::empty(role) };
         if facts.outboxes.iter().any(|outbox| outbox.found.is_none()) {
             facts.outbox_schemas = outbox_schemas(session, wanted.outboxes()).await?;
         }
@@ -88,7 +90,7 @@ impl Facts {
             Source::Wal(wal) => facts.read_wal(session, wal).await?,
             Source::Poll(poll) => {
                 if let Some(shape) = facts.table(&poll.outbox.table).filter(|_| facts.version >= FIRST_VERSION) {
-                    facts.polled = Some(PolledFacts::read(session, poll, shape, wanted.caller).await?);
+                    facts.polled = Some(Box::pin(PolledFacts::read(session, poll, shape, wanted.caller)).await?);
                 }
             }
         }
@@ -146,11 +148,10 @@ impl Facts {
 
     async fn read_wal(&mut self, session: &Session, wal: &WalSource) -> Result<(), Error> {
         let (server, _) = inspect::read_server(session).await?;
-        if let Some((message, remedy)) = server.no_room_for_a_slot() {
-            self.no_room = Some(format!("{}; {remedy}", code::split(&message).1));
-        }
+        self.no_room = server.slots_exhausted();
         self.database = Some(server.database);
-        self.publications = inspect::publications(session, &wal.publications).await?;
+        let outboxes: Vec<&str> = self.outboxes.iter().map(|outbox| outbox.subject.table.table.as_str()).collect();
+        self.publications = inspect::publications_around(session, &wal.publications, &outboxes).await?;
         self.slot = inspect::slot_state(session, &wal.slot).await?;
         self.is_failover_slot = failover::look(session, &wal.slot).await?.is_carried == Some(true);
         if wal.records.is_some() {

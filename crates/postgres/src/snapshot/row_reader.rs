@@ -35,6 +35,12 @@ impl RowReader {
         Self { connection: connection.clone(), endpoint: endpoint.clone(), idle: None }
     }
 
+    /// Connects now, and not only for the first read.
+    pub async fn open(&mut self) -> Result<(), Error> {
+        self.idle = Some(self.connect().await?);
+        Ok(())
+    }
+
     /// Ends the transaction, because the server logs a client that exits within one.
     pub async fn close(self) {
         if let Some(session) = self.idle {

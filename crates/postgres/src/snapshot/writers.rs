@@ -1,6 +1,7 @@
 //! Finds out what the transactions of some rows show about their order.
 
 use super::Table;
+use crate::catalog_sql::partition_tree;
 use crate::client::error::Error;
 use crate::client::sql::{Session, field};
 use crate::xid;
@@ -40,9 +41,9 @@ impl Writers {
 pub(super) fn last_rewrite(table: &Table) -> String {
     format!(
         "(SELECT max({}) FROM pg_class
-          WHERE oid = ANY ('{id}'::oid || ARRAY(SELECT relid::oid FROM pg_partition_tree('{id}')))
+          WHERE oid = ANY (ARRAY({}))
             AND relfilenode NOT IN (0, oid))",
         xid::widened("pg_class.xmin"),
-        id = table.id
+        partition_tree(&format!("'{}'::oid", table.id))
     )
 }

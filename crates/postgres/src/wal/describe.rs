@@ -3,8 +3,8 @@
 //! The first query reads the relation's columns, and the second reads their types and all component types. The second
 //! query takes type OIDs instead of the relation, so that an ALTER TABLE between the two cannot make them inconsistent.
 //!
-//! The queries need no privilege beyond connecting and read only catalogs. They still need a statement timeout, because
-//! `pg_get_expr` waits for an exclusive lock on the table to be released (from PostgreSQL 17 on, it locks the table).
+//! The queries need no privilege beyond connecting, and lock no table. `pg_get_expr` would lock the one that it is given,
+//! but it needs none for a default, which cannot refer to a column.
 //!
 //! # The text of a DEFAULT
 //!
@@ -40,7 +40,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 const COLUMNS: &str = "
 SELECT a.attname AS name, a.atttypid AS type_id, a.atttypmod AS type_modifier, a.attnotnull AS not_null,
-       CASE WHEN a.attgenerated = '' THEN pg_get_expr(d.adbin, d.adrelid) END AS default
+       CASE WHEN a.attgenerated = '' THEN pg_get_expr(d.adbin, 0) END AS default
 FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum";
 
@@ -67,12 +67,12 @@ ORDER BY t.oid";
 /// Returns the current description of a relation. A relation that does not exist has no columns.
 ///
 /// # Errors
-/// The session has ended, or the statement timed out while another session held a lock on the table.
+/// The session has ended.
 pub async fn describe(session: &Session, relation: u32) -> Result<Description, Error> {
-    let rows = session.query_prepared(COLUMNS, &[&relation]).await?;
+    let rows = session.query_fact(COLUMNS, &[&relation]).await?;
     let columns = rows.iter().map(column).collect::<Result<Vec<_>, _>>()?;
     let reached: Vec<u32> = columns.iter().map(|column| column.type_id).collect();
-    let rows = session.query_prepared(TYPES, &[&reached]).await?;
+    let rows = session.query_fact(TYPES, &[&reached]).await?;
     let types = rows.iter().map(type_from).collect::<Result<_, _>>()?;
     Ok(Description { columns, types })
 }

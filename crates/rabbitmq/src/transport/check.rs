@@ -26,6 +26,10 @@ type Route = (String, Option<String>);
 pub(super) async fn findings(broker: &Broker, topics: &[String]) -> Result<Vec<Finding>, SendError> {
     let options = &*broker.options;
     let mut findings = Vec::from_iter(options.servers.exposure(AMQPS));
+    if walpost_sink::is_older(&broker.version, [3, 10]) {
+        let message = format!("the server has version {}, which walpost does not support", broker.version);
+        findings.push(unsafe_setting("sink.rabbitmq", &message, "upgrade to RabbitMQ 3.10 or later"));
+    }
     let mut routes = routes(options, topics);
     for exchange in routes.iter().map(|(exchange, _)| exchange.clone()).collect::<BTreeSet<_>>() {
         if !exchange.is_empty() && is_missing(broker, &exchange).await? {

@@ -18,30 +18,41 @@ use super::{ACCESS_REFUSED, MAX_CHANNELS, SHARED_CHANNEL};
 const NOT_ALLOWED: u16 = 530;
 const MIN_FRAME_BYTES: u32 = 4096;
 
-/// Opens the virtual host, and returns the agreed limits.
+/// Opens the virtual host, and returns the agreed limits and the server's version.
 pub(super) async fn log_in(
     servers: &Servers,
     node: &Node,
     stream: &mut Box<dyn Stream>,
     input: &mut Input,
-) -> Result<TuneOk, SendError> {
+) -> Result<(TuneOk, String), SendError> {
     let failed = |cause: io::Error| lost(node, &cause).hint("check the scheme, the port and any client certificate");
     let frame = |method| AMQPFrame::Method(0, AMQPClass::Connection(method));
     let mut limits = None;
+    let mut version = String::new();
     let mut next = vec![AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())];
     loop {
         next = match (exchange(stream, input, &next).await.map_err(failed)?, limits.take()) {
-            (AMQPMethod::Start(start), _) => vec![frame(AMQPMethod::StartOk(start_ok(servers, &start)?))],
+            (AMQPMethod::Start(start), _) => {
+                version = version_of(&start).unwrap_or_default();
+                vec![frame(AMQPMethod::StartOk(start_ok(servers, &start)?))]
+            }
             (AMQPMethod::Tune(tune), _) => {
                 let open = Open { virtual_host: ShortString::truncated(virtual_host(servers)) };
                 let agreed = limits.insert(tune_ok(&tune)?);
                 vec![frame(AMQPMethod::TuneOk(agreed.clone())), frame(AMQPMethod::Open(open))]
             }
-            (AMQPMethod::OpenOk(_), Some(limits)) => return Ok(limits),
+            (AMQPMethod::OpenOk(_), Some(limits)) => return Ok((limits, version)),
             (AMQPMethod::Close(close), _) => return Err(refusal(node, &close)),
             _ => return Err(lost(node, &"the server sent an unexpected method")),
         };
     }
+}
+
+/// Other AMQP servers number their versions differently.
+fn version_of(start: &Start) -> Option<String> {
+    let properties = start.server_properties.inner();
+    let is_rabbitmq = properties.get("product")?.as_long_string()?.as_bytes() == b"RabbitMQ";
+    is_rabbitmq.then_some(properties.get("version")?.as_long_string()?.to_string())
 }
 
 async fn exchange(stream: &mut Box<dyn Stream>, input: &mut Input, frames: &[AMQPFrame]) -> io::Result<AMQPMethod> {

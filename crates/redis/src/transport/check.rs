@@ -132,7 +132,17 @@ pub(super) async fn of_prefixes(streams: &Streams, prefixes: &[String]) -> Resul
 }
 
 async fn denied_commands(streams: &Streams, name: &str) -> Result<String, SendError> {
-    streams.query(name, redis::cmd("EVAL").arg(DRY_RUN).arg(1).arg(name).arg(streams.options.max_age_ms)).await
+    streams
+        .query(
+            name,
+            redis::cmd("EVAL")
+                .arg(DRY_RUN)
+                .arg(1)
+                .arg(name)
+                .arg(streams.options.max_age_ms)
+                .arg(streams.options.max_length),
+        )
+        .await
 }
 
 fn denial(subject: &str, commands: &str) -> Finding {

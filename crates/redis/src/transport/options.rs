@@ -12,14 +12,20 @@ pub(super) struct Options {
     pub(super) servers: Servers,
     pub(super) database: u32,
     pub(super) stream: Template,
-    /// 0 if the streams are not trimmed.
+    /// 0 if the streams are not trimmed by age.
     pub(super) max_age_ms: u64,
+    /// 0 if they are not trimmed by length.
+    pub(super) max_length: u64,
     pub(super) replicas: u64,
     pub(super) needs_fsync: bool,
     pub(super) timeout: Duration,
 }
 
 impl Options {
+    pub(super) fn trims(&self) -> bool {
+        self.max_age_ms > 0 || self.max_length > 0
+    }
+
     pub(super) fn new(values: &Values) -> Result<Self, OptionError> {
         let servers = Servers::parse(values, REDIS, REDISS)?;
         let database = servers.path.as_deref().unwrap_or("0").parse();
@@ -31,6 +37,7 @@ impl Options {
             database: database.map_err(|_| OptionError::new("url", "its path must be the number of a database"))?,
             stream: Template::parse("stream", stream, &[Placeholder::Topic, Placeholder::Partition], values)?,
             max_age_ms: values.number("max_age_ms"),
+            max_length: values.number("max_length"),
             replicas: values.number("replicas"),
             needs_fsync: values.text("fsync") != Some("false"),
             timeout: Duration::from_millis(values.number("timeout_ms")),

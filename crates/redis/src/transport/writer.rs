@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use redis::{Cmd, Value};
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::JoinSet;
+use walpost_core::internal::Hint;
 use walpost_sink::{ErrorKind, Message, Node, SendError};
 
 use super::classify::{Failure, lost, reply};
@@ -104,7 +105,7 @@ impl Job {
     }
 }
 
-/// The streams to which a connection has appended with `max_age_ms`.
+/// The streams to which a connection has appended, if it trims them.
 #[derive(Default)]
 struct Streams(std::sync::Mutex<BTreeSet<String>>);
 
@@ -120,7 +121,13 @@ impl Streams {
     async fn trim(&self, link: &Link) -> Result<(), SendError> {
         let mut commands = redis::pipe();
         for name in &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
-            commands.cmd("EVAL").arg(TRIM_SCRIPT).arg(1).arg(name).arg(link.options.max_age_ms);
+            commands
+                .cmd("EVAL")
+                .arg(TRIM_SCRIPT)
+                .arg(1)
+                .arg(name)
+                .arg(link.options.max_age_ms)
+                .arg(link.options.max_length);
         }
         link.exchange(&commands).await.map(drop)
     }
@@ -190,11 +197,17 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
     let mut commands = redis::pipe();
     for jobs in scripts {
         let stream = jobs[0].stream_name(options);
-        if options.max_age_ms > 0 {
+        if options.trims() {
             streams.add(&stream);
         }
         let mut script = redis::cmd("EVAL");
-        script.arg(SCRIPT).arg(1).arg(stream).arg(&*jobs[0].run[0].relay).arg(options.max_age_ms);
+        script
+            .arg(SCRIPT)
+            .arg(1)
+            .arg(stream)
+            .arg(&*jobs[0].run[0].relay)
+            .arg(options.max_age_ms)
+            .arg(options.max_length);
         for message in jobs.iter().flat_map(|job| &*job.run) {
             entry::write(message, link.deduplicates, &mut script);
         }
@@ -211,7 +224,7 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
         commands.add_command(wait);
     }
     let replies = link.exchange(&commands).await?;
-    if options.max_age_ms > 0 && replies.iter().any(is_out_of_memory) {
+    if options.trims() && replies.iter().any(is_out_of_memory) {
         streams.trim(link).await?;
     }
     let mut replies = replies.into_iter();
@@ -222,13 +235,27 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
     Ok(outcomes)
 }
 
+/// A name alone does not prove that an idle stream is this relay's, so the operator must choose the streams.
+fn trim_hint(options: &Options) -> Hint {
+    let limit = match options.max_age_ms {
+        0 => format!("MAXLEN {}", options.max_length),
+        age => format!("MINID $(($(date +%s) * 1000 - {age}))"),
+    };
+    Hint::new("raise maxmemory. The relay trims only the streams that it has written since it connected, so for each of its others, run: ")
+        .shell(format!("redis-cli XTRIM STREAM {limit}"))
+}
+
 fn is_out_of_memory(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if error.code() == "OOM")
 }
 
 fn outcome(link: &Link, jobs: &[Job], value: Value) -> Result<(), Failure> {
+    let is_full = is_out_of_memory(&value);
     let mut outcome = reply(&link.node, value);
     if let Err(Failure::Final(SendError { message, .. })) = &mut outcome {
+        if is_full && link.options.trims() {
+            message.hint = trim_hint(&link.options);
+        }
         message.what = format!("cannot append to {}: {}", jobs[0].stream_name(&link.options), message.what);
     }
     outcome

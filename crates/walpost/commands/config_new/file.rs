@@ -129,6 +129,9 @@ pub(super) fn starter(request: &Request<'_>) -> Draft {
     unique_id(&mut draft, request);
     draft.comment("To write an event, run:");
     draft.comment(&format!("INSERT INTO outbox ({columns}, payload) VALUES ('order', '42', 'OrderPlaced', '{{}}');"));
+    if request.is_polling {
+        poll::due_column(&mut draft, "due_at");
+    }
     dead_letter(&mut draft, request);
     draft
 }

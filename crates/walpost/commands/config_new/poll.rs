@@ -12,6 +12,13 @@ use crate::operations::rows::tables::is_timestamp;
 /// The relay's columns that a table may already have.
 pub(super) const OWN_COLUMNS: [&str; 4] = ["attempt_count", "next_attempt_at", "last_error", "claim_token"];
 
+/// Starts the section `[poll]`.
+pub(super) fn due_column(draft: &mut Draft, name: &str) {
+    draft
+        .section("[poll]", "`walpost init` adds this column, which keeps the time at which a scheduled event was due.");
+    draft.key("due_column", name);
+}
+
 /// Writes `[poll]`, `[poll.columns]`, and `[poll.statuses]` if the status column needs it. `question` asks the user to
 /// confirm that column.
 pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&str>) {
@@ -19,9 +26,7 @@ pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&st
     if outbox.mapping.layout.is_some() && question.is_none() {
         return;
     }
-    draft
-        .section("[poll]", "`walpost init` adds this column, which keeps the time at which a scheduled event was due.");
-    draft.key("due_column", &free_name(facts, "due_at"));
+    due_column(draft, &free_name(facts, "due_at"));
     if outbox.library.is_some_and(|library| library.deletes) {
         draft.comment("The library deletes its published rows too.");
         draft.key("after_publish", "delete");

@@ -77,6 +77,16 @@ async fn affected(
     }
     // One publication for all tables is enough.
     if change == PublicationChange::AllTables {
+        let mut tables = publications.iter().flat_map(|found| &found.tables);
+        if let Some(table) = tables.find(|table| table.entry.restriction.is_some()) {
+            let cause = format!(
+                "{} has a row filter or a column list, and a publication for all tables would send what that excludes",
+                table.name
+            );
+            let hint =
+                Hint::new("replace that with a filter in the file, or publish the pattern through a second relay");
+            return Err(refusal(codes::PUBLICATION_ROW_FILTER, cause, hint));
+        }
         let has_one = publications.iter().any(|found| found.all_tables);
         publications.retain(|found| if has_one { found.all_tables } else { Some(&found.name) == names.first() });
     }

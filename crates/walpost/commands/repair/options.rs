@@ -147,25 +147,6 @@ fn start_time(analysis: &GapAnalysis) -> String {
 }
 
 fn filling_command(analysis: &GapAnalysis, fill: &Fill) -> String {
-    let mut arguments = "repair --fill".to_owned();
-    if analysis.since.is_none() {
-        arguments.push_str(" --since TIME");
-    } else if let Some(since) = fill.since {
-        arguments.push_str(&format!(" --since {}", since.to_rfc3339()));
-    }
-    if fill.margin != Fill::default().margin {
-        arguments.push_str(&format!(" --margin {}s", fill.margin.as_millis().div_ceil(1000)));
-    }
-    if let Some(by) = &fill.by {
-        let is_plain = by.chars().all(|character| character.is_ascii_alphanumeric() || character == '_');
-        let word = if is_plain { by.clone() } else { format!("'{}'", by.replace('\'', r"'\''")) };
-        arguments.push_str(&format!(" --by {word}"));
-    }
-    if fill.rows_are_kept {
-        arguments.push_str(" --rows-are-kept");
-    }
-    if fill.skips_bad {
-        arguments.push_str(" --skip-bad");
-    }
-    command(&arguments)
+    let unknown_start = if analysis.since.is_none() { " --since TIME" } else { "" };
+    command(&format!("repair --fill{unknown_start}{}", fill.arguments()))
 }

@@ -75,18 +75,21 @@ pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Opti
 }
 
 /// Returns the state of a slot or a table that a relay reads. The checks have already watched a polled table.
-pub(super) async fn judge(settings: &Settings, source: Source<'_>, problems: &Problems) -> Delivery {
+pub(super) async fn judge(context: &Context, source: Source<'_>, problems: &Problems) -> Delivery {
     let is_stalled = problems.has_error(codes::POLL_ROWS_STUCK) || problems.has_error(codes::POLL_ROWS_RETRYING);
     match source {
         Source::Table(_) if is_stalled => Delivery::new(State::Stalled, "some rows are not moving"),
         Source::Table(summary) if summary.pending > 0 => Delivery::new(State::Flowing, "the pending rows are moving"),
         Source::Table(_) => Delivery::new(State::Idle, "no event is waiting"),
         Source::Slot(position, dlq) => {
-            let mut watch = Watch::new(settings);
+            let settings = &context.configured;
+            let mut watch = Watch::new(settings).for_observer(context.observer().is_some());
             if let Some(checkpoint) = position.start.as_ref().and_then(|state| state.start()) {
                 watch.skip_to(checkpoint);
             }
-            watch_slot(settings, watch, matches!(dlq, DlqStatus::Open(summary) if summary.marked > 0)).await
+            // Following the marked entries needs more of the DLQ than an observer may see.
+            let has_marks = matches!(dlq, DlqStatus::Open(summary) if summary.marked > 0);
+            watch_slot(settings, watch, has_marks && context.observer().is_none()).await
         }
     }
 }

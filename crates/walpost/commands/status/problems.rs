@@ -9,7 +9,8 @@ use crate::output::Problem;
 use crate::telemetry::findings::List;
 
 /// This command looks for these itself, and they can end at any moment.
-const RECHECKED: [Code; 6] = [
+const RECHECKED: [Code; 7] = [
+    codes::WAITING_FOR_LOCK,
     codes::ROWS_DEFERRED,
     codes::POLL_ROWS_RETRYING,
     codes::OUTBOX_ROWS_SKIPPED,
@@ -38,7 +39,8 @@ impl Problems {
         self.0.extend(relay.reasons().into_iter().map(|finding| Entry { finding: as_error(finding), is_reason }));
     }
 
-    pub(super) fn add_relay(&mut self, relay: &Readiness) {
+    /// `has_run_all_checks` is whether this command could have found each error of the relay's checks itself.
+    pub(super) fn add_relay(&mut self, relay: &Readiness, has_run_all_checks: bool) {
         if !relay.is_standby() {
             self.add_reasons(relay);
         }
@@ -59,13 +61,19 @@ impl Problems {
                 continue;
             }
             // The relay's result of a check can be a minute old, and this command has not found the same.
-            let highest = if *is_rechecked == Some(false) { Severity::Error } else { Severity::Warning };
+            let highest =
+                if *is_rechecked == Some(false) || !has_run_all_checks { Severity::Error } else { Severity::Warning };
             self.add(Finding { severity: finding.severity.min(highest), ..finding.clone() });
         }
     }
 
     pub(super) fn is_healthy(&self) -> bool {
         !self.0.iter().any(|entry| entry.finding.is_error())
+    }
+
+    /// Returns whether the only error is that the role cannot see enough.
+    pub(super) fn is_unknown(&self) -> bool {
+        self.has_error(codes::STATUS_LIMITED) && self.count(Severity::Error) == 1
     }
 
     pub(super) fn count(&self, severity: Severity) -> u64 {

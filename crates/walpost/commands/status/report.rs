@@ -77,6 +77,7 @@ fn conclusion(status: &Status<'_>) -> String {
     }
     let is_unknown = status.delivery.as_ref().is_some_and(|delivery| delivery.state == State::Unknown);
     let (state, conjunction) = match status.problems.is_healthy() {
+        false if status.problems.is_unknown() => ("unknown", "and"),
         false => ("unhealthy", "and"),
         true if is_unknown => ("delivery: unknown", "and"),
         true if remarks.is_empty() => return "healthy, no problems found".to_owned(),

@@ -66,7 +66,22 @@ section! {
         password: Option<Text> = None, "\"${file:/run/secrets/registry}\"" | "\"other\"";
         /// A bearer token, instead of `username` and `password`.
         token: Option<Text> = None, "\"${file:/run/secrets/registry}\"" | "\"other\"";
-        /// A PEM file with the CA certificates that verify an `https` registry.
+        /// An OAuth 2.0 token endpoint, instead of a fixed `token`. walpost uses the client credentials grant, and renews
+        /// the token before it expires.
+        token_url: Option<Text> = None, "\"https://login.example.com/token\"" | "\"https://other.example.com/token\"";
+        /// The client's ID at `token_url`.
+        client_id: Option<Text> = None, "\"walpost\"" | "\"other\"";
+        /// The client's secret at `token_url`. Keep it out of this file with `${file:/path}` or `${VARIABLE}`.
+        client_secret: Option<Text> = None, "\"${file:/run/secrets/registry}\"" | "\"other\"";
+        /// The scope to request from `token_url`.
+        scope: Option<Text> = None, "\"schema_registry\"" | "\"other\"";
+        /// The audience to request from `token_url`.
+        audience: Option<Text> = None, "\"registry\"" | "\"other\"";
+        /// For a token at Confluent Cloud, the registry's cluster ID. It is sent as the header `target-sr-cluster`.
+        logical_cluster: Option<Text> = None, "\"lsrc-123abc\"" | "\"lsrc-other\"";
+        /// For a token at Confluent Cloud, the identity pool. It is sent as the header `Confluent-Identity-Pool-Id`.
+        identity_pool_id: Option<Text> = None, "\"pool-a1b2\"" | "\"pool-other\"";
+        /// A PEM file with the CA certificates that verify an `https` registry or `token_url`.
         ca_file: Option<Text> = None, "\"/etc/walpost/ca.pem\"" | "\"/etc/walpost/other-ca.pem\"";
         /// A PEM file with the client certificate for mutual TLS.
         certificate_file: Option<Text> = None, "\"/etc/walpost/client.pem\"" | "\"/etc/walpost/other.pem\"";

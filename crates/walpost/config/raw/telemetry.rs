@@ -25,6 +25,10 @@ section! {
         /// unacknowledged records, a checkpoint that is due, or WAL that the server has not sent. It is also how long
         /// the sink may be unreachable while no records are pending. Raise it if short stalls cause false alarms.
         stalled_after_ms: Millis = Millis(10_000), "30000" | "10000";
+        /// Shows the whole status page without a token to a browser that opens `localhost` or `127.0.0.1`, although
+        /// `listen` is another address. It is for a development container whose port is published only on the host's
+        /// loopback. Any client that can reach the port can then read the page.
+        forwarded_from_loopback: bool = false, "true" | "false";
     }
 }
 

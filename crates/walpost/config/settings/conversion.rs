@@ -8,6 +8,7 @@ mod dead_letter;
 mod destination;
 mod events;
 mod filters;
+mod iam;
 mod json_fields;
 mod outbox;
 mod poll;
@@ -90,6 +91,7 @@ pub(in crate::config) fn from_file(
         stop_timeout: stop_timeout?,
         http: http?,
         http_token: http_token?,
+        is_forwarded_from_loopback: file.http.forwarded_from_loopback.value,
         log: log?,
     })
 }

@@ -88,6 +88,11 @@ impl Destination {
         self.rebuild(self.current_values()).or_else(|_| build(self.kind, &self.values))
     }
 
+    /// Returns the number of events at which the destination discards the oldest, if the configuration sets one.
+    pub(crate) fn max_length(&self) -> Option<&str> {
+        self.values.text("max_length").filter(|length| *length != "0")
+    }
+
     /// Returns what selects the receiver: the address, with the path, queue, topic, exchange or stream. It has no
     /// password and no query, because those can be rotated.
     pub(crate) fn full_address(&self) -> String {

@@ -10,6 +10,10 @@ use super::*;
 use crate::config::raw::{self, Key, Section};
 
 const REGISTRY: (&str, &str) = ("[outbox.registry]", "url = \"https://registry\"");
+const TOKEN_URL: (&str, &str) = ("[outbox.registry]", "token_url = 'https://login'");
+const CLIENT_ID: (&str, &str) = ("[outbox.registry]", "client_id = 'i'");
+const CLIENT_SECRET: (&str, &str) = ("[outbox.registry]", "client_secret = 's'");
+const TLS: (&str, &str) = ("[source]", "sslmode = 'require'");
 const PATH: (&str, &str) = ("[[outbox.redact]]", "path = \"$.a\"");
 
 /// Returns the other keys that a key requires, as pairs of section header and line.
@@ -17,6 +21,8 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
     match (section, key) {
         ("[source]", "sslcert") => &[("[source]", "sslkey = \"/k\"")],
         ("[source]", "sslkey") => &[("[source]", "sslcert = \"/c\"")],
+        ("[source]", "aws_iam") => &[TLS, ("[source]", "aws_region = 'eu-west-1'")],
+        ("[source]", "aws_region") => &[TLS, ("[source]", "aws_iam = true")],
         ("[checkpoint]", "path") => &[("[checkpoint]", "store = \"file\"")],
         ("[dead_letter]", "store") => {
             &[("[sink]", "type = \"kafka\""), ("[sink]", "kafka.\"bootstrap.servers\" = \"127.0.0.1:9092\"")]
@@ -30,6 +36,10 @@ fn prerequisites(section: &str, key: &str) -> &'static [(&'static str, &'static 
         ("[outbox.registry]", "password") => &[REGISTRY, ("[outbox.registry]", "username = \"u\"")],
         ("[outbox.registry]", "certificate_file") => &[REGISTRY, ("[outbox.registry]", "key_file = \"/k\"")],
         ("[outbox.registry]", "key_file") => &[REGISTRY, ("[outbox.registry]", "certificate_file = \"/c\"")],
+        ("[outbox.registry]", "token_url") => &[REGISTRY, CLIENT_ID, CLIENT_SECRET],
+        ("[outbox.registry]", "client_id") => &[REGISTRY, TOKEN_URL, CLIENT_SECRET],
+        ("[outbox.registry]", "client_secret") => &[REGISTRY, TOKEN_URL, CLIENT_ID],
+        ("[outbox.registry]", "scope" | "audience") => &[REGISTRY, TOKEN_URL, CLIENT_ID, CLIENT_SECRET],
         ("[outbox.registry]", _) => &[REGISTRY],
         ("[[outbox.redact]]", "action") => &[PATH],
         ("[[outbox.redact]]", _) => &[("[[outbox.redact]]", "action = \"drop\"")],
@@ -104,6 +114,11 @@ fn every_key_changes_the_settings() {
     let env = env.with_file("/k", "PEM").with_file("/c", "PEM").with_file("/run/secrets/session-token", "token");
     for section in raw::manual() {
         for key in &section.keys {
+            if key.name.starts_with("aws_") && walpost_aws::rds::signer().is_none() {
+                let errors = parse_any(&sample(&section, key, key.samples[0]), false, &env).err();
+                assert!(format!("{errors:?}").contains("--features rds-iam"), "{errors:?}");
+                continue;
+            }
             let [one, other] = key.samples.map(|value| {
                 let text = sample(&section, key, value);
                 parse_any(&text, false, &env).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).settings
@@ -163,7 +178,8 @@ fn documented_defaults_match_omitted_keys() {
         for key in section.keys.iter().filter(|key| key.default != "none") {
             let text = sample(&section, key, &key.default).replace("postgres://u@h/d", "postgres://walpost@db/app");
             let omitted = text.replace(&format!("{} = {}\n", key.name, key.default), "");
-            let has_context = ["drop_slot", "id_is_unique"].contains(&key.name) || section.header.contains('.');
+            let has_context =
+                ["drop_slot", "id_is_unique", "aws_iam"].contains(&key.name) || section.header.contains('.');
             let expected = if has_context { parse_fake(&omitted).unwrap().settings } else { minimal.clone() };
             assert_eq!(parse_fake(&text).unwrap().settings, expected, "{} {}", section.header, key.name);
             count += 1;

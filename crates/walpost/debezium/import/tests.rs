@@ -58,6 +58,7 @@ fn environment() -> Fake {
         .with_variable("KAFKA_SASL_OAUTHBEARER_CLIENT_ID", "app")
         .with_variable("SCHEMA_REGISTRY_URL", "https://registry")
         .with_variable("SCHEMA_REGISTRY_USERNAME", "u")
+        .with_variable("SCHEMA_REGISTRY_CLIENT_SECRET", "secret")
         .with_variable("SCHEMA_REGISTRY_PASSWORD", "secret")
         .with_variable("SCHEMA_REGISTRY_TOKEN", "secret")
         .with_variable("API_SECRET", "secret")

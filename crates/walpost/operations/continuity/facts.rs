@@ -9,6 +9,7 @@ use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, InsertPath, Publication};
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::continuity::written_unlogged_tables;
 use walpost_postgres::internal::continuity::{details, entries_of_patterns, moment, names_of_tables, table_facts};
 use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::retention::Attachments;
@@ -73,7 +74,11 @@ impl Continuity<'_> {
         }
         for pattern in settings.all_outboxes().iter().filter(|outbox| outbox.input() == Input::Pattern) {
             let entries = entries_of_patterns(sql, names).await?;
-            all.push(OutboxFacts { is_pattern: true, entries, ..OutboxFacts::missing(pattern.table.clone()) });
+            let unlogged = written_unlogged_tables(sql).await?;
+            let is_bypassed =
+                unlogged.iter().any(|table| settings.pattern_of(table).is_some_and(|own| own.table == pattern.table));
+            let bypass = is_bypassed.then_some(Bypass::Unstreamed);
+            all.push(OutboxFacts { is_pattern: true, entries, bypass, ..OutboxFacts::missing(pattern.table.clone()) });
         }
         Ok(all)
     }

@@ -153,7 +153,9 @@ pub(crate) fn still_open(table: &TableName, obstacle: Obstacle) -> Finding {
         ),
         Obstacle::RowsRemain(rows) => (
             format!("it may include {} that this command has neither sent nor verified", counted(rows, "row")),
-            replay("to send them once the relay has caught up", table).also(accept("to give them up", table)),
+            Hint::new("if the relay had not caught up, wait for it and run this command again")
+                .also(replay("to send them", table))
+                .also(accept("to give them up", table)),
         ),
         Obstacle::RowsRemoved => (
             "rows were deleted or truncated, or are in another table, and they may have been in the gap".to_owned(),

@@ -154,7 +154,9 @@ impl GapAnalysis {
 
     /// Returns every reason why the gap cannot be filled.
     pub(crate) fn reasons(&self, fill: &Fill) -> Vec<String> {
-        let consent = format!("; to fill with the rows that remain, run: {}", command("repair --fill --rows-are-kept"));
+        let arguments = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
+        let consent =
+            format!("; to fill with the rows that remain, run: {}", command(&format!("repair --fill{arguments}")));
         let mut reasons = self.obstacles.clone();
         for (concern, diagnostic) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {

@@ -77,7 +77,7 @@ impl Changes {
             return Ok(if self.statistics.cover(since_xid) { Deleted::No } else { Deleted::Unknown });
         }
         let is_pruned = RelayTable::History.is_usable(sql).await?
-            && history::explains_deletes(sql, &name.to_string(), deletes).await?;
+            && history::unexplained_deletes(sql, &name.to_string(), deletes).await? == 0;
         Ok(if is_pruned { Deleted::Pruned } else { Deleted::Unexplained })
     }
 

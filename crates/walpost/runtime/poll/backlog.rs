@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::chain;
+use walpost_core::internal::WorkTime;
 use walpost_core::internal::lasting::log_finding;
 use walpost_core::internal::{Finding, codes};
 use walpost_postgres::Error as PostgresError;
@@ -29,6 +30,7 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
     let mut upkeep = Upkeep::of(&settings, &status, finding.clone());
     let mut session = None;
     let mut is_failing = false;
+    let mut count_time = WorkTime::default();
     loop {
         let started_at = status.clock().now();
         let counted = async {
@@ -55,6 +57,8 @@ pub(super) async fn count(settings: Settings, table: PolledTable, status: Shared
             Err(_) if was_failing => {}
             Err(error) => log_finding!(&finding.clone().cause(chain(&error))),
         }
-        sleep(INTERVAL.max(status.clock().now().since(started_at) * PAUSE_FACTOR)).await;
+        let work =
+            if is_failing { Duration::ZERO } else { count_time.after_run(status.clock().now().since(started_at)) };
+        sleep(INTERVAL.max(work * PAUSE_FACTOR)).await;
     }
 }

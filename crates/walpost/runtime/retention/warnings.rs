@@ -21,6 +21,8 @@ const OPEN_TRANSACTION_LIMIT: Duration = Duration::from_hours(1);
 /// The number of failed rounds in a row from which a failure of the database is shown. A single lock timeout is normal.
 const LASTING_FAILURES: u32 = 3;
 
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
 /// How long a round may take before the findings of the previous one expire, as they must on a standby instance.
 const ROUND_TIME: Duration = Duration::from_mins(10);
 
@@ -49,6 +51,11 @@ impl Warnings {
         self.previous = std::mem::take(&mut self.current);
         self.failed_rounds =
             if std::mem::take(&mut self.has_failed) { self.failed_rounds.saturating_add(1) } else { 0 };
+    }
+
+    /// Returns the time until the next round. It is short after a failure, so that its finding ends soon after the remedy.
+    pub(super) fn pause(&self, interval: Duration) -> Duration {
+        if self.failed_rounds > 0 { interval.min(RETRY_INTERVAL) } else { interval }
     }
 
     pub(super) fn add(&mut self, finding: Finding) {

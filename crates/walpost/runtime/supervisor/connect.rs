@@ -27,6 +27,7 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::report::Walsender;
 use walpost_postgres::internal::retention::Attachments;
+use walpost_postgres::internal::sessions::announce_different_standby;
 use walpost_postgres::internal::{erased, preflight, streaming};
 use walpost_postgres::wal::stream::Stream;
 
@@ -173,6 +174,7 @@ impl Supervisor {
         let mut beginning = self.session_start(&observed, &checkpoint, inventory);
         self.skip_erased(&observed, &mut beginning).await?;
         let Observed { sql, store, server, .. } = observed;
+        sql.forget_facts();
         if backfill.is_some() && reassembler.is_some() {
             // An operator restarted the backfill after the protocol was chosen.
             return Err(AttemptEnd::CheckpointMoved);
@@ -245,12 +247,15 @@ impl Supervisor {
     async fn observe(&mut self) -> Result<Observed, AttemptEnd> {
         let source = &self.settings.source().clone();
         let sql = sql::Session::connect(source.connection(), STATEMENT_TIMEOUT).await?;
+        sql.keep_facts();
         self.check_synchronous_before_connecting(&sql).await?;
         // A standby must not wait for its turn only to refuse it.
         if let Some(refusal) = destination::refusal(&sql, &self.settings).await? {
             return Err(AttemptEnd::Unpublished(refusal));
         }
-        match switch::active_instance(&sql, &self.configured).await? {
+        let difference = switch::active_instance(&sql, &self.configured).await?;
+        let differs = difference.is_some();
+        match difference {
             Some(finding) if finding.severity == Severity::Error => return Err(AttemptEnd::Unpublished(finding)),
             Some(finding) => {
                 if !std::mem::replace(&mut self.has_logged_difference, true) {
@@ -276,6 +281,10 @@ impl Supervisor {
         }
         let (Some(position), Some(slot)) = (state.start(), slot) else {
             if let StartState::SlotBusy { pid: Some(pid), .. } = state {
+                if differs {
+                    // The warning is not worth a standby that cannot take over.
+                    let _ = announce_different_standby(&sql, source.slot()).await;
+                }
                 self.slot_watch.begin(sql, pid);
             }
             return Err(self.no_start(state));

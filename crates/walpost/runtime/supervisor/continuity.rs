@@ -18,6 +18,9 @@ use crate::operations::continuity::{Continuity, Planned, report};
 use crate::telemetry::events;
 use crate::telemetry::status::SharedStatus;
 
+/// The session also shows that the server is alive, so once the relay streams, it must not wait for a migration.
+const LIMIT_LOCK_WAITS: &str = "SET lock_timeout = '500ms'";
+
 /// What the last check of this process has seen.
 #[derive(Debug, Default)]
 pub(super) struct LastCheck {
@@ -84,8 +87,15 @@ impl Checker<'_> {
             }
         }
         *last = LastCheck { read_at: planned.catalog.read_at, entries: planned.entries().cloned() };
-        Box::pin(continuity.list(&planned)).await?;
-        Ok(planned)
+        let is_start = matches!(event, Event::Start { .. });
+        if is_start {
+            self.sql.execute_batch(LIMIT_LOCK_WAITS).await?;
+        }
+        match Box::pin(continuity.list(&planned)).await {
+            // A range proves nothing until it is listed, and the next check tries again.
+            Err(error) if is_start && error.is_lock_timeout() => Ok(planned),
+            listed => listed.map(|()| planned),
+        }
     }
 
     fn report_change(self, table: &TableName, change: Change, assessment: Assessment, is_recorded: bool) {

@@ -35,8 +35,8 @@ const TABLES_PER_INTERVAL: usize = 100;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a stopping relay waits for a last sample, and for storing it.
-const LAST_SAMPLE_LIMIT: Duration = Duration::from_millis(500);
-const LAST_STORE_LIMIT: Duration = Duration::from_secs(2);
+const LAST_SAMPLE_LIMIT: Duration = Duration::from_secs(1);
+const LAST_STORE_LIMIT: Duration = Duration::from_secs(3);
 
 /// Keeps the horizon during one session.
 pub(super) struct HorizonKeeper<'a> {
@@ -103,6 +103,7 @@ impl<'a> HorizonKeeper<'a> {
 
     /// Takes a last sample, before the session stops reading.
     pub(super) async fn prepare_stop(&mut self) {
+        self.sql.keep_facts();
         if let Ok(Ok(sample)) = timeout(LAST_SAMPLE_LIMIT, origin::sample(self.sql, self.settings)).await {
             self.pending.push(sample);
         }

@@ -15,7 +15,8 @@ use crate::telemetry::events;
 impl Supervisor {
     /// Returns the decision to retry if the attempt failed to log in and this relay has streamed or stood by before.
     pub(super) fn retry_login(&self, ending: &AttemptEnd) -> Option<Decision> {
-        let is_command = matches!(ending, AttemptEnd::Postgres(Error::PasswordCommand { .. }));
+        let is_command =
+            matches!(ending, AttemptEnd::Postgres(Error::PasswordCommand { .. } | Error::LoginToken { .. }));
         if !is_command && !self.has_streamed && self.wait_reason.is_none() {
             return None;
         }

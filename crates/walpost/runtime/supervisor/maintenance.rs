@@ -12,6 +12,7 @@ use walpost_core::table::TableName;
 use walpost_postgres::Error;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
+use walpost_postgres::internal::retention::obstacle;
 use walpost_postgres::internal::retention::{Upcoming, upcoming};
 use walpost_postgres::retention::partitions;
 
@@ -100,6 +101,10 @@ impl Maintenance {
 }
 
 async fn add_missing(sql: &sql::Session, table: &TableName) -> Result<(), Error> {
+    // A check reports this, with its remedy.
+    if obstacle(sql, table).await?.is_some() {
+        return Ok(());
+    }
     match upcoming(sql, table).await? {
         Upcoming::Missing => partitions::add_upcoming(sql, table).await,
         Upcoming::Complete | Upcoming::Blocked => Ok(()),

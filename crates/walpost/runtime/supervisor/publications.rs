@@ -72,8 +72,11 @@ pub(super) async fn read(
 ) -> Result<Result<Vec<Publication>, Finding>, Error> {
     let subject = factory::subject(settings);
     let paths = inspect::insert_paths(sql, &subject.outboxes).await?;
-    let published = coverage::publications_on(sql, &subject.publications, &paths).await?;
-    let missing = inspect::missing_tables(sql, &subject.outboxes).await?;
+    let (published, missing) = tokio::try_join!(
+        biased;
+        coverage::publications_on(sql, &subject.publications, &paths),
+        inspect::missing_tables(sql, &subject.outboxes),
+    )?;
     let problem = bypasses
         .check(paths, &published, status)
         .or_else(|| preflight::gap(&published, &missing, &subject))

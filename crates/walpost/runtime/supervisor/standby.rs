@@ -15,7 +15,7 @@ use super::Supervisor;
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 
 /// A new holder records its settings and claims the checkpoint within this time, so attempts continue until then.
-const START_TIME: Duration = Duration::from_secs(5);
+const START_TIME: Duration = Duration::from_secs(15);
 
 /// The time between later attempts, as a multiple of `http.stalled_after_ms`.
 const ATTEMPT_FACTOR: u32 = 6;

@@ -32,6 +32,10 @@ use crate::telemetry::events;
 /// How long a stopping relay waits for the sink to reset.
 const RESET_TIMEOUT: Duration = Duration::from_secs(3);
 
+fn is_refusal(error: &PostgresError) -> bool {
+    matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable)
+}
+
 impl Supervisor {
     /// Streams until the session ends, and returns why it ended.
     pub(super) async fn stream(&mut self, connection: Connection, on_first_stream: &impl Fn()) -> AttemptEnd {
@@ -45,7 +49,6 @@ impl Supervisor {
             checkpoint,
             beginning,
             server,
-            sample,
             attachments,
             unlisted,
             awaited,
@@ -61,7 +64,7 @@ impl Supervisor {
         let last_check = Arc::clone(&self.last_check);
         let checker =
             Checker { sql: &sql, settings: &settings, attachments: &attachments, status: &status, last: &last_check };
-        let mut horizon = HorizonKeeper::new(checker, &server, sample);
+        let mut horizon = HorizonKeeper::new(checker, &server, connection.sample);
         let attached_before = self.attached.len();
         let switch = Switch::default();
         let stream = unlisted.watch(Reassembled::new(stream, reassembler, &sql, &switch));
@@ -75,7 +78,6 @@ impl Supervisor {
         }
         let is_fenced = self.sink.is_fenced();
         self.finish_session(&session, start, &driven.end);
-        let is_refusal = |error: &PostgresError| matches!(error.class(), Class::NeedsOperator(_) | Class::Undecodable);
         if session.confirmed() < start && driven.source_error.as_ref().is_some_and(is_refusal) {
             events::not_retraced(self.settings.slot().as_str(), start);
         }
@@ -100,14 +102,12 @@ impl Supervisor {
                 self.save_progress().await;
                 AttemptEnd::Undecodable { error, received: session.received(), commit: session.open_commit() }
             }
-            ending => match (ending, conflict) {
-                (AttemptEnd::Session { cause: Cause::SourceLost, .. }, Some(conflict)) => {
-                    // `drive` has logged it.
-                    self.wait_reason = Some(conflict.to_string());
-                    self.pause_for(conflict)
-                }
-                (ending, _) => ending,
-            },
+            AttemptEnd::Session { cause: Cause::SourceLost, .. } if let Some(conflict) = conflict => {
+                // `drive` has logged it.
+                self.wait_reason = Some(conflict.to_string());
+                self.pause_for(conflict)
+            }
+            ending => ending,
         }
     }
 

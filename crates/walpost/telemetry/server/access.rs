@@ -30,6 +30,11 @@ impl Policy {
         Self { is_loopback: listen.ip().to_canonical().is_loopback(), token }
     }
 
+    /// Treats the listener like one on loopback if only a host's loopback is forwarded to it.
+    pub(super) fn forwarded_from_loopback(self, is_forwarded: bool) -> Self {
+        Self { is_loopback: self.is_loopback || is_forwarded, ..self }
+    }
+
     pub(super) fn access(&self, headers: &HeaderMap) -> Access {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         match &self.token {

@@ -173,9 +173,9 @@ fn reports_publication_and_table_problems_with_remedies() {
     use Severity::{Error, Note, Warning};
     assert_found(&[
         (|i| i.publications.clear(), Error, "[publication_missing]", "walpost init"),
-        (publish_all_tables, Severity::Warning, "FOR ALL TABLES", "DROP PUBLICATION \"walpost\""),
+        (publish_all_tables, Severity::Warning, "FOR ALL TABLES", "--alter-publication only-outboxes"),
         (|i| i.publications[0].inserts = false, Error, "[publication_without_inserts]", "publish = 'insert'"),
-        (|i| i.publications[0].updates = true, Warning, "also publishes update,", "publish = 'insert'"),
+        (|i| i.publications[0].updates = true, Warning, "also publishes update,", "--alter-publication only-inserts"),
         (|i| i.publications[0].tables.clear(), Error, "[outbox_not_published]", "ADD TABLE \"public\".\"outbox\""),
         (|i| i.publications[0].tables[0].row_filter = Some("(id > 1)".into()), Note, "(id > 1)", "without WHERE"),
         (
@@ -209,7 +209,7 @@ fn missing_table_is_a_gap_only_after_first_start() {
     publications[0].tables.clear();
     let gone = gap(&publications, &[outbox()], &subject()).expect("a gap").to_string();
     assert!(gone.contains("[outbox_table_missing]") && gone.contains("outbox.table"), "{gone}");
-    assert!(gone.contains("repair --fill") && !gone.contains("adds it"), "{gone}");
+    assert!(gone.contains("walpost status") && !gone.contains("adds it"), "{gone}");
     let message = |publications: &[Publication], missing: &[TableName]| {
         let finding = unprepared(publications, missing, &subject()).expect("the database is not set up").to_string();
         assert!(!finding.contains("repair") && !finding.contains("no longer"), "{finding}");
@@ -352,7 +352,7 @@ fn gap_remedy_depends_on_the_cause() {
         let mut publications = healthy().publications;
         change(&mut publications[0]);
         let gap = gap(&publications, &[], &subject()).expect("a gap");
-        assert!(gap.remedy.contains(remedy) && gap.remedy.contains("walpost repair --fill --since TIME"), "{gap}");
+        assert!(gap.remedy.contains(remedy) && gap.remedy.contains("walpost status"), "{gap}");
     }
 }
 

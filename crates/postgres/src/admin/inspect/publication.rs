@@ -7,6 +7,7 @@ use tokio_postgres::Row;
 use walpost_core::table::TableName;
 
 use super::names;
+use crate::catalog_sql::{PUBLISHED_SCHEMAS, published_tables};
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::sql::{Session, field, table_name};
@@ -100,30 +101,49 @@ pub struct LateMember {
     pub is_added: bool,
 }
 
-const PUBLICATIONS: &str = "
-SELECT oid, pubname::text AS name, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot,
-       xmin::text::int8 AS writer, to_jsonb(p)::text AS settings
-FROM pg_publication p WHERE pubname::text = ANY ($1) ORDER BY pubname";
-
 const PUBLICATION_NAMES: &str = "SELECT pubname::text AS name FROM pg_publication ORDER BY 1 LIMIT 10000";
 
-const MEMBERS: &str = "
-SELECT n.nspname::text AS schema, c.relname::text AS name
-FROM pg_publication_rel r JOIN pg_class c ON c.oid = r.prrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE r.prpubid = $1 ORDER BY 1, 2";
-
-const PUBLISHED: &str = "
-SELECT schemaname::text AS schema, tablename::text AS name,
-       (SELECT array_agg(c) FROM jsonb_array_elements_text(
-           CASE WHEN jsonb_typeof(to_jsonb(t) -> 'attnames') = 'array' THEN to_jsonb(t) -> 'attnames' END) c) AS columns,
-       to_jsonb(t) ->> 'rowfilter' AS row_filter, c.oid AS relation, m.members,
-       nullif(concat_ws(' ', to_jsonb(t) ->> 'rowfilter', to_jsonb(r) ->> 'prattrs'), '') AS restriction
-FROM pg_publication_tables t
-LEFT JOIN LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = t.tablename
-    AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = t.schemaname) LIMIT 1) AS c ON true
-LEFT JOIN pg_publication_rel r ON r.prpubid = $2 AND r.prrelid = c.oid
-LEFT JOIN LATERAL (SELECT array_agg(DISTINCT member ORDER BY member) AS members FROM MEMBERS_OF($2, c.oid)) m ON true
-WHERE pubname::text = $1 AND ($3::text[] IS NULL OR t.tablename::text = ANY ($3)) ORDER BY 1, 2";
+/// Has a row for each publication, followed by one for each of its members and published tables. One statement sees them
+/// all at the same moment.
+///
+/// `$2` limits the tables of a publication for all tables. `$3` names the tables whose row filter is wanted, because
+/// printing one locks its table. The columns are those of `pg_publication_tables`.
+static PUBLICATIONS: LazyLock<String> = LazyLock::new(|| {
+    format!(
+        "SELECT p.oid, pubname::text AS publication, puballtables, pubinsert, pubupdate, pubdelete, pubtruncate, pubviaroot,
+                p.xmin::text::int8 AS writer, CASE WHEN part = 'publication' THEN to_jsonb(p)::text END AS settings,
+                part, c.oid AS relation, (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema,
+                c.relname::text AS name, row_filter,
+                nullif(concat_ws(' ', row_filter, to_jsonb(r) ->> 'prattrs'), '') AS restriction,
+                CASE WHEN part = 'table' THEN ARRAY(SELECT DISTINCT member FROM {members} ORDER BY 1) END AS members,
+                (SELECT array_agg(attname::text ORDER BY attnum) FROM pg_attribute
+                 WHERE part = 'table' AND version >= 150000 AND attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+                   AND coalesce(attnum = ANY (applied.prattrs::int2[]),
+                                version < 160000 OR attgenerated::text IN ('', to_jsonb(p) ->> 'pubgencols'))) AS columns
+         FROM pg_publication AS p
+         CROSS JOIN CAST(current_setting('server_version_num') AS int) AS version
+         CROSS JOIN LATERAL (
+             SELECT 'publication', NULL::oid
+             UNION ALL
+             SELECT 'member', prrelid FROM pg_publication_rel WHERE prpubid = p.oid
+             UNION ALL
+             SELECT 'table', relid FROM ({published}) AS published) AS parts (part, relid)
+         LEFT JOIN LATERAL (SELECT oid, relname, relnamespace FROM pg_class WHERE oid = parts.relid LIMIT 1) AS c ON true
+         LEFT JOIN pg_publication_rel AS r ON part = 'table' AND r.prpubid = p.oid AND r.prrelid = c.oid
+         -- Before PostgreSQL 15, the catalog lacks prqual and prattrs, and their names then refer to the outer NULLs.
+         LEFT JOIN LATERAL (
+             SELECT own.* FROM (SELECT typdefaultbin AS prqual, NULL::int2vector AS prattrs FROM pg_type
+                                WHERE oid = 'bool'::regtype) AS nulls,
+             LATERAL (SELECT prattrs, CASE WHEN $3::text[] IS NULL OR c.relname::text = ANY ($3)
+                                           THEN pg_get_expr(prqual, prrelid) END AS row_filter
+                      FROM pg_publication_rel WHERE oid = r.oid AND c.relnamespace NOT IN ({PUBLISHED_SCHEMAS})) AS own
+             LIMIT 1) AS applied ON true
+         WHERE pubname::text = ANY ($1)
+         ORDER BY pubname, part <> 'publication', schema, name",
+        members = members_of("p.oid", "c.oid"),
+        published = published_tables("($2::text[] IS NULL OR relname::text = ANY ($2))"),
+    )
+});
 
 // A membership row depends on both the publication and its table or schema, so pg_depend covers pg_publication_rel as
 // well as pg_publication_namespace, which exists only from PostgreSQL 15. A dependency is written together with its
@@ -135,22 +155,20 @@ const MEMBERS_OF: &str = "
    OR o.refclassid = 'pg_namespace'::regclass AND o.refobjid = (SELECT relnamespace FROM pg_class WHERE oid = a.oid)
  WHERE m.refclassid = 'pg_publication'::regclass AND m.refobjid = $publication) members_of";
 
-static PUBLISHED_WITH_MEMBERS: LazyLock<String> = LazyLock::new(|| with_members(PUBLISHED, "$2"));
-
 // A catalog row that is not older than the slot's catalog_xmin did not exist for all of the slot's WAL. `age` is
 // negative for a transaction that is older than half of the transaction id space.
-const LATE_MEMBERS: &str = "
-SELECT t.schemaname::text AS schema, t.tablename::text AS name, bool_and(coalesce(m.is_added, false)) AS is_added
-FROM pg_replication_slots s, pg_publication p JOIN pg_publication_tables t ON t.pubname = p.pubname
-JOIN LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = t.tablename
-    AND c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = t.schemaname) LIMIT 1) AS c ON true
-LEFT JOIN LATERAL (SELECT bool_and(age(writer) BETWEEN 0 AND age(s.catalog_xmin)) AS is_added FROM MEMBERS_OF(p.oid, c.oid)) m ON true
-WHERE s.slot_name = $1 AND p.pubname::text = ANY ($2) AND p.pubinsert GROUP BY 1, 2
-HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.catalog_xmin)) ORDER BY 1, 2";
-
-/// Replaces the `MEMBERS_OF(…)` call in a statement with the subquery [`MEMBERS_OF`].
-fn with_members(statement: &str, publication: &str) -> String {
-    statement.replace(&format!("MEMBERS_OF({publication}, c.oid)"), &members_of(publication, "c.oid"))
+fn late_members_sql() -> String {
+    format!(
+        "SELECT (SELECT nspname::text FROM pg_namespace WHERE oid = c.relnamespace) AS schema, c.relname::text AS name,
+                bool_and(coalesce(m.is_added, false)) AS is_added
+         FROM pg_replication_slots s, pg_publication p CROSS JOIN LATERAL ({}) AS published
+         JOIN pg_class c ON c.oid = published.relid
+         LEFT JOIN LATERAL (SELECT bool_and(age(writer) BETWEEN 0 AND age(s.catalog_xmin)) AS is_added FROM {}) m ON true
+         WHERE s.slot_name = $1 AND p.pubname::text = ANY ($2) AND p.pubinsert GROUP BY 1, 2
+         HAVING bool_and(coalesce(m.is_added, false) OR age(p.xmin) BETWEEN 0 AND age(s.catalog_xmin)) ORDER BY 1, 2",
+        published_tables("true"),
+        members_of("p.oid", "c.oid"),
+    )
 }
 
 /// Returns a subquery for the catalog rows that add a table to a publication. The arguments are expressions for OIDs.
@@ -163,23 +181,46 @@ pub(crate) fn members_of(publication: &str, relation: &str) -> String {
 /// # Errors
 /// The session has ended.
 pub async fn publications(session: &Session, names: &[String]) -> Result<Vec<Publication>, Error> {
-    read(session, names, None).await
+    read(session, names, None, None).await
 }
 
 /// Like [`publications`], but a publication FOR ALL TABLES lists only the tables with these unqualified names. That is
-/// much cheaper in a large database.
+/// much cheaper in a large database. Only those tables have their row filter.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn publications_of(session: &Session, names: &[String], tables: &[&str]) -> Result<Vec<Publication>, Error> {
-    read(session, names, Some(tables)).await
+    read(session, names, Some(tables), Some(tables)).await
 }
 
-async fn read(session: &Session, names: &[String], tables: Option<&[&str]>) -> Result<Vec<Publication>, Error> {
-    let mut publications = Vec::new();
-    for row in session.query_prepared(PUBLICATIONS, &[&names]).await? {
-        let is_for_all_tables: bool = field(&row, "puballtables")?;
-        publications.push(publication(session, &row, tables.filter(|_| is_for_all_tables)).await?);
+/// Like [`publications`], but only the tables with these unqualified names have their row filter.
+pub(crate) async fn publications_around(
+    session: &Session,
+    names: &[String],
+    outboxes: &[&str],
+) -> Result<Vec<Publication>, Error> {
+    read(session, names, None, Some(outboxes)).await
+}
+
+async fn read(
+    session: &Session,
+    names: &[String],
+    listed: Option<&[&str]>,
+    with_filter: Option<&[&str]>,
+) -> Result<Vec<Publication>, Error> {
+    let mut publications: Vec<Publication> = Vec::new();
+    let mut entry = Entry::default();
+    for row in &session.query_prepared(&PUBLICATIONS, &[&names, &listed, &with_filter]).await? {
+        match (field(row, "part")?, publications.last_mut()) {
+            ("member", Some(publication)) => publication.members.push(table_name(row, "schema", "name")?),
+            ("table", Some(publication)) => publication.tables.push(published_table(row, &entry)?),
+            _ => {
+                entry.publication = field(row, "oid")?;
+                entry.writer = field(row, "writer")?;
+                entry.settings = field(row, "settings")?;
+                publications.push(without_tables(row)?);
+            }
+        }
     }
     Ok(publications)
 }
@@ -195,36 +236,23 @@ pub async fn late_members(
     slot: &SlotName,
     publications: &[String],
 ) -> Result<Vec<LateMember>, Error> {
-    let statement = with_members(LATE_MEMBERS, "p.oid");
+    let statement = late_members_sql();
     let rows = session.query(&statement, &[&slot.as_str(), &publications]).await?;
     let late = |row| Ok(LateMember { table: table_name(row, "schema", "name")?, is_added: field(row, "is_added")? });
     rows.iter().map(late).collect()
 }
 
-async fn publication(session: &Session, row: &Row, only: Option<&[&str]>) -> Result<Publication, Error> {
-    let oid: u32 = field(row, "oid")?;
-    let name: String = field(row, "name")?;
-    let entry = Entry {
-        publication: oid,
-        writer: field(row, "writer")?,
-        settings: field(row, "settings")?,
-        ..Entry::default()
-    };
-    let members = session.query_prepared(MEMBERS, &[&oid]).await?;
-    let published = match only {
-        Some([]) => Vec::new(),
-        _ => session.query_prepared(&PUBLISHED_WITH_MEMBERS, &[&name, &oid, &only]).await?,
-    };
+fn without_tables(row: &Row) -> Result<Publication, Error> {
     Ok(Publication {
-        name,
+        name: field(row, "publication")?,
         all_tables: field(row, "puballtables")?,
         inserts: field(row, "pubinsert")?,
         updates: field(row, "pubupdate")?,
         deletes: field(row, "pubdelete")?,
         truncates: field(row, "pubtruncate")?,
         via_root: field(row, "pubviaroot")?,
-        members: members.iter().map(|row| table_name(row, "schema", "name")).collect::<Result<_, _>>()?,
-        tables: published.iter().map(|row| published_table(row, &entry)).collect::<Result<_, _>>()?,
+        members: Vec::new(),
+        tables: Vec::new(),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Reads the server's settings and the attributes of the connected role.
 
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::position::{SystemIdentifier, Timeline};
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::ServerState;
@@ -90,6 +91,9 @@ SELECT current_setting('server_version_num')::int AS version,
        current_setting('search_path') = 'pg_catalog' AS has_our_options,
        pg_backend_pid() AS pid";
 
+const CONSTANTS: &str =
+    "SELECT current_setting('server_encoding') AS encoding, current_setting('server_version_num')::int AS version";
+
 const IDENTITY: &str = "
 SELECT (SELECT system_identifier FROM pg_control_system()) AS system,
        CASE WHEN pg_is_in_recovery() THEN (SELECT timeline_id FROM pg_control_checkpoint())
@@ -112,17 +116,20 @@ impl Server {
     /// Returns an error message and a hint if all replication slots are in use.
     #[must_use]
     pub fn no_room_for_a_slot(&self) -> Option<(String, &'static str)> {
-        let is_full = i64::try_from(self.slots.len()).is_ok_and(|slots| slots >= self.max_slots);
-        is_full.then(|| {
-            let message = format!(
-                "[slots_exhausted] all {} replication slots are in use: {}",
-                self.max_slots,
-                self.slots.join(", ")
-            );
-            let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
-                        pg_drop_replication_slot('SLOT_NAME')";
-            (message, hint)
-        })
+        let Diagnostic { code, what, .. } = self.slots_exhausted()?;
+        let hint = "raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: SELECT \
+                    pg_drop_replication_slot('SLOT_NAME')";
+        Some((format!("{code} {what}"), hint))
+    }
+
+    pub(crate) fn slots_exhausted(&self) -> Option<Diagnostic> {
+        if i64::try_from(self.slots.len()).is_ok_and(|slots| slots < self.max_slots) {
+            return None;
+        }
+        let what = format!("all {} replication slots are in use: {}", self.max_slots, self.slots.join(", "));
+        let hint = Hint::new("raise max_replication_slots and restart PostgreSQL, or drop an unused slot with: ")
+            .sql("SELECT pg_drop_replication_slot('SLOT_NAME')");
+        Some(Diagnostic::new(codes::SLOTS_EXHAUSTED, what).hint(hint))
     }
 }
 
@@ -143,8 +150,8 @@ async fn identity(session: &Session) -> Result<Option<(SystemIdentifier, Timelin
 /// Reads the server's settings and the pid of the backend that answered. The system identifier and the timeline are 0
 /// if SQL cannot read them.
 pub(crate) async fn read_server(session: &Session) -> Result<(Server, i32), Error> {
-    let row = session.query_one_prepared(SERVER, &[]).await?;
-    let (system, timeline) = identity(session).await?.unwrap_or((SystemIdentifier(0), UNKNOWN_TIMELINE));
+    let (row, identity) = tokio::try_join!(biased; session.query_one_prepared(SERVER, &[]), identity(session))?;
+    let (system, timeline) = identity.unwrap_or((SystemIdentifier(0), UNKNOWN_TIMELINE));
     let server = Server {
         version: field(&row, "version")?,
         wal_level: field(&row, "wal_level")?,
@@ -179,6 +186,8 @@ pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> R
     }
     let history = if server.timeline == Timeline(1) || server.in_recovery {
         Some(Vec::new())
+    } else if session.is_observer() {
+        None
     } else {
         replication::timeline_history(settings, session.endpoint(), server.timeline).await?
     };
@@ -197,7 +206,7 @@ pub async fn server_state(session: &Session, settings: &ConnectionSettings) -> R
 /// # Errors
 /// The session has ended.
 pub async fn encoding(session: &Session) -> Result<String, Error> {
-    let row = session.query_one("SELECT current_setting('server_encoding') AS encoding", &[]).await?;
+    let row = session.query_one_fact(CONSTANTS).await?;
     field(&row, "encoding")
 }
 
@@ -206,7 +215,7 @@ pub async fn encoding(session: &Session) -> Result<String, Error> {
 /// # Errors
 /// The session has ended.
 pub async fn version(session: &Session) -> Result<i32, Error> {
-    session.query_value("SELECT current_setting('server_version_num')::int", &[]).await
+    field(&session.query_one_fact(CONSTANTS).await?, "version")
 }
 
 /// Whether a walsender of this role is running, reading files or waiting for a lock. It is not busy while it waits for
@@ -237,7 +246,7 @@ pub async fn verified_role(session: &Session, settings: &ConnectionSettings) -> 
 /// # Errors
 /// The session has ended.
 pub async fn role(session: &Session) -> Result<Role, Error> {
-    let row = session.query_one(ROLE, &[]).await?;
+    let row = session.query_one_fact(ROLE).await?;
     Ok(Role {
         name: field(&row, "name")?,
         is_superuser: field(&row, "is_superuser")?,

@@ -114,11 +114,14 @@ SELECT n.nspname::text AS schema, c.relname::text AS name
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'pg_toast') LIMIT 10000";
 
-const OWN_TABLE: &str = "
-SELECT has_schema_privilege(n.oid, 'USAGE') AS is_reachable,
-       (SELECT bool_and(has_table_privilege(c.oid, privilege)) FROM unnest($2::text[]) AS privilege) AS is_writable
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname = 'walpost' AND c.relname = $1::text";
+const OWN_TABLES: &str = "
+SELECT c.relname::text AS name, has_schema_privilege(c.relnamespace, 'USAGE') AS is_reachable,
+       has_any_column_privilege(c.oid, 'SELECT') AS is_visible,
+       ARRAY(SELECT privilege FROM unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) AS privilege
+             WHERE has_table_privilege(c.oid, privilege)) AS privileges
+FROM pg_class c
+WHERE c.relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'walpost')
+  AND c.relname = ANY ((SELECT $1::text[]::name[])::name[])";
 
 /// The privileges that a relay needs on the checkpoint table.
 const CHECKPOINT_PRIVILEGES: &[&str] = &["SELECT", "INSERT", "UPDATE"];
@@ -145,8 +148,8 @@ pub async fn inspect_table(session: &Session, subject: &OutboxSubject) -> Result
 /// # Errors
 /// The session has ended.
 pub async fn table_shape(session: &Session, name: &TableName) -> Result<Option<Table>, Error> {
-    match session.query_prepared(TABLE, &[&name.schema, &name.table]).await?.first() {
-        Some(row) => table_from(session, row).await.map(Some),
+    match session.query_fact(TABLE, &[&name.schema, &name.table]).await?.first() {
+        Some(row) => Box::pin(table_from(session, row)).await.map(Some),
         None => Ok(None),
     }
 }
@@ -218,9 +221,12 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
     let oid: u32 = field(row, "oid")?;
     let kind: String = field(row, "kind")?;
     let root: (Option<String>, Option<String>) = (field(row, "root_schema")?, field(row, "root_name")?);
-    let children = session.query_prepared(INHERITANCE_CHILDREN, &[&oid]).await?;
+    let (children, columns, description) = tokio::try_join!(
+        async { session.query_fact(INHERITANCE_CHILDREN, &[&oid]).await },
+        async { session.query_fact(COLUMNS, &[&oid]).await },
+        describe(session, oid),
+    )?;
     let child = |row: &Row| table_name(row, "schema", "name");
-    let columns = session.query_prepared(COLUMNS, &[&oid]).await?;
     let column = |row: &Row| {
         Ok(TableColumn {
             name: field(row, "name")?,
@@ -237,7 +243,7 @@ async fn table_from(session: &Session, row: &Row) -> Result<Table, Error> {
         identity: field(row, "identity")?,
         is_owned: field(row, "is_owned")?,
         columns: columns.iter().map(column).collect::<Result<_, Error>>()?,
-        description: describe(session, oid).await?,
+        description,
     })
 }
 
@@ -262,9 +268,20 @@ pub(super) async fn dead_letter_table(session: &Session) -> Result<Option<OwnTab
     own_table(session, "dead_letter", DEAD_LETTER_PRIVILEGES).await
 }
 
-async fn own_table(session: &Session, name: &str, privileges: &[&str]) -> Result<Option<OwnTable>, Error> {
-    let rows = session.query_prepared(OWN_TABLE, &[&name, &privileges]).await?;
-    let table =
-        |row: &Row| Ok(OwnTable { is_reachable: field(row, "is_reachable")?, is_writable: field(row, "is_writable")? });
-    rows.first().map(table).transpose()
+/// Looks up a table in the schema `walpost`. For an observer, it is enough to see some of its columns.
+pub(crate) async fn own_table(session: &Session, name: &str, needed: &[&str]) -> Result<Option<OwnTable>, Error> {
+    let all = RelayTable::all_names();
+    let names = if session.keeps_facts() && all.contains(&name) { all } else { vec![name] };
+    for row in session.query_fact(OWN_TABLES, &[&names]).await? {
+        if field::<&str>(&row, "name")? != name {
+            continue;
+        }
+        let granted: Vec<&str> = field(&row, "privileges")?;
+        let is_writable = match session.is_observer() {
+            true => field(&row, "is_visible")?,
+            false => needed.iter().all(|privilege| granted.contains(privilege)),
+        };
+        return Ok(Some(OwnTable { is_reachable: field(&row, "is_reachable")?, is_writable }));
+    }
+    Ok(None)
 }

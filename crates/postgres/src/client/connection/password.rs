@@ -1,6 +1,7 @@
 //! Gets the password for each new connection, so that a rotated secret takes effect without a restart.
 
 mod command;
+pub(crate) mod token;
 
 use std::fmt;
 use std::panic::RefUnwindSafe;
@@ -19,6 +20,7 @@ const PASSWORD: &str = "source.password";
 /// The sources of the password, in order of precedence.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Passwords {
+    pub(super) tokens: Option<token::Tokens>,
     pub(super) command: Option<Secret>,
     pub(super) reload: Reload,
     pub(super) fixed: Option<Secret>,
@@ -49,10 +51,13 @@ impl fmt::Debug for Reload {
 impl ConnectionSettings {
     /// Returns the password to use for a new connection to `endpoint`.
     pub(super) async fn current_password(&self, endpoint: &Endpoint) -> Result<Option<Secret>, Error> {
-        let Passwords { command, reload, fixed, passfile } = &self.passwords;
+        let Passwords { tokens, command, reload, fixed, passfile } = &self.passwords;
+        // Shorter than the connect timeout, so that the error names the password's source and not the server.
+        let limit = self.connect_timeout - self.connect_timeout / 10;
+        if let Some(tokens) = tokens {
+            return Ok(Some(Secret(tokens.get(endpoint, &self.user, limit).await?)));
+        }
         if let Some(Secret(command)) = command {
-            // Shorter than the connect timeout, so that the error names the command and not the server.
-            let limit = self.connect_timeout - self.connect_timeout / 10;
             let password = command::run(command, limit).await.map_err(|reason| Error::PasswordCommand { reason })?;
             return Ok(Some(Secret(password)));
         }

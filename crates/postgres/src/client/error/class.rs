@@ -30,11 +30,12 @@ const POOLER: &str = "the connection goes through a pooler: point source.url dir
 const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
      source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and \
      database";
+const GIVE_CREDENTIALS: &str = "give walpost an IAM role, or set AWS_PROFILE or an access key";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
 /// The remedies of all errors that prevent a login.
-const LOGIN_REMEDIES: [&str; 7] =
-    [CHECK_TLS, USE_SCRAM, ENABLE_BINDING, SET_PASSWORD, CHECK_LOGIN, CHECK_COMMAND, CHECK_METHOD];
+const LOGIN_REMEDIES: [&str; 8] =
+    [GIVE_CREDENTIALS, CHECK_TLS, USE_SCRAM, ENABLE_BINDING, SET_PASSWORD, CHECK_LOGIN, CHECK_COMMAND, CHECK_METHOD];
 
 /// How the caller should handle an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -81,6 +82,7 @@ impl Error {
             Self::Authentication { .. } => Class::NeedsOperator(USE_SCRAM),
             Self::NoChannelBinding => Class::NeedsOperator(ENABLE_BINDING),
             Self::NoPassword => Class::NeedsOperator(SET_PASSWORD),
+            Self::LoginToken { .. } => Class::NeedsOperator(GIVE_CREDENTIALS),
             Self::PasswordCommand { .. } => Class::NeedsOperator(CHECK_COMMAND),
             Self::MethodNotAllowed { .. } => Class::NeedsOperator(CHECK_METHOD),
             Self::Protocol { .. } | Self::Unexpected { .. } => Class::Unforeseen,
@@ -120,10 +122,16 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         }
         // walpost's own SQL raises it, with a hint.
         "WP001" => Class::NeedsOperator("then run this command again"),
+        "42501" if error.message.contains("must be owner") => {
+            Class::NeedsOperator("run this command with the owner's URL in WALPOST_SOURCE__URL")
+        }
         "42501" if matches!(phase, Phase::Connecting | Phase::Starting) => {
             Class::NeedsOperator("give the role the attribute REPLICATION")
         }
-        "42501" => needs_operator!("as the owner, grant that privilege, or run: {}", command("init --grant-to ROLE")),
+        "42501" => needs_operator!(
+            "as the owner, grant that privilege. Only if this is the relay's own role, run: {}",
+            command("init --grant-to ROLE")
+        ),
         "42P01" | "42703" | "3F000" => needs_operator!("a table or column is missing: run {}", command("init")),
         "3D000" => Class::NeedsOperator("the database does not exist: correct source.url"),
         "58P01" => needs_operator!("the WAL that the slot needs is gone; to recover, run: {}", command("repair")),

@@ -51,22 +51,38 @@ fn set_all(settings: &str, is_local: bool) -> String {
     Vec::from_iter(calls).join(", ")
 }
 
+/// The types that a parameter can have, apart from `text`.
+const PARAMETER_TYPES: [Type; 20] = [
+    Type::OID,
+    Type::INT8,
+    Type::INT4,
+    Type::INT2,
+    Type::BOOL,
+    Type::FLOAT8,
+    Type::FLOAT4,
+    Type::TIMESTAMPTZ,
+    Type::PG_LSN,
+    Type::BYTEA,
+    Type::TEXT_ARRAY,
+    Type::OID_ARRAY,
+    Type::INT8_ARRAY,
+    Type::INT4_ARRAY,
+    Type::INT2_ARRAY,
+    Type::BOOL_ARRAY,
+    Type::FLOAT8_ARRAY,
+    Type::TIMESTAMPTZ_ARRAY,
+    Type::PG_LSN_ARRAY,
+    Type::BYTEA_ARRAY,
+];
+
 /// Pairs each parameter with its type, which an unnamed statement needs in advance.
 pub(super) fn typed<'a>(parameters: &[Parameter<'a>]) -> Vec<(Parameter<'a>, Type)> {
-    let types = [
-        Type::OID,
-        Type::INT8,
-        Type::INT4,
-        Type::BOOL,
-        Type::FLOAT8,
-        Type::TIMESTAMPTZ,
-        Type::TEXT_ARRAY,
-        Type::OID_ARRAY,
-        Type::INT8_ARRAY,
-    ];
-    let type_of =
-        |value: Parameter<'_>| types.iter().find(|kind| value.to_sql_checked(kind, &mut BytesMut::new()).is_ok());
-    parameters.iter().map(|value| (*value, type_of(*value).cloned().unwrap_or(Type::TEXT))).collect()
+    parameters.iter().map(|value| (*value, type_of(*value))).collect()
+}
+
+fn type_of(value: Parameter<'_>) -> Type {
+    let mut types = PARAMETER_TYPES.into_iter();
+    types.find(|kind| value.to_sql_checked(kind, &mut BytesMut::new()).is_ok()).unwrap_or(Type::TEXT)
 }
 
 impl Session {
@@ -82,14 +98,18 @@ impl Session {
 
     /// Runs a query in its own transaction, as an unnamed statement.
     pub(super) async fn query_unnamed(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
-        self.begin().await?;
-        let rows = self.with_timeout(self.client.query_typed(statement, &typed(parameters))).await;
-        if !matches!(rows, Err(Error::Deadline { .. })) {
-            // After an error, this rolls back.
-            let committed = self.execute_batch("COMMIT").await;
-            return rows.and_then(|rows| committed.map(|()| rows));
-        }
-        rows
+        let parameters = typed(parameters);
+        // All three are sent at once, so no other statement comes between them. After an error, COMMIT rolls back.
+        let (begun, rows, committed) = tokio::join!(
+            biased;
+            self.begin(),
+            self.with_timeout(self.client.query_typed(statement, &parameters)),
+            self.execute_batch("COMMIT"),
+        );
+        begun?;
+        let rows = rows?;
+        committed?;
+        Ok(rows)
     }
 
     /// Runs statements as one transaction in one round trip, and passes each result row to `visit` as it arrives.

@@ -29,9 +29,17 @@ pub struct Summary {
 /// # Errors
 /// The table is missing or cannot be read, the session has ended, or the server did not answer in time.
 pub async fn summary(session: &Session, relay: &str) -> Result<Summary, Error> {
+    match count(session, relay, "octet_length(insert_message)").await {
+        // An observer need not see the payloads, and then cannot measure them.
+        Err(_) if session.is_observer() => count(session, relay, "0").await,
+        counted => counted,
+    }
+}
+
+async fn count(session: &Session, relay: &str, row_bytes: &str) -> Result<Summary, Error> {
     let query = format!(
         "SELECT count(*) AS entries, count(*) FILTER (WHERE {HAS_FAILED}) AS failed_entries, count(DISTINCT queue) AS keys,
-                coalesce(sum(octet_length(insert_message)) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes,
+                coalesce(sum({row_bytes}) FILTER (WHERE NOT {HAS_FAILED}), 0)::bigint AS parked_bytes,
                 count(*) FILTER (WHERE state <> 'waiting') AS marked,
                 extract(epoch FROM now() - min(first_at))::float8 AS age
          FROM walpost.dead_letter WHERE relay = $1 AND {IS_OPEN}"

@@ -13,13 +13,30 @@ const MAX_DEFAULT_BYTES: i64 = 2 << 20;
 
 // The names are those that walpost.add_partitions gives.
 const MISSING_DAYS: &str = "
-SELECT coalesce(pg_relation_size(nullif(p.partdefid, 0)), 0) AS default_bytes, p.partdefid = 0 AS lacks_default,
+SELECT p.partdefid AS default_partition, p.partdefid = 0 AS lacks_default,
        ARRAY(SELECT to_char(day, 'YYYY-MM-DD')
              FROM generate_series(0, 7) AS ahead, LATERAL (SELECT (now() AT TIME ZONE 'UTC')::date + ahead) AS days(day)
              WHERE NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = c.relnamespace
                                AND relname = (left(c.relname, 50) || to_char(day, '_YYYYMMDD'))::name)) AS days,
        has_table_privilege(c.oid, 'SELECT') AS may_read
 FROM pg_class c JOIN pg_partitioned_table p ON p.partrelid = c.oid WHERE c.oid = $1::text::regclass";
+
+// walpost's functions act only on their owner's tables, and find a partition by the name of its outbox.
+const OBSTACLES: &str = r"
+SELECT (SELECT proowner::regrole::text FROM pg_proc
+        WHERE proname = 'add_partitions' AND pronamespace = to_regnamespace('walpost') AND proowner <> outbox.relowner
+        LIMIT 1) AS other_owner,
+       (SELECT string_agg(format('ALTER TABLE %s RENAME TO %I', part.oid::regclass, wanted), '; ' ORDER BY wanted)
+        FROM pg_inherits JOIN pg_class AS part ON part.oid = inhrelid,
+             substring(part.relname FROM '_(default|\d{8})$') AS suffix,
+             CAST(left(outbox.relname, 50) || '_' || suffix AS name) AS wanted
+        WHERE inhparent = outbox.oid AND part.relname <> wanted
+          AND suffix >= to_char(now() AT TIME ZONE 'UTC', 'YYYYMMDD')) AS renames,
+       (SELECT string_agg(format('ALTER TABLE %s SET SCHEMA %s', part.oid::regclass, outbox.relnamespace::regnamespace), '; ')
+        FROM pg_inherits JOIN pg_class AS part ON part.oid = inhrelid
+        WHERE inhparent = outbox.oid AND part.relnamespace <> outbox.relnamespace
+          AND substring(part.relname FROM '_(default|\d{8})$') >= to_char(now() AT TIME ZONE 'UTC', 'YYYYMMDD')) AS moves
+FROM pg_class AS outbox WHERE oid = $1::text::regclass";
 
 const CAN_DROP: &str = "
 SELECT count(*) = 2 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
@@ -37,6 +54,25 @@ pub enum Upcoming {
     Blocked,
 }
 
+/// A change of an outbox after which walpost's functions cannot create its partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The functions belong to this role, and the outbox to another.
+    Owner(String),
+    /// The outbox was renamed or moved. These statements do the same for its current and future partitions.
+    Names(String),
+}
+
+/// Returns why no further partition can be created, if a migration is the cause.
+pub async fn obstacle(session: &Session, table: &TableName) -> Result<Option<Obstacle>, Error> {
+    let row = session.query_one(OBSTACLES, &[&quote_table(table)]).await?;
+    if let Some(role) = field(&row, "other_owner")? {
+        return Ok(Some(Obstacle::Owner(role)));
+    }
+    let renames: Option<String> = field(&row, "renames")?;
+    Ok(renames.or(field(&row, "moves")?).map(Obstacle::Names))
+}
+
 /// Finds out whether [`add_upcoming`](super::add_upcoming) is needed and harmless.
 ///
 /// # Errors
@@ -51,7 +87,9 @@ pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, 
     if days.is_empty() {
         return Ok(Upcoming::Complete);
     }
-    if field::<i64>(&row, "default_bytes")? > MAX_DEFAULT_BYTES {
+    let default_partition: u32 = field(&row, "default_partition")?;
+    let default_bytes: i64 = session.query_value("SELECT pg_relation_size($1::oid)", &[&default_partition]).await?;
+    if default_bytes > MAX_DEFAULT_BYTES {
         return Ok(Upcoming::Blocked);
     }
     if !field::<bool>(&row, "may_read")? {

@@ -1,8 +1,10 @@
 //! Reads the state of an existing table that is to be polled.
 
+use futures_util::future::try_join_all;
 use walpost_core::table::TableName;
 
 use crate::admin::inspect::{self, Table};
+use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_identifier, quote_literal};
 use crate::client::sql::{Session, field, table_name};
@@ -94,12 +96,15 @@ impl PolledFacts {
             facts.partitions = partitions(session, table).await?;
         }
         // Testing a status runs the column's constraints.
-        if !facts.foreign_code.iter().any(|code| matches!(code.part, Part::Constraint | Part::Column)) {
-            facts.rejected_statuses = rejected_statuses(session, table, options, shape).await?;
-        }
-        facts.unidentified = unidentified(session, table, options).await?;
-        facts.indexes = indexes(session, table, &columns.id).await?;
-        facts.read_settings(session, table, options).await?;
+        let may_test = !facts.foreign_code.iter().any(|code| matches!(code.part, Part::Constraint | Part::Column));
+        let rejected =
+            async { if may_test { rejected_statuses(session, table, options, shape).await } else { Ok(Vec::new()) } };
+        (facts.rejected_statuses, facts.unidentified, facts.indexes, ()) = tokio::try_join!(
+            rejected,
+            unidentified(session, table, options),
+            indexes(session, table, &columns.id),
+            facts.read_settings(session, table, options),
+        )?;
         Ok(facts)
     }
 
@@ -148,13 +153,14 @@ async fn unidentified(session: &Session, table: &TableName, options: &Options) -
                  SELECT FROM pg_index WHERE indrelid = leaf.oid
                      AND CASE relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))
          SELECT unidentified.oid::regclass::text AS name, pubname::text AS publication
-         FROM unidentified, pg_publication
+         FROM unidentified, pg_publication AS p
          WHERE (pubupdate OR (pubdelete AND $1)) AND EXISTS (
-             SELECT FROM pg_get_publication_tables(pubname::text) AS published
+             SELECT FROM ({}) AS published
              WHERE published.relid = unidentified.oid
                  OR published.relid IN (SELECT ancestor.relid::oid FROM pg_partition_ancestors(unidentified.oid) AS ancestor))
          LIMIT 1",
-        with_partitions(table)
+        with_partitions(table),
+        published_tables("true")
     );
     let Some(row) = session.query(&query, &[&options.deletes]).await?.pop() else { return Ok(None) };
     Ok(Some(Unidentified { table: field(&row, "name")?, publication: field(&row, "publication")? }))
@@ -172,8 +178,9 @@ async fn rejected_statuses(
     let quoted_name = quote_identifier(name);
     let constraints = check_constraints(session, table, name).await?;
     let Statuses { pending, processing, sent, dead } = &options.statuses;
-    let mut rejected = Vec::new();
-    for (key, value) in [("pending", pending), ("processing", processing), ("sent", sent), ("dead", dead)] {
+    let statuses = [("pending", pending), ("processing", processing), ("sent", sent), ("dead", dead)];
+    let mut tests = Vec::new();
+    for (key, value) in statuses {
         let literal = quote_literal(value);
         // Ordered polling compares with this value but never writes it, so only the cast must succeed.
         let condition = if key == "processing" && options.settings.is_ordered {
@@ -182,7 +189,12 @@ async fn rejected_statuses(
             format!("({constraints}) IS NOT FALSE AND {quoted_name}::text = {literal}")
         };
         let candidate = format!("SELECT {literal}::{} AS {quoted_name}", column.type_name);
-        if !is_accepted(session, &format!("SELECT {condition} FROM ({candidate}) AS candidate")).await? {
+        tests.push(format!("SELECT {condition} FROM ({candidate}) AS candidate"));
+    }
+    let results = try_join_all(tests.iter().map(|test| is_accepted(session, test))).await?;
+    let mut rejected = Vec::new();
+    for ((key, value), is_accepted) in statuses.into_iter().zip(results) {
+        if !is_accepted {
             rejected.push(RejectedStatus { key, value: value.clone() });
         }
     }

@@ -268,7 +268,11 @@ impl<'a> Planner<'a> {
             } else if self.is_unpublished(table) {
                 let message = format!("the role \"{name}\" does not own {table}, so it cannot publish it");
                 let remedy = Hint::new("let the owner run the SQL from: ")
-                    .walpost(format!("config sql --grant-to {}", quote_identifier(name)));
+                    .walpost(format!(
+                        "config sql --grant-to {}",
+                        quote_identifier(self.wanted.grant_to.as_deref().unwrap_or(name))
+                    ))
+                    .text(format!(", or grant the owner's role to \"{name}\""));
                 missing.push(Finding::error(codes::ROLE_NOT_TABLE_OWNER, "source.url", message, remedy));
             }
             if self.wanted.grant_to.is_some() {

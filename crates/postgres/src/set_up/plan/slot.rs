@@ -48,7 +48,10 @@ impl Planner<'_> {
         let needs_room = self.wanted.caller != Caller::Relay && !self.facts.has_unused_slot;
         if let Some(no_room) = self.facts.no_room.as_ref().filter(|_| needs_room) {
             let message = format!("cannot create the slot \"{name}\"");
-            return self.report(Finding::error(codes::SLOTS_EXHAUSTED, SUBJECT, message, "").because(no_room));
+            return self.report(
+                Finding::error(codes::SLOTS_EXHAUSTED, SUBJECT, message, no_room.hint.clone())
+                    .cause(no_room.what.clone()),
+            );
         }
         let sql = creation_sql(name, is_failover_slot);
         let description = format!("the slot, which retains WAL until you run: {}", command("remove"));

@@ -5,6 +5,7 @@ mod tests;
 
 use walpost_core::diagnostics::finding::{Finding, Severity};
 use walpost_core::internal::released;
+use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::table::TableName;
 use walpost_core::wal::startup::SlotState;
@@ -207,7 +208,7 @@ impl Facts {
         facts.publications.clone_from(&self.publications);
         facts.slot.clone_from(&self.slot);
         facts.is_failover_slot = self.is_carried;
-        facts.no_room.clone_from(&self.no_room);
+        facts.no_room = self.no_room.as_ref().map(|text| Diagnostic::parse(codes::SLOTS_EXHAUSTED, text));
         for schema in self.tables.iter().map(|table| &table.subject.table.schema) {
             if !self.missing_schemas.contains(schema) {
                 facts.outbox_schemas.insert(schema.clone(), self.role.may_create);
@@ -250,7 +251,7 @@ pub async fn facts(session: &Session, settings: &SetupSettings) -> Result<Facts,
         has_dead_letter_table: facts.schema.is_complete(RelayTable::DeadLetter),
         slot: facts.slot,
         is_carried: facts.is_failover_slot,
-        no_room: facts.no_room,
+        no_room: facts.no_room.map(|diagnostic| diagnostic.without_code()),
     })
 }
 

@@ -84,6 +84,9 @@ actions! {
     LeaseUser = "lease-user", "create another user, and write it to the files of the relay's URL and password";
     RevokeUser = "revoke-user", "forbid the relay's first user to log in";
     EndSessions = "end-sessions", "terminate the sessions of the relay's first user";
+    RewriteOutbox = "rewrite-outbox", "run VACUUM FULL on the outbox, and then change a column's type";
+    LockOutbox = "lock-outbox", "hold an exclusive lock on the outbox for a moment";
+    TouchPublication = "touch-publication", "set the publication's options to the values that they have";
     Deploy = "deploy", "begin a rolling update that changes no setting, and replace one instance";
     RollOut = "roll-out", "replace each instance that lacks the latest file";
     RollBack = "roll-back", "replace each instance that lacks the first file";

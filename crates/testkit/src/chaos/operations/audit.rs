@@ -49,6 +49,8 @@ pub enum Rule {
     OpenTopicsFlow,
     /// `status` is never healthy while an event is skipped.
     SkipsReported,
+    /// No routine change raises an error about lost events.
+    NoFalseAlarm,
     /// No routine change makes a running instance exit.
     InstancesKeepRunning,
     /// After the last step of routine changes, the new file is in effect, `wait` succeeds and `status` is healthy.
@@ -73,6 +75,7 @@ impl fmt::Display for Rule {
             Self::OtherSlotKept => "slot taken",
             Self::OpenTopicsFlow => "open topic stalled",
             Self::SkipsReported => "healthy but skipped",
+            Self::NoFalseAlarm => "false alarm",
             Self::InstancesKeepRunning => "instance exited",
             Self::ChangesComplete => "change incomplete",
         })

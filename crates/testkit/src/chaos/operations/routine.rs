@@ -11,6 +11,7 @@
 //!   their topic exists and every instance has their outbox.
 //! - `status` must fail if the slot has passed an event that Kafka lacks, or after a minute of waiting for one. It runs
 //!   beside each instance, and with only the database.
+//! - A round can also lock and rewrite the outbox, and alter its publication. No step may raise an alarm about lost events.
 //! - No running instance may exit, and no write may fail.
 //! - At the end, `wait` must succeed. Kafka must then have every event in the order of its key, except those from
 //!   before their topic was deleted, and `status` must become healthy.

@@ -38,6 +38,7 @@ struct State {
     /// The response for each version of each subject.
     subjects: BTreeMap<String, Vec<Value>>,
     authorization: Option<String>,
+    last_headers: Vec<(String, String)>,
     outage: Option<Outage>,
     requests: usize,
 }
@@ -85,6 +86,12 @@ impl StubRegistry {
         version["version"] = (versions.len() + 1).into();
         versions.push(version);
         id
+    }
+
+    /// Returns a header of the last request, by its name in lower case.
+    #[must_use]
+    pub fn last_header(&self, name: &str) -> Option<String> {
+        lock(&self.state).last_headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone())
     }
 
     /// Responds with 401 unless a request has this `Authorization` header.
@@ -186,8 +193,9 @@ fn serve(stream: impl Read + Write, state: &Mutex<State>) -> io::Result<()> {
 }
 
 impl State {
-    fn respond(&self, head: &[String]) -> (u16, Value) {
+    fn respond(&mut self, head: &[String]) -> (u16, Value) {
         let mut headers = head.iter().filter_map(|line| line.split_once(": "));
+        self.last_headers = headers.clone().map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
         let authorization = headers.find(|(name, _)| name.eq_ignore_ascii_case("authorization"));
         if self.authorization.is_some() && self.authorization.as_deref() != authorization.map(|(_, value)| value) {
             return (401, error(401));

@@ -166,6 +166,7 @@ impl Conversion<'_> {
         extensions.type_column = type_column;
         let router = router?;
         self.check_type_header(section, &router);
+        extensions.constant_headers = self.constant_headers(section, &router);
         let is_kafka = file.sink.r#type.value.is_some_and(|sink| sink.word() == "kafka");
         let routes_by_type = router.options().route_by_field == extensions.type_column;
         extensions.orders_across_topics = section.order_across_topics.value.unwrap_or(routes_by_type && !is_kafka);

@@ -86,6 +86,40 @@ impl Conversion<'_> {
         Some(topic.replace("{route}", "${routedByValue}").replace("{schema}", "${schema}"))
     }
 
+    /// Returns the constant headers, and rejects each that would hide another header.
+    pub(super) fn constant_headers(&mut self, section: &raw::Outbox, router: &Router) -> Vec<(String, String)> {
+        let mut taken = vec!["id", "traceparent", "tracestate"];
+        taken.extend(section.schema_header.value.as_ref().map(|name| name.value.as_str()));
+        for placed in &router.options().table_fields_additional_placement {
+            if let Target::Header(name) = &placed.target {
+                taken.push(name);
+            }
+        }
+        let mut headers = Vec::new();
+        for header in &section.constant_headers.value.0 {
+            let name = &header.name;
+            let key = format!("{}.{name}", section.constant_headers.key);
+            if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
+                self.findings.error(
+                    key,
+                    header.place,
+                    "a header's name needs visible ASCII characters, without spaces",
+                );
+            } else if taken.iter().any(|other| other.eq_ignore_ascii_case(name))
+                || name.trim_start_matches('_').to_lowercase().starts_with("walpost")
+            {
+                self.findings.error(
+                    key,
+                    header.place,
+                    "[config_conflict] records can already have this header; choose another name",
+                );
+            }
+            taken.push(name);
+            headers.push((name.clone(), header.value.clone()));
+        }
+        headers
+    }
+
     /// Rejects a header that the records would have twice.
     pub(super) fn check_type_header(&mut self, section: &raw::Outbox, router: &Router) {
         let Some(Text { value: name, .. }) = &section.type_header.value else { return };

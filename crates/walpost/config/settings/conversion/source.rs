@@ -79,7 +79,7 @@ impl Conversion<'_> {
         let section = Field { value: (), key: source.url.key.clone(), place };
         let connection = self.record(validation, &section, &[])?;
         files::check_postgres_tls(source, &section, &connection, self.env, self.findings);
-        let connection = rotation::apply(source, connection);
+        let connection = self.iam_login(source, rotation::apply(source, connection))?;
         Some(match timeout {
             Some(timeout) => connection.with_connect_timeout(timeout),
             None => connection,

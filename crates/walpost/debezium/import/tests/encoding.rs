@@ -117,12 +117,11 @@ fn differences_that_break_consumers_need_a_decision() {
         (&[APICURIO, apicurio_2, framing], "walpost writes Confluent's wire format"),
         (&[APICURIO, "~apicurio.registry.headers.enabled=true"], "walpost writes Confluent's wire format"),
         (&[APICURIO, "~apicurio.registry.artifact.group-id=shop"], "the default group"),
-        (&[APICURIO, "~apicurio.registry.auth.client.id=a\n~apicurio.registry.auth.client.secret=hunter2"], "OAuth"),
         (&[AVRO, "value.converter=io.confluent.connect.json.JsonSchemaConverter"], "as one string"),
         (&[AVRO, "~value.subject.name.strategy=com.acme.Mine"], "cannot load Java classes"),
         (&[AVRO, "~use.schema.id=7"], "set `version`"),
         (&[AVRO, "~rule.executors._default_.param.secret=hunter2"], "field encryption"),
-        (&[AVRO, "~bearer.auth.credentials.source=OAUTHBEARER"], "does not fetch OAuth tokens"),
+        (&[AVRO, "~bearer.auth.credentials.source=CUSTOM"], "custom provider"),
         (&[AVRO, "~schema.registry.url=mock://test"], "add [outbox.registry]"),
         (&[AVRO, "key.converter=io.confluent.connect.avro.AvroConverter"], "encodes only values"),
         (&[AVRO, "header.converter=io.confluent.connect.avro.AvroConverter"], "encodes only values"),
@@ -169,4 +168,19 @@ fn converter_of_a_worker_or_of_debezium_server_reaches_every_outbox() {
     let imported = convert(&everything.connectors[0], &everything, None, Purpose::Handover).unwrap();
     assert_valid(&imported);
     assert_eq!(keys(&imported, "outbox.registry"), "url=http://registry");
+}
+
+#[test]
+fn converts_oauth_logins_without_their_secrets() {
+    let confluent = "~bearer.auth.credentials.source=OAUTHBEARER\n~bearer.auth.issuer.endpoint.url=https://idp/token\n\
+                     ~bearer.auth.client.id=a\n~bearer.auth.client.secret=hunter2\n~bearer.auth.logical.cluster=lsrc-1";
+    let apicurio = "~apicurio.registry.auth.service.token.endpoint=https://idp/token\n\
+                    ~apicurio.registry.auth.client.id=a\n~apicurio.registry.auth.client.secret=hunter2";
+    for properties in [[AVRO, confluent], [APICURIO, apicurio]] {
+        let imported = import(&properties);
+        let toml = &imported.toml;
+        assert!(imported.undecided.is_empty() && !toml.contains("hunter2"), "{toml}");
+        assert!(toml.contains("https://idp/token") && toml.contains("${SCHEMA_REGISTRY_CLIENT_SECRET}"), "{toml}");
+    }
+    assert!(import(&[AVRO, confluent]).toml.contains("logical_cluster"));
 }

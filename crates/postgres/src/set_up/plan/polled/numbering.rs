@@ -46,7 +46,11 @@ impl TablePlanner<'_> {
 
     /// The `UPDATE` runs the table's triggers and constraints with this role's privileges.
     fn refuse_foreign_code(&mut self) {
-        let Some(code) = self.facts.foreign_code.iter().find(|code| code.part != Part::Default) else { return };
+        let Some(code) =
+            self.facts.foreign_code.iter().find(|code| !matches!(code.part, Part::Default | Part::OtherTrigger))
+        else {
+            return;
+        };
         let message = format!("numbering the rows would run {code} with this role's privileges");
         let remedy = "run this command with the URL of the table's owner in WALPOST_SOURCE__URL";
         self.refuse(codes::FOREIGN_CODE, &message, remedy);

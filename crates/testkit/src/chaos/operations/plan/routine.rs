@@ -28,6 +28,12 @@ pub(super) fn choose_actions(mode: Mode, random: &mut Random) -> Vec<Action> {
     if random.percent(CHANGE_PERCENT) {
         sequences.extend([vec![AddColumn], vec![DeployHeader]]);
     }
+    if random.percent(CHANGE_PERCENT) {
+        sequences.extend([vec![Action::RewriteOutbox], vec![Action::LockOutbox]]);
+        if mode == Mode::Wal {
+            sequences.push(vec![Action::TouchPublication]);
+        }
+    }
     let mut actions = interleave(sequences, random);
     if random.percent(CHANGE_PERCENT) {
         // These stay together, because nothing can be required of a relay that cannot log in.

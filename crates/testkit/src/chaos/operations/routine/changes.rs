@@ -71,6 +71,11 @@ impl RoutineRound<'_> {
             Action::AddColumn => {
                 self.shop.sql(Role::Owner, &format!("ALTER TABLE outbox ADD {HEADER} text NOT NULL DEFAULT 'eu'"))?;
             }
+            Action::RewriteOutbox => self.administer(
+                "VACUUM FULL outbox; ALTER TABLE outbox ADD weight int; ALTER TABLE outbox ALTER weight TYPE bigint",
+            )?,
+            Action::LockOutbox => self.administer("BEGIN; LOCK outbox; SELECT pg_sleep(1.5); COMMIT")?,
+            Action::TouchPublication => self.administer("ALTER PUBLICATION walpost SET (publish = 'insert')")?,
             Action::AlterPassword => self.administer(&format!("ALTER ROLE {relay} PASSWORD '{NEW_PASSWORD}'"))?,
             Action::WritePassword => {
                 self.shop.write_password(NEW_PASSWORD)?;

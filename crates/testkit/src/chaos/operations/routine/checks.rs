@@ -15,6 +15,9 @@ use crate::ordinary::Mode;
 const UNRELATED_LIMIT: Duration = Duration::from_secs(20);
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The errors that say that events were lost.
+const LOSS_ALARMS: [&str; 2] = ["[outbox_rows_skipped]", "[poll_rows_deleted]"];
+
 impl RoutineRound<'_> {
     /// Checks that each event so far arrives if it can, and that `status` fails otherwise.
     pub(super) fn check_progress(&mut self) -> Result<(), Error> {
@@ -96,6 +99,9 @@ impl RoutineRound<'_> {
         }
         let began = self.clock.now();
         let ended = self.shop.call(&["status"])?;
+        if let Some(alarm) = ended.output.lines().find(|line| LOSS_ALARMS.iter().any(|code| line.contains(code))) {
+            self.findings.add(Rule::NoFalseAlarm, alarm.to_owned());
+        }
         reports.push(self.record("status from another host", began, ended));
         Ok(reports)
     }

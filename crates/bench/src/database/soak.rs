@@ -1,0 +1,93 @@
+//! Shows whether latency, memory, table size and retained WAL level off under a long steady load.
+//!
+//! Autovacuum has its default settings, and the relay prunes. The first third of the time lets the table fill. The last
+//! third is then compared with the second.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use tokio::time::{Instant, sleep_until};
+use walpost_testkit::cost::PAYLOAD;
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::Relay;
+use walpost_testkit::workload::connection::{block_on, connect};
+
+use crate::TIMEOUT;
+use crate::report::{Measurements, Metric};
+
+pub(super) const EVENTS_PER_SECOND: u32 = 200;
+
+const SIZES: &str = "
+SELECT pg_total_relation_size('outbox')::float8 / 1e6 AS table_mb,
+       (SELECT max(pg_current_wal_lsn() - restart_lsn)::float8 / 1e6 FROM pg_replication_slots) AS wal_mb";
+
+/// The highest values of one third of the time.
+#[derive(Debug, Default)]
+struct Peaks {
+    memory: f64,
+    table: f64,
+    /// A poller has no slot.
+    wal: Option<f64>,
+}
+
+pub(super) fn measure(shop: &mut Ordinary, mode: Mode, seconds: u32) -> Result<Measurements> {
+    shop.configure(|config| config.set("retention", "older_than", "'1m'").set("retention", "interval_ms", "10000"))?;
+    shop.sql(Role::Owner, &format!("GRANT DELETE ON outbox TO {}", Role::Relay.name()))?;
+    let relay = shop.start_instance()?;
+    let events = seconds.div_ceil(3) * EVENTS_PER_SECOND;
+    block_on(write(shop, &relay, mode, events))?;
+    let second = block_on(write(shop, &relay, mode, events))?;
+    let last = block_on(write(shop, &relay, mode, events))?;
+
+    let [_, second_latency, last_latency] = median_latencies(shop, events as usize)?;
+    Ok(Measurements::default()
+        .with(Metric::P50Ms, last_latency)
+        .with(Metric::LatencyDrift, last_latency / second_latency)
+        .with(Metric::PeakMb, last.memory)
+        .with(Metric::MemoryDrift, last.memory / second.memory)
+        .with(Metric::TableMb, last.table)
+        .with(Metric::TableDrift, last.table / second.table)
+        .with(Metric::SlotWalMb, last.wal)
+        .with(Metric::SlotWalDrift, last.wal.zip(second.wal).map(|(last, second)| last / second)))
+}
+
+/// Commits events at the fixed rate, and samples the sizes each second.
+async fn write(shop: &Ordinary, relay: &Relay, mode: Mode, events: u32) -> Result<Peaks> {
+    let writer = connect(&shop.url(Role::Application)).await?;
+    let values = format!("'{ROUTE}', 'live-' || (random() * 9999)::int, 'Placed', {PAYLOAD}");
+    let insert = writer.prepare(&format!("INSERT INTO outbox ({}) VALUES ({values})", mode.columns())).await?;
+    let started_at = Instant::now();
+    let mut peaks = Peaks::default();
+    for event in 0..events {
+        sleep_until(started_at + Duration::from_secs(event.into()) / EVENTS_PER_SECOND).await;
+        writer.execute(&insert, &[]).await?;
+        if event % EVENTS_PER_SECOND == 0 {
+            let sizes = writer.query_one(SIZES, &[]).await?;
+            let wal: Option<f64> = sizes.try_get("wal_mb")?;
+            peaks.memory = peaks.memory.max(relay.memory_now()? as f64 / 1e6);
+            peaks.table = peaks.table.max(sizes.try_get("table_mb")?);
+            peaks.wal = wal.map(|wal| wal.max(peaks.wal.unwrap_or_default()));
+        }
+    }
+    Ok(peaks)
+}
+
+/// Returns the median milliseconds from the insert to the broker's timestamp, for each third. Fails unless all arrive.
+fn median_latencies(shop: &Ordinary, events: usize) -> Result<[f64; 3]> {
+    let mut consumer = shop.consumer(ROUTE)?;
+    let mut times = Vec::new();
+    for record in consumer.read_count(3 * events, TIMEOUT)? {
+        let payload: serde_json::Value = serde_json::from_str(&record.value_text())?;
+        let inserted = payload["at"].as_f64().context("a payload has no time")?;
+        // The broker rounds down to a millisecond.
+        let appended = record.timestamp_ms.context("a record has no time")? as f64 + 0.5;
+        times.push((inserted, appended - inserted));
+    }
+    times.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut medians = [0.0; 3];
+    for (median, third) in medians.iter_mut().zip(times.chunks_mut(events)) {
+        third.sort_by(|one, other| one.1.total_cmp(&other.1));
+        *median = third[events / 2].1;
+    }
+    Ok(medians)
+}

@@ -1,0 +1,67 @@
+//! Lets the caller supply a short-lived token in place of the password.
+
+use std::fmt;
+use std::panic::RefUnwindSafe;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::client::connection::{ConnectionSettings, Endpoint, Host};
+use crate::client::error::Error;
+
+type PendingToken = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+
+/// The login that needs a token.
+#[derive(Debug)]
+pub struct TokenRequest {
+    /// The server's name.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// The role.
+    pub user: String,
+    /// How long getting the token may take.
+    pub timeout: Duration,
+}
+
+#[derive(Clone)]
+pub(in crate::client::connection) struct Tokens {
+    source: String,
+    get: Arc<dyn Fn(TokenRequest) -> PendingToken + Send + Sync + RefUnwindSafe>,
+}
+
+/// Makes each new connection log in with a token from this function, which `source` describes.
+#[must_use]
+pub fn with_tokens(
+    mut settings: ConnectionSettings,
+    source: String,
+    get: impl Fn(TokenRequest) -> PendingToken + Send + Sync + RefUnwindSafe + 'static,
+) -> ConnectionSettings {
+    settings.passwords.tokens = Some(Tokens { source, get: Arc::new(get) });
+    settings
+}
+
+impl Tokens {
+    pub(super) async fn get(&self, endpoint: &Endpoint, user: &str, timeout: Duration) -> Result<String, Error> {
+        let Host::Name(host) = &endpoint.host else {
+            return Err(Error::LoginToken { reason: "a Unix socket has no host name".to_owned() });
+        };
+        let request = TokenRequest { host: host.clone(), port: endpoint.port, user: user.to_owned(), timeout };
+        (self.get)(request).await.map_err(|reason| Error::LoginToken { reason })
+    }
+}
+
+/// Functions cannot be compared, so their descriptions are.
+impl PartialEq for Tokens {
+    fn eq(&self, other: &Self) -> bool {
+        self.source == other.source
+    }
+}
+
+impl Eq for Tokens {}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.source)
+    }
+}

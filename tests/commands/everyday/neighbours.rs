@@ -1,0 +1,114 @@
+//! The database's other roles and relays, and findings that must be possible to end.
+
+use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
+use walpost_testkit::relay::{Ended, Says as _, toml_string};
+
+use super::hints::follow_hint;
+use super::{MODES, call, prepare};
+use crate::support::manual::{blocks, read};
+use crate::support::rig::{LIMIT, eventually};
+use crate::support::shell::section;
+
+fn call_on_call(shop: &Ordinary, command: &str) -> Ended {
+    let url = toml_string(&shop.url_without_password("oncall"));
+    shop.walpost.configure(&shop.config().set("source", "url", &url)).unwrap();
+    let ended = call(shop, command);
+    shop.walpost.configure(&shop.config()).unwrap();
+    ended
+}
+
+#[test]
+fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
+    let page = read("docs/security.md");
+    let grants = blocks(section(&page, "A role for on-call"), "sql");
+    for (mode, grants) in MODES.into_iter().zip(grants) {
+        let shop = prepare(mode);
+        let administer = |sql: &str| shop.sql(Role::Administrator, sql);
+        administer(&format!("CREATE ROLE oncall LOGIN PASSWORD '{}'", Role::Relay.password())).unwrap();
+        let relay = shop.start_instance().unwrap();
+        shop.insert(ROUTE, "1", "1").unwrap();
+        call(&shop, "wait").assert_success();
+        call_on_call(&shop, "status").assert_said(10, &["status: … unknown", "[status_limited]"]);
+
+        administer(grants).unwrap();
+        let status = call_on_call(&shop, "status");
+        status.assert_said(0, &["healthy, no problems found", "[status_limited]"]);
+        assert_eq!(call_on_call(&shop, "check").code(), Some(5));
+        for secret in ["payload FROM outbox", "insert_message FROM walpost.dead_letter"] {
+            administer(&format!("SET ROLE oncall; SELECT {secret}")).unwrap_err();
+        }
+
+        relay.stop(LIMIT).unwrap();
+        let (loss, code) = match mode {
+            Mode::Wal => (
+                "ALTER PUBLICATION walpost DROP TABLE outbox; ALTER PUBLICATION walpost ADD TABLE outbox",
+                "[outbox_rows_skipped]",
+            ),
+            Mode::Poll => ("DELETE FROM outbox", "[poll_rows_deleted]"),
+        };
+        shop.insert(ROUTE, "1", "2").unwrap();
+        administer(loss).unwrap();
+        let status = call_on_call(&shop, "status");
+        status.assert_said(10, &["unhealthy", code]);
+        assert!(!status.output.says("REPLICATION"), "{status:?}");
+        if mode == Mode::Wal {
+            administer("GRANT pg_read_all_data TO oncall").unwrap();
+            call_on_call(&shop, "wait").assert_said(4, &[code]);
+        }
+    }
+}
+
+#[test]
+fn check_reports_a_connection_limit_that_stops_the_relay() {
+    let shop = prepare(Mode::Wal);
+    shop.sql(Role::Administrator, "ALTER ROLE walpost CONNECTION LIMIT 3").unwrap();
+    call(&shop, "check").assert_said(5, &["error: [connection_limit_low]"]);
+    follow_hint(&shop, "check", "connection_limit_low");
+}
+
+#[test]
+fn status_warns_while_a_standby_has_another_configuration() {
+    let shop = prepare(Mode::Wal);
+    let _active = shop.start_instance().unwrap();
+    let _same = shop.start_instance().unwrap();
+    let warns = || call(&shop, "status").output.says("[instance_differs]");
+    assert!(!warns());
+    shop.walpost.configure(&shop.config().outbox_key("topic", "'laptop'")).unwrap();
+    let stray = shop.start_instance().unwrap();
+    shop.walpost.configure(&shop.config()).unwrap();
+    eventually("the warning", warns);
+    stray.stop(LIMIT).unwrap();
+    eventually("the end of the warning", || !warns());
+}
+
+#[test]
+fn accepting_one_delete_excuses_no_later_one() {
+    let mut shop = prepare(Mode::Wal);
+    shop.configure(|config| config.set("guard", "rows_are_kept", "true")).unwrap();
+    assert!(!call(&shop, "check").output.says("[rows_not_tried]"));
+    for key in ["first", "second"] {
+        shop.insert(ROUTE, key, "1").unwrap();
+        call(&shop, "run --drain").assert_success();
+        shop.sql(Role::Application, "DELETE FROM outbox").unwrap();
+        eventually("the delete", || call(&shop, "check").output.says("[failover_unsafe]"));
+        follow_hint(&shop, "check", "outbox_rows_deleted");
+        let check = call(&shop, "check");
+        assert!(!check.output.says("[failover_unsafe]"), "{check:?}");
+    }
+}
+
+#[test]
+fn check_names_the_migration_that_has_stopped_daily_partitions() {
+    let shop = prepare(Mode::Wal);
+    shop.sql(Role::Owner, "DROP TABLE outbox").unwrap();
+    let init = ["init", "--with-outbox", "--partitioned", "--grant-to", "walpost"];
+    shop.call_as(Role::Administrator, &init).unwrap().assert_success();
+    assert!(!call(&shop, "check").output.says("[partitions_not_created]"));
+    shop.sql(Role::Administrator, "ALTER TABLE outbox OWNER TO pg_database_owner").unwrap();
+    follow_hint(&shop, "check", "partitions_not_created");
+
+    shop.sql(Role::Owner, "ALTER TABLE outbox RENAME TO events").unwrap();
+    shop.walpost.configure_as(&shop.config().to_string().replace("public.outbox", "public.events")).unwrap();
+    follow_hint(&shop, "check", "partitions_not_created");
+    shop.sql(Role::Relay, "SELECT walpost.add_partitions('public.events')").unwrap();
+}
