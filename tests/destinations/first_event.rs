@@ -65,7 +65,8 @@ fn three_commands_print_an_event_in_both_modes() {
                 printed.output
             );
         }
-        assert!(!printed.output.contains("[poll"), "{}", printed.output);
+        assert!(!printed.output.contains("[poll."), "{}", printed.output);
+        assert_eq!(printed.output.contains("due_column"), header == "event_type", "{}", printed.output);
     }
 }
 

@@ -68,7 +68,7 @@ fn init_changes_nothing_for_a_table_that_run_would_refuse() {
         ),
         ("CREATE UNLOGGED TABLE outbox (@)", "SET LOGGED"),
         ("CREATE TABLE stored (@); CREATE VIEW outbox AS TABLE stored", "view"),
-        ("CREATE TABLE outbox (@) PARTITION BY LIST (id); CREATE PUBLICATION $", "publish_via_partition_root = true"),
+        ("CREATE TABLE outbox (@) PARTITION BY LIST (id); CREATE PUBLICATION $", "--alter-publication via-root"),
     ];
     for (ddl, value) in cases {
         rig.sql(&ddl.replace('@', COLUMNS).replace('$', rig.database.name()));

@@ -10,6 +10,7 @@ pub mod patroni;
 pub mod preflight;
 pub(crate) mod publication_change;
 pub(crate) mod publication_sql;
+pub(crate) mod recorded_sql;
 pub(crate) mod removal;
 pub mod repair;
 pub(crate) mod sessions;

@@ -25,6 +25,7 @@ pub(crate) mod proof;
 pub(crate) mod prune;
 pub(crate) mod range;
 pub(crate) mod side_effects;
+pub(crate) mod stored_ranges;
 
 pub use prune::{Criteria, Pruner, Removed, Tally};
 

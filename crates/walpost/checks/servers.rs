@@ -7,12 +7,13 @@ use walpost_core::internal::{Finding, codes, leading_code};
 use walpost_postgres::internal::checks::denied_functions;
 
 use super::{Checked, Context, User};
-#[cfg(feature = "kafka")]
 use crate::backends::{checkpoint::AnyStore, dlq::AnyDlq, factory};
 use crate::config::settings::SinkSettings;
 #[cfg(feature = "kafka")]
 use crate::config::settings::Store;
 use crate::operations::endpoint::{self, Readiness};
+#[cfg(feature = "kafka")]
+use crate::operations::trial;
 use crate::operations::{observed, sink_check};
 use crate::registry::FetchError;
 
@@ -44,21 +45,8 @@ pub(super) async fn http_address(context: &Context) -> Checked {
 }
 
 /// Reports a constant header that the destination would refuse in every event.
-#[expect(clippy::unused_async, reason = "every check is asynchronous")]
 pub(super) async fn constant_headers(context: &Context) -> Checked {
-    let mut findings = Vec::new();
-    for outbox in context.configured.all_outboxes().iter() {
-        for (name, value) in &outbox.router.extensions().constant_headers {
-            if let Err(error) = sink_check::validate_header(&context.configured, name, value) {
-                let subject = format!("outbox.constant_headers.{name}");
-                findings.push(
-                    Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
-                        .because(&error.reason),
-                );
-            }
-        }
-    }
-    Ok(findings)
+    Ok(trial::constant_headers(&context.configured))
 }
 
 /// Some refusals show only when an event is sent, such as that of a NATS server whose storage is used up.

@@ -27,8 +27,9 @@ use super::resend::{Sorted, Spool};
 use crate::config::Settings;
 use crate::hint::command;
 use crate::operations::continuity::checklist::Checklist;
-use crate::operations::continuity::closing::{self, Closing};
+use crate::operations::continuity::closing::Closing;
 use crate::operations::continuity::report;
+use crate::operations::slot_copy;
 
 use crate::exit::{CommandError, Exit, Outcome};
 use crate::operations::error::SetupError;
@@ -107,7 +108,7 @@ async fn find_gaps(
     closes_gaps: bool,
 ) -> Result<(Closing, Checklist), SetupError> {
     if closes_gaps {
-        closing::record_before_reading(sql, configured).await?;
+        slot_copy::record_gaps_before_reading(sql, configured).await?;
     } else if !request.is_of_gap {
         return Ok(Default::default());
     }

@@ -6,8 +6,10 @@ pub(crate) mod checklist;
 pub(crate) mod closing;
 pub(crate) mod facts;
 mod listing;
+mod progress;
 pub(crate) mod report;
 
+pub(crate) use progress::{claim, end_periods};
 use walpost_core::internal::continuity::{Catalog, Entries, Event, OpenGap, Plan, Write, plan};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;

@@ -219,7 +219,7 @@ impl Diagnosis {
     /// With `may_skip_rows`, ends all those periods, so that pruning does not take skipped rows for published ones.
     pub(crate) async fn begin_repair(&self, may_skip_rows: bool) -> Result<(), CommandError> {
         let Self { sql, configured, .. } = self;
-        origin::claim(sql, configured, &self.server, self.stored.as_ref()).await?;
+        continuity::claim(sql, configured, &self.server, self.stored.as_ref()).await?;
         if may_skip_rows {
             continuity::record_gaps(sql, configured).await?;
         }

@@ -31,7 +31,7 @@ use walpost_postgres::snapshot::Time;
 use crate::compare::{Ignored, Kind, Report};
 use crate::config::Settings;
 use crate::exit::CommandError;
-use crate::operations::continuity::closing::{self, Closing};
+use crate::operations::continuity::closing::Closing;
 use crate::operations::error::SetupError;
 use crate::operations::polled::Polled;
 use crate::operations::rows::coverage;
@@ -107,7 +107,7 @@ pub(crate) async fn compare(
     let mut states = States::new(sql, settings, Evidence::Topics).await?;
     let mut gaps = Closing::default();
     if options.gaps != Gaps::Ignored {
-        closing::record_before_reading(sql, configured).await?;
+        slot_copy::record_gaps_before_reading(sql, configured).await?;
         gaps = Closing::begin(sql, configured, settings, |_| true).await?;
     }
     let tables = open_tables(sql, settings, &states, &options, &gaps).await?;

@@ -324,7 +324,7 @@ impl Preparation {
         }
         self.create_checkpoint_topic().await?;
         let server = inspect::server_state(&self.sql, settings.connection()).await?;
-        origin::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
+        continuity::claim(&self.sql, settings, &server, self.facts.checkpoint.as_ref()).await?;
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }

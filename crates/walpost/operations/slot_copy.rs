@@ -15,10 +15,12 @@ use walpost_postgres::wal::temporary::TemporarySlot;
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity::{open_gaps, record_gaps};
 use crate::operations::error::SetupError;
 use crate::operations::error::start_error;
 use crate::operations::gap::unfinished;
 use crate::operations::rows::origin;
+use crate::output;
 
 /// The most unconfirmed WAL that is decoded for a horizon. The server stores everything that it decodes for a query.
 const MAX_DECODED_BYTES: i64 = 8 << 20;
@@ -107,4 +109,18 @@ pub(crate) async fn start_state(
         return Err(CommandError::with_message(Exit::Unreachable, message).into());
     }
     Err(start_error(&state).into())
+}
+
+/// Records the gaps that a command beside the relay is about to read. Without a gap, it writes nothing.
+pub(crate) async fn record_gaps_before_reading(sql: &sql::Session, configured: &Settings) -> Result<(), SetupError> {
+    if !configured.is_polling() && inspect::may_write(sql, "publisher").await? == Some(false) {
+        let what = "the role cannot read and write walpost.publisher, so this command neither sees nor closes a gap";
+        output::warning(&Diagnostic::new(codes::SUPPORT_TABLE_MISSING, what).hint("for that, use the relay's role"));
+    }
+    if !configured.is_polling() && !open_gaps(sql, configured).await?.is_empty() {
+        // On another server, the stored entries would show a change that never happened.
+        start_state(sql, configured).await?;
+        record_gaps(sql, configured).await?;
+    }
+    Ok(())
 }

@@ -328,6 +328,23 @@ impl TableTrial<'_> {
     }
 }
 
+/// Tries each constant header on the destination, which needs no row.
+pub(crate) fn constant_headers(settings: &Settings) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for outbox in settings.all_outboxes().iter() {
+        for (name, value) in &outbox.router.extensions().constant_headers {
+            if let Err(error) = super::sink_check::validate_header(settings, name, value) {
+                let subject = format!("outbox.constant_headers.{name}");
+                findings.push(
+                    Finding::error(codes::ROWS_WOULD_FAIL, subject, "every event would fail", "")
+                        .because(&error.reason),
+                );
+            }
+        }
+    }
+    findings
+}
+
 /// Returns the column whose index can find the newest rows.
 fn newest_first_by<'a>(settings: &'a Settings, outbox: &'a Outbox, shape: &'a Table) -> Option<&'a str> {
     let id = settings.poll().columns.id.as_str();

@@ -5,10 +5,10 @@ use walpost_core::table::TableName;
 
 use super::inspect::Publication;
 use super::publication_sql::table_list;
+use crate::admin::recorded_sql;
 use crate::client::error::Error;
 use crate::client::identifier::{SlotName, quote_identifier};
 use crate::client::sql::{Session, field};
-use crate::continuity::recorded_sql;
 use crate::objects::RelayTable;
 
 /// A change that keeps every outbox published.

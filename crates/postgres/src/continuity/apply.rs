@@ -8,8 +8,7 @@ use walpost_core::table::TableName;
 use super::{DELETES, ENTRIES, FORMAT_VERSION, RecordStore, Stored};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
-use crate::client::sql::{BACKGROUND_WRITE, Session};
-use crate::objects::RelayTable;
+use crate::client::sql::BACKGROUND_WRITE;
 
 /// A setting that does not exist. Reading it makes the transaction fail, and unlike RAISE needs no PL/pgSQL.
 const CONFLICT: &str = "walpost.the_records_have_changed_so_walpost_reads_them_again";
@@ -132,14 +131,6 @@ impl RecordStore<'_> {
         let links = quote_literal(&range.links);
         format!("{relay}, {FORMAT_VERSION}, {outbox}, {scope}, {period_xid}, {leaf}, {created_by}, {links}, {storage}")
     }
-}
-
-/// Deletes the ranges of a partition that a prune has dropped, so that no relay takes its absence for a loss.
-pub(crate) async fn forget_pruned_leaf(session: &Session, leaf: u32) -> Result<(), Error> {
-    if !RelayTable::CoverageRange.is_usable(session).await? {
-        return Ok(());
-    }
-    session.execute_batch(&format!("{BACKGROUND_WRITE}; DELETE FROM walpost.coverage_range WHERE leaf = {leaf}")).await
 }
 
 pub(super) fn has_id(ids: &[i64]) -> String {

@@ -2,7 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use tokio_postgres::Row;
-use walpost_core::internal::continuity::{Period, Range, Records};
+use walpost_core::internal::continuity::{Period, Records};
 
 use super::{DELETES, ENTRIES, FORMAT_VERSION};
 use crate::client::error::Error;
@@ -12,15 +12,11 @@ use crate::client::sql::{Session, field, lsn, table_name};
 use crate::horizon;
 use crate::objects::RelayTable;
 use crate::outbox_records::OutboxRecords;
+use crate::retention::stored_ranges::stored_ranges;
 
 const PERIODS: &str = "
 SELECT outbox_schema, outbox_table, setup, since, since_xid, had_rows, is_backfilled, awaits_start
 FROM walpost.coverage WHERE (relay, format_version) = ($1, $2)";
-
-const RANGES: &str = "
-SELECT id, outbox, scope, leaf, created_by, period_xid, links, storage, from_xid, until_xid, began_at, is_complete,
-       is_migrated, unproven_ids <> '{}' AS has_list
-FROM walpost.coverage_range WHERE (relay, format_version) = ($1, $2) ORDER BY id";
 
 /// The tables with one relay's records. A table that the role cannot use has none, and is not written.
 #[derive(Debug, Clone, Copy)]
@@ -119,15 +115,6 @@ pub async fn stored_periods(session: &Session, relay: &str) -> Result<Option<Vec
     rows.iter().map(period).collect::<Result<_, _>>().map(Some)
 }
 
-/// Returns a relay's ranges, unless the role cannot use their table.
-pub async fn stored_ranges(session: &Session, relay: &str) -> Result<Option<Vec<Range>>, Error> {
-    if !RelayTable::CoverageRange.is_usable(session).await? {
-        return Ok(None);
-    }
-    let rows = session.query_prepared(RANGES, &[&relay, &FORMAT_VERSION]).await?;
-    rows.iter().map(range).collect::<Result<_, _>>().map(Some)
-}
-
 fn json<T: DeserializeOwned>(row: &Row, column: &str) -> Result<Option<T>, Error> {
     Ok(field::<Option<&str>>(row, column)?.and_then(|text| serde_json::from_str(text).ok()))
 }
@@ -141,24 +128,5 @@ fn period(row: &Row) -> Result<Period, Error> {
         had_rows: field(row, "had_rows")?,
         is_backfilled: field(row, "is_backfilled")?,
         awaits_start: lsn(row, "awaits_start")?,
-    })
-}
-
-fn range(row: &Row) -> Result<Range, Error> {
-    Ok(Range {
-        id: field(row, "id")?,
-        outbox: field(row, "outbox")?,
-        scope: field(row, "scope")?,
-        leaf: field(row, "leaf")?,
-        created_by: field(row, "created_by")?,
-        period_xid: field(row, "period_xid")?,
-        links: field(row, "links")?,
-        storage: field(row, "storage")?,
-        from_xid: field(row, "from_xid")?,
-        until_xid: field(row, "until_xid")?,
-        began_at: field::<ServerTime>(row, "began_at")?.0,
-        has_list: field(row, "has_list")?,
-        is_complete: field(row, "is_complete")?,
-        is_migrated: field(row, "is_migrated")?,
     })
 }

@@ -7,15 +7,14 @@ use walpost_core::wal::startup::ServerState;
 
 use super::event_id;
 use super::range::contains;
+use super::stored_ranges::stored_ranges;
 use crate::admin::inspect;
 use crate::catalog_sql::published_tables;
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
-use crate::continuity::stored_ranges;
 use crate::dlq::text;
 use crate::objects::RelayTable;
-use crate::poll::sql::oid_of;
 use crate::snapshot::Table;
 use crate::statistics::Statistics;
 use crate::{horizon, origin, xid};
@@ -165,11 +164,12 @@ pub async fn backfilling_relays(session: &Session, table: &TableName) -> Result<
 /// The session has ended.
 pub async fn is_in_a_publication(session: &Session, table: &TableName) -> Result<bool, Error> {
     let query = format!(
-        "SELECT EXISTS (SELECT FROM pg_publication AS p, LATERAL ({}) AS published WHERE relid = {})",
-        published_tables("true"),
-        oid_of(table)
+        "SELECT EXISTS (SELECT FROM pg_publication AS p, LATERAL ({}) AS published
+                        JOIN pg_class ON pg_class.oid = relid JOIN pg_namespace ON pg_namespace.oid = relnamespace
+                        WHERE (nspname::text, relname::text) = ($1, $2))",
+        published_tables("true")
     );
-    session.query_value(&query, &[]).await
+    session.query_value(&query, &[&table.schema, &table.table]).await
 }
 
 /// Returns whether a relay is polling this table.

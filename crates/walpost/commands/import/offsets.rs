@@ -35,8 +35,8 @@ use crate::backends::factory;
 use crate::commands::checkpoint::server_and_slot;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
+use crate::operations::continuity;
 use crate::operations::error::SetupError;
-use crate::operations::rows::origin;
 use crate::operations::setup::create_for_another_checkpoint;
 
 /// A generous limit: a real offsets file is a few kilobytes.
@@ -100,7 +100,7 @@ pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), Comm
     let (server, slot) = server_and_idle_slot(settings).await?;
     // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
     create_for_another_checkpoint(settings).await?;
-    origin::end_periods(settings).await?;
+    continuity::end_periods(settings).await?;
     let mut store = factory::store(settings);
     let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
     let place = store.place();
@@ -163,7 +163,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
-    origin::end_periods(settings).await?;
+    continuity::end_periods(settings).await?;
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);

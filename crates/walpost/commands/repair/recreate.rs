@@ -15,7 +15,6 @@ use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
 use crate::operations::reused_ids;
-use crate::operations::rows::origin;
 
 /// Sets the checkpoint to the slot's confirmed position.
 pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
@@ -49,7 +48,7 @@ pub(crate) async fn adopt_slot(
         state = Some(unfinished::start_state(sql, settings, server, Some(&idle), found.as_ref()).await?);
         stored = found;
     }
-    origin::claim(sql, settings, server, stored.as_ref()).await?;
+    continuity::claim(sql, settings, server, stored.as_ref()).await?;
     // No skipped row may count as published.
     continuity::apply(sql, settings, Event::Skip).await?;
     let loss = slot.confirmed.and_then(|confirmed| options::adoption_loss(state.as_ref(), confirmed));

@@ -7,12 +7,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use walpost_core::internal::continuity::{Event, Gap, Notice, OpenGap, Reading};
 use walpost_core::internal::fill::Deleted;
-use walpost_core::internal::{Diagnostic, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::continuity::{GapRows, await_writers, may_be_truncated};
 use walpost_postgres::internal::reads::GapTable;
@@ -21,13 +19,11 @@ use walpost_postgres::internal::{long_reads, statistics};
 use walpost_postgres::snapshot::Table;
 
 use super::checklist::{Checklist, hash_of};
-use super::{Continuity, apply, is_watched, open_gaps, record_gaps};
+use super::{Continuity, apply, is_watched};
 use crate::config::Settings;
 use crate::operations::error::SetupError;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::{coverage, tables};
-use crate::operations::slot_copy;
-use crate::output;
 
 /// How long a command waits for the transactions that may have written during a gap.
 const WRITERS_LIMIT: Duration = Duration::from_secs(10);
@@ -53,20 +49,6 @@ struct TableWithGap {
     table: Table,
     id_path: String,
     rows: GapRows,
-}
-
-/// Records the gaps that a command beside the relay is about to read. Without a gap, it writes nothing.
-pub(crate) async fn record_before_reading(sql: &sql::Session, configured: &Settings) -> Result<(), SetupError> {
-    if !configured.is_polling() && inspect::may_write(sql, "publisher").await? == Some(false) {
-        let what = "the role cannot read and write walpost.publisher, so this command neither sees nor closes a gap";
-        output::warning(&Diagnostic::new(codes::SUPPORT_TABLE_MISSING, what).hint("for that, use the relay's role"));
-    }
-    if !configured.is_polling() && !open_gaps(sql, configured).await?.is_empty() {
-        // On another server, the stored entries would show a change that never happened.
-        slot_copy::start_state(sql, configured).await?;
-        record_gaps(sql, configured).await?;
-    }
-    Ok(())
 }
 
 impl Closing {

@@ -3,22 +3,19 @@
 use std::collections::BTreeSet;
 
 use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::continuity::{Bypass, Catalog, Event, OutboxFacts, Records, Setup, needs_details};
+use walpost_core::internal::continuity::{Bypass, Catalog, Event, OutboxFacts, Records, needs_details};
 use walpost_core::router::Input;
-use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, InsertPath, Publication};
-use walpost_postgres::client::sql;
 use walpost_postgres::internal::continuity::written_unlogged_tables;
-use walpost_postgres::internal::continuity::{details, entries_of_patterns, moment, names_of_tables, table_facts};
+use walpost_postgres::internal::continuity::{details, entries_of_patterns, moment, names_of_tables};
+use walpost_postgres::internal::outbox_records::OutboxRecords;
 use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::retention::Attachments;
 
 use super::Continuity;
 use crate::backends::factory;
-use crate::config::Settings;
-use crate::operations::added_outboxes;
-use crate::operations::rows::{coverage, tables};
+use crate::operations::rows::{coverage, proof};
 
 /// The bypasses whose rows never reach the outbox.
 const DIVERSIONS: [Code; 3] =
@@ -36,7 +33,7 @@ impl Continuity<'_> {
             ..Catalog::default()
         };
         for record in records.outboxes.iter().filter(|record| record.ignored_since.is_some() && record.is_unlisted) {
-            if added_outboxes::records(sql, settings).was_written(&record.columns.table).await? {
+            if (OutboxRecords { session: sql, slot: settings.slot() }).was_written(&record.columns.table).await? {
                 catalog.written_unlisted.insert(record.columns.table.clone());
             }
         }
@@ -67,7 +64,7 @@ impl Continuity<'_> {
         let publications = coverage::publications_on(sql, names, &paths).await?;
         let mut all = Vec::new();
         for outbox in settings.outboxes().iter() {
-            let mut facts = of_table(sql, settings, outbox, &publications).await?;
+            let mut facts = proof::facts_of(sql, settings, outbox, &publications).await?;
             let path = paths.iter().find(|path| path.outbox == outbox.table);
             facts.bypass = path.and_then(|path| bypass(path, &publications));
             all.push(facts);
@@ -95,21 +92,6 @@ impl Continuity<'_> {
         }
         Ok(())
     }
-}
-
-/// Returns the facts about a configured table, apart from its bypasses.
-pub(crate) async fn of_table(
-    sql: &sql::Session,
-    settings: &Settings,
-    outbox: &Outbox,
-    publications: &[Publication],
-) -> Result<OutboxFacts, PostgresError> {
-    // Dead letters name their rows by the ID column.
-    let id = outbox.router.source(&outbox.router.options().table_field_event_id);
-    let sink = settings.sink_type();
-    let setup = Setup { relay: format!("{} {sink} {id}", settings.slot()), filter: tables::configured_filter(outbox) };
-    let scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());
-    Ok(OutboxFacts { setup, scope, ..table_facts(sql, &outbox.table, publications).await? })
 }
 
 fn bypass(path: &InsertPath, publications: &[Publication]) -> Option<Bypass> {

@@ -2,22 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use walpost_core::internal::continuity::{Event, Leaf};
+use walpost_core::internal::continuity::Leaf;
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::position::Checkpoint;
 use walpost_core::router::Input;
 use walpost_core::wal::startup::ServerState;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::{self, Horizon};
 use walpost_postgres::internal::retention::{leaves, matching_files};
-use walpost_postgres::internal::{erased, origin, publisher, sequences};
+use walpost_postgres::internal::{origin, publisher, sequences};
 
 use super::{changes, tables};
-use crate::backends::factory;
 use crate::config::Settings;
-use crate::operations::continuity;
 
 /// The observation with the [`Files`] of the horizon. The name is part of a stored format.
 const FILES: &str = "files_1";
@@ -48,25 +45,6 @@ pub(crate) async fn horizon(
         return Ok(None);
     }
     horizon::load(sql, settings.name(), server.system).await
-}
-
-/// Makes the stored progress this server's, and discards what another one recorded. Call it before the checkpoint is
-/// replaced.
-pub(crate) async fn claim(
-    sql: &sql::Session,
-    settings: &Settings,
-    server: &ServerState,
-    checkpoint: Option<&Checkpoint>,
-) -> Result<(), PostgresError> {
-    if is_own(sql, settings, server, checkpoint).await? {
-        erased::follow_renames(sql).await?;
-    } else {
-        continuity::apply(sql, settings, Event::OtherServer).await?;
-        origin::discard(sql, settings.name()).await?;
-    }
-    advance_sequences(sql).await?;
-    origin::record(sql, settings.name(), server, "").await?;
-    changes::observe(sql, settings).await
 }
 
 /// A future horizon.
@@ -174,15 +152,4 @@ pub(crate) async fn sequence_findings(sql: &sql::Session) -> Result<Vec<Finding>
         ));
     }
     Ok(findings)
-}
-
-/// Ends the relay's periods before a command moves its checkpoint, so that no skipped row counts as published.
-pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError> {
-    let connection = settings.connection();
-    let sql = sql::Session::connect(connection, connection.connect_timeout()).await?;
-    let server = inspect::server_state(&sql, connection).await?;
-    // A checkpoint that cannot be read may be replaced too.
-    let stored = factory::readable_checkpoint(settings).await;
-    claim(&sql, settings, &server, stored.as_ref()).await?;
-    continuity::apply(&sql, settings, Event::Skip).await.map(drop)
 }

@@ -2,14 +2,14 @@
 //!
 //! [`walpost_postgres::retention`] describes the proof.
 
-use walpost_core::internal::continuity::{OutboxFacts, Records};
+use walpost_core::internal::continuity::{OutboxFacts, Records, Setup};
 use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, OutboxSubject, Publication};
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::continuity::{stored_periods, stored_ranges};
+use walpost_postgres::internal::continuity::{stored_periods, stored_ranges, table_facts};
 use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::retention::Proof;
 
@@ -17,7 +17,6 @@ use super::changes::Changes;
 use super::tables::{self, Readable};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::operations::continuity::facts;
 use crate::operations::error::SetupError;
 use crate::operations::rows::coverage;
 
@@ -81,7 +80,7 @@ async fn followed(
     if let Some(bypass) = bypasses.iter().find(|bypass| bypass.is_error()) {
         return Err(CommandError::refusal(bypass).into());
     }
-    let facts = facts::of_table(sql, settings, outbox, publications).await?;
+    let facts = facts_of(sql, settings, outbox, publications).await?;
     let (cause, remedy) = match records.period(table) {
         None if !settings.checkpoint().is_beside_the_slot() => (
             "checkpoint.store = \"slot\" cannot reveal a recreated or advanced slot",
@@ -99,4 +98,19 @@ async fn followed(
         Some(_) => return Ok(facts),
     };
     Err(unproven(table, cause, remedy))
+}
+
+/// Returns the facts about a configured table, apart from its bypasses.
+pub(crate) async fn facts_of(
+    sql: &sql::Session,
+    settings: &Settings,
+    outbox: &Outbox,
+    publications: &[Publication],
+) -> Result<OutboxFacts, PostgresError> {
+    // Dead letters name their rows by the ID column.
+    let id = outbox.router.source(&outbox.router.options().table_field_event_id);
+    let sink = settings.sink_type();
+    let setup = Setup { relay: format!("{} {sink} {id}", settings.slot()), filter: tables::configured_filter(outbox) };
+    let scope = format!("{sink} {id} {}", tables::row_filter(outbox, publications).unwrap_or_default());
+    Ok(OutboxFacts { setup, scope, ..table_facts(sql, &outbox.table, publications).await? })
 }

@@ -204,7 +204,7 @@ impl Supervisor {
             continuity::apply(sql, &self.settings, Event::Takeover).await?;
         }
         destination::adopt(sql, &self.configured, self.walsender_pid).await?;
-        origin::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
+        continuity::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
         for finding in
             reused_ids::after_lost_commits(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?
         {

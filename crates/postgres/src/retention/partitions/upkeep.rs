@@ -134,7 +134,7 @@ pub async fn drop_watched(session: &Session, partition: &Partition, counter: i64
     // An error must not hide the drop. The relay's next horizon lacks the file in any case.
     if let Some(file) = file.filter(|_| is_dropped) {
         let _ = horizon::forget_file(session, file).await;
-        let _ = crate::continuity::forget_pruned_leaf(session, partition.id).await;
+        let _ = crate::retention::stored_ranges::forget_pruned_leaf(session, partition.id).await;
     }
     Ok(is_dropped)
 }

@@ -6,9 +6,11 @@
 
 use walpost_core::table::TableName;
 
-use super::ENTRIES;
 use crate::admin::inspect::members_of;
 use crate::client::identifier::{SlotName, do_block, quote_literal, quote_table};
+
+/// The member of `walpost.publisher.observed` that has the publication entries.
+pub(crate) const ENTRIES: &str = "publications";
 
 /// Returns an expression for a table's entry as JSON, which is NULL unless the publication has its inserts. The
 /// arguments are expressions for a name and an OID. A pattern has the OID NULL.
