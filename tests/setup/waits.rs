@@ -96,6 +96,8 @@ fn init_warns_that_a_running_relay_skips_the_added_table() {
 fn blocked_start_names_locked_table_and_holder() {
     let rig = printing("blocked");
     rig.call(&["init", "--with-outbox"]).assert_success();
+    // PostgreSQL locks the table to print a row filter. Without one, the start does not wait.
+    rig.sql(&format!("ALTER PUBLICATION {} SET TABLE outbox WHERE (id IS NOT NULL)", rig.database.name()));
     let relay = while_locked(&rig.database, "LOCK TABLE outbox", || {
         let holder = rig.value("SELECT pid FROM pg_locks WHERE relation = 'outbox'::regclass AND granted");
         let relay = rig.start();

@@ -12,7 +12,6 @@ use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
-use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair::TracksCommits;
 use walpost_postgres::admin::{inspect, repair};
@@ -203,12 +202,7 @@ impl GapAnalysis {
     /// Counts the rows before the gap that no checkpoint shows to have been published.
     pub(crate) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
         let older = self.outboxes.iter().filter_map(OutboxAnalysis::tally).map(|tally| tally.older);
-        // After pg_upgrade or a dump, a checkpoint in the database has come with the rows that it covers.
-        let has_moved_with_the_rows = matches!(diagnosis.state, StartState::OtherSystem { .. })
-            && diagnosis.configured.checkpoint().store() == &Store::Postgres;
-        let checkpoint =
-            if has_moved_with_the_rows { diagnosis.stored.as_ref() } else { diagnosis.checkpoint_in_this_history() };
-        let is_covered = checkpoint.is_some_and(|stored| stored.commit_time.is_some());
+        let is_covered = diagnosis.checkpoint_in_this_history().is_some_and(|stored| stored.commit_time.is_some());
         if is_covered { 0 } else { older.sum() }
     }
 
