@@ -86,7 +86,9 @@ fn every_finding_of_the_relay_is_passing_or_lasting() {
         "pattern_not_published",
         "poll_keys_blocked",
         "poll_rows_stuck",
+        "slot_before_publication",
         "slot_unreserved",
+        "status_limited",
     ];
     let pattern =
         r"(?:Finding::(?:error|warning)\(|Finding::new\(\s*\w+,|self\.(?:refuse|error|warning)\()\s*codes::(\w+)";

@@ -32,7 +32,7 @@ pub enum RelayTable {
     Leases,
     /// See [`horizon`](crate::horizon).
     Horizon,
-    /// See [`Ranges`](crate::retention::ranges::Ranges).
+    /// The ranges of transaction IDs whose rows are proven to be published.
     CoverageRange,
     /// See [`destination`](crate::destination).
     Destination,
