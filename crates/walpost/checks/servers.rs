@@ -7,14 +7,13 @@ use walpost_core::internal::{Finding, codes, leading_code};
 use walpost_postgres::internal::checks::denied_functions;
 
 use super::{Checked, Context, User};
+#[cfg(feature = "kafka")]
 use crate::backends::{checkpoint::AnyStore, dlq::AnyDlq, factory};
 use crate::config::settings::SinkSettings;
 #[cfg(feature = "kafka")]
 use crate::config::settings::Store;
 use crate::operations::endpoint::{self, Readiness};
-#[cfg(feature = "kafka")]
-use crate::operations::trial;
-use crate::operations::{observed, sink_check};
+use crate::operations::{observed, sink_check, trial};
 use crate::registry::FetchError;
 
 /// The SQLSTATE `too_many_connections`.
