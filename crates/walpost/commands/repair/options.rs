@@ -148,5 +148,5 @@ fn start_time(analysis: &GapAnalysis) -> String {
 
 fn filling_command(analysis: &GapAnalysis, fill: &Fill) -> String {
     let unknown_start = if analysis.since.is_none() { " --since TIME" } else { "" };
-    command(&format!("repair --fill{unknown_start}{}", fill.arguments()))
+    command(&["repair --fill", unknown_start, &fill.arguments()].concat())
 }

@@ -153,9 +153,9 @@ impl GapAnalysis {
 
     /// Returns every reason why the gap cannot be filled.
     pub(crate) fn reasons(&self, fill: &Fill) -> Vec<String> {
-        let arguments = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
-        let consent =
-            format!("; to fill with the rows that remain, run: {}", command(&format!("repair --fill{arguments}")));
+        let options = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
+        let arguments = ["repair --fill", &options].concat();
+        let consent = format!("; to fill with the rows that remain, run: {}", command(&arguments));
         let mut reasons = self.obstacles.clone();
         for (concern, diagnostic) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {
