@@ -41,6 +41,8 @@ fn added_partitions_are_used_without_a_restart() {
     let mut rig = Rig::ready("widened", &["public.outbox"]);
     rig.configure(|config| config.set("sink.kafka", "topic.metadata.refresh.interval.ms", r#""200""#));
     let relay = rig.start();
+    // The checks of the start run beside the stream, and would report the change too.
+    relay.wait_for_log("[kafka_reachable]", LIMIT).unwrap();
     // Each batch has thirty keys of its own.
     let insert = |batch: &str| {
         rig.sql(&format!(
