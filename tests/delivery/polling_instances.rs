@@ -1,7 +1,7 @@
 //! Several instances, and their leases.
 
 use walpost_postgres::poll::Instance;
-use walpost_testkit::relay::Config;
+use walpost_testkit::relay::{Config, Says as _};
 use walpost_testkit::servers::{shared_kafka, shared_postgres};
 
 use crate::support::polling::{Polling, metric};
@@ -44,8 +44,12 @@ fn instance_that_lost_its_lease_cannot_mark_rows() {
     rig.sql("UPDATE walpost.lease SET owner = 'other', token = token + 1; DROP TRIGGER fail ON outbox");
     relay.wait_for_log("[lease_lost]", LIMIT).unwrap();
     rig.wait_for_count("status = 'pending'", 9);
-    eventually("the metric", || metric(&relay, "walpost_poll_lost_leases_total", &[]) == Some(1.0));
-    assert!(metric(&relay, "walpost_resent_records_total", &[]) >= Some(1.0));
+    // The relay retries the marks one by one, so the takeover can split them between two rounds.
+    eventually("each row to count once", || metric(&relay, "walpost_resent_records_total", &[]) == Some(9.0));
+    eventually("the metric to match the log", || {
+        let logged = u32::try_from(relay.log().count_lines("[lease_lost]")).unwrap();
+        metric(&relay, "walpost_poll_lost_leases_total", &[]) == Some(logged.into())
+    });
     rig.sql("UPDATE walpost.lease SET expires_at = now()");
     rig.wait_until_all_sent();
     assert_eq!(rig.assert_in_order(1..=9), 9);

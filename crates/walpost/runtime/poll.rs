@@ -262,7 +262,7 @@ impl Driver {
                 }
                 self.poller.swept(sweep.ok().map(|sweep| sweep.released > 0), now);
             }
-            Response::Retried(..) => {}
+            Response::Retried(outcomes, written) => self.poller.retried(&outcomes, &written.fenced),
         }
     }
 

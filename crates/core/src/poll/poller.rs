@@ -291,6 +291,15 @@ impl Poller {
         }
     }
 
+    /// Unstable. Handles another attempt to store held outcomes. Reads no longer leave out the rows of its fenced
+    /// buckets, so those would be published again without a lease.
+    #[doc(hidden)]
+    pub fn retried(&mut self, outcomes: &[Outcomes], fenced: &[u8]) {
+        for outcome in outcomes.iter().filter(|outcome| fenced.contains(&outcome.bucket)) {
+            self.leases.lost(outcome.bucket, outcome.token);
+        }
+    }
+
     /// Handles the result of a sweep: whether it released rows, or `None` if it failed.
     pub fn swept(&mut self, has_released: Option<bool>, now: Moment) {
         let Some(Writing::Sweep(started_at)) = self.writing.take() else { return };
@@ -540,5 +549,17 @@ mod tests {
         (1..BUCKETS).for_each(|bucket| poller.free(bucket, now));
         poller.read(Some(vec![full(0)]), now);
         assert_eq!(poller.bucket_limit().records, 500);
+    }
+
+    #[test]
+    fn bucket_is_not_read_after_its_held_outcomes_were_fenced() {
+        let now = Moment::since_origin(Duration::ZERO);
+        let mut poller = Poller::new(Settings::default(), 0, now);
+        poller.leases.request(now, |_| true).unwrap();
+        poller.leased(Some(Grant { leases: vec![(0, 7), (1, 7), (2, 9)], share: 3 }));
+        // The instance has leased bucket 2 again since it read those rows.
+        let held = [0, 1, 2].map(|bucket| Outcomes { bucket, token: 7, ..Outcomes::default() });
+        poller.retried(&held, &[0, 2]);
+        assert_eq!(Vec::from_iter(poller.leases.readable(now)), [(1, 7), (2, 9)]);
     }
 }
