@@ -56,6 +56,19 @@ fn a_replay_closes_a_gap_by_its_rows_and_not_by_their_time() {
 }
 
 #[test]
+fn a_gap_follows_a_renamed_outbox() {
+    let mut rig = with_gap("gap_renamed", &[LEAVE, MISS, JOIN]);
+    change(&rig, &["ALTER TABLE events RENAME TO messages"]);
+    rig.configure(|config| config.outbox_table("public.messages"));
+    rig.init();
+    rig.catch_up();
+    call(&rig, "prune --older-than 1ms --include-unproven --yes").assert_said(4, &[ERROR]);
+    call(&rig, &suggestions(&call(&rig, "status"), ERROR)[0]).assert_success();
+    rig.catch_up();
+    assert_eq!((arrivals(&rig, "first"), arrivals(&rig, "missed"), alarm(&rig)), (1, 1, None));
+}
+
+#[test]
 fn a_gap_without_rows_closes() {
     let rig = with_gap("gap_empty", &[LEAVE, JOIN]);
     assert_eq!(alarm(&rig), Some(ERROR));

@@ -32,6 +32,7 @@ pub fn plan(records: &Records, catalog: &Catalog, event: Event<'_>) -> Plan {
     }
     if event.needs_outboxes() {
         for outbox in &catalog.outboxes {
+            planner.inherit_gaps(outbox);
             planner.follow(outbox);
         }
     }
@@ -100,6 +101,34 @@ impl<'a> Planner<'a> {
                 self.open_gap(table, Change::Unlisted, Moment { time: since, xid: 0 });
             }
         }
+    }
+
+    /// Moves the gap of a renamed table to its new name, where it stops a prune and a command can close it.
+    fn inherit_gaps(&mut self, outbox: &OutboxFacts) {
+        for (former_name, mut gap) in self.gaps.clone() {
+            if self.configured(&former_name).is_some() || !self.is_gap_of(outbox, &former_name, &gap) {
+                continue;
+            }
+            if let Some(own) = self.gaps.get(&outbox.table) {
+                gap = gap.merged(own);
+            }
+            self.gaps.insert(outbox.table.clone(), gap);
+            self.gaps.remove(&former_name);
+            self.write(Write::CloseGap(former_name));
+        }
+    }
+
+    /// Returns whether the gap that is recorded under this name belongs to the outbox's table, by its OID.
+    fn is_gap_of(&self, outbox: &OutboxFacts, name: &TableName, gap: &Gap) -> bool {
+        if matches!(self.event, Event::OtherServer) {
+            return false;
+        }
+        if gap.details.relation.is_some() {
+            return gap.details.relation == outbox.relation;
+        }
+        // Version 0.4.0 stores no OID with a gap.
+        let entries = self.records.entries.as_ref().and_then(|stored| stored.get(&name.to_string()));
+        entries.is_some_and(|entries| outbox.is_table_of(entries))
     }
 
     /// Judges the changes of a configured outbox, and makes its current state the stored one.

@@ -132,3 +132,23 @@ fn a_skip_records_the_evidence_that_it_erases() {
     let writes = plan(&world.records, &world.catalog(), Event::Skip).writes;
     assert!(matches!(writes[..], [Write::EndPeriod(_), Write::StoreGap { .. }]), "{writes:?}");
 }
+
+#[test]
+fn a_gap_follows_its_renamed_table_and_no_other() {
+    for has_details in [true, false] {
+        let mut world = World::new().after(&[Membership, Membership, Relay]);
+        if !has_details {
+            world.records.outboxes[0].gap.as_mut().unwrap().details = None;
+        }
+        let mut catalog = world.catalog();
+        let renamed = crate::table::TableName { table: "renamed".to_owned(), ..table() };
+        catalog.outboxes[0].table = renamed.clone();
+        let planned = plan(&world.records, &catalog, INSPECTION);
+        let gap = world.gap().unwrap().gap;
+        assert_eq!(planned.writes[0], Write::CloseGap(table()));
+        assert!(planned.writes.contains(&Write::StoreGap { table: renamed, gap }), "{:?}", planned.writes);
+
+        catalog.outboxes[0].relation = Some(u32::MAX);
+        assert!(plan(&world.records, &catalog, INSPECTION).gaps.iter().any(|open| open.table == table()));
+    }
+}

@@ -58,6 +58,15 @@ impl Config {
         self
     }
 
+    /// Changes the table of the most recently added outbox.
+    #[must_use]
+    pub fn outbox_table(mut self, table: &str) -> Self {
+        if let Some(outbox) = self.outboxes.last_mut() {
+            table.clone_into(&mut outbox.table);
+        }
+        self
+    }
+
     /// Sets a key of the most recently added outbox. `value` must be valid TOML. A `table_pattern` or `message_prefix`
     /// replaces `table`.
     #[must_use]
