@@ -19,7 +19,7 @@ use crate::xid;
 const FORMAT_VERSION: i32 = 1;
 
 const LOAD: &str = "
-SELECT system_identifier, timeline, position, xmin::text::int8 = written_by AS is_original
+SELECT system_identifier, timeline, position, settled_xid, xmin::text::int8 = written_by AS is_original
 FROM walpost.origin
 WHERE (relay, format_version) = ($1, $2)
   AND settled_xid IS NOT DISTINCT FROM (SELECT settled_xid FROM walpost.horizon WHERE relay = $1)";
@@ -49,6 +49,27 @@ pub async fn is_in_history(session: &Session, relay: &str, server: &ServerState)
     let timeline = Timeline(field::<i64>(row, "timeline")?.try_into().unwrap_or_default());
     let position = lsn(row, "position")?.unwrap_or(Lsn::INVALID);
     Ok(Some(is_same_cluster && server.has_in_history(timeline, position) && field(row, "is_original")?))
+}
+
+/// Returns the relay's horizon from before `pg_upgrade`, if that is where its record comes from.
+///
+/// The upgraded cluster has another system identifier and a new WAL. But it takes over the tables' files and the
+/// transaction counter, so the record still has its `xmin`, as do the outbox rows.
+///
+/// # Errors
+/// The session has ended.
+pub async fn horizon_before_upgrade(
+    session: &Session,
+    relay: &str,
+    server: &ServerState,
+) -> Result<Option<i64>, Error> {
+    if !is_usable(session).await? {
+        return Ok(None);
+    }
+    let rows = session.query(LOAD, &[&relay, &FORMAT_VERSION]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let is_other_cluster = field::<&str>(row, "system_identifier")? != server.system.0.to_string();
+    if is_other_cluster && field(row, "is_original")? { field(row, "settled_xid") } else { Ok(None) }
 }
 
 /// Returns the time since which drops and erasures are recorded: always, or since the relay's first record.

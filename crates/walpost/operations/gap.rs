@@ -22,6 +22,7 @@ use walpost_postgres::client::connection::Endpoint;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::horizon::Horizon;
 use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::origin::horizon_before_upgrade;
 use walpost_postgres::internal::preflight;
 use walpost_postgres::internal::setup::Facts;
 
@@ -92,6 +93,8 @@ pub(crate) struct Diagnosis {
     pub(crate) stored: Option<Checkpoint>,
     /// The relay's horizon. Without a checkpoint, the operator decides where a fill starts.
     pub(crate) horizon: Option<Horizon>,
+    /// The horizon from before `pg_upgrade`. It adds the unsettled rows to a fill, and proves nothing for a prune.
+    pub(crate) horizon_before_upgrade: Option<i64>,
     /// Why a newer checkpoint than `stored` may exist.
     pub(crate) stale_warning: Option<String>,
     pub(crate) state: StartState,
@@ -137,6 +140,10 @@ impl Diagnosis {
         let slot_alone = startup::compare(&server, slot.as_ref(), None, &factory::wanted(settings));
         let horizon = origin::horizon(&sql, settings, &server, stored.as_ref()).await?;
         let horizon = horizon.filter(|_| stored.is_some());
+        let horizon_before_upgrade = match stored {
+            Some(_) => horizon_before_upgrade(&sql, settings.name(), &server).await?,
+            None => None,
+        };
         let configured = configured.clone();
         Ok(Self {
             configured,
@@ -147,6 +154,7 @@ impl Diagnosis {
             slot,
             stored,
             horizon,
+            horizon_before_upgrade,
             stale_warning,
             state,
             slot_alone,

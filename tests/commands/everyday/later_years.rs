@@ -18,6 +18,7 @@ use crate::support::rig::{LIMIT, WALPOST, eventually, sleep_for};
 use crate::support::shell::{commands_and_output, section};
 
 const KEYS: u32 = 3;
+const BACKDATED: u32 = 1_000_000;
 
 /// Writes the numbers from 0 on, each with the key of its remainder.
 struct Writer {
@@ -138,16 +139,29 @@ fn prune_unproven(shop: &Ordinary) -> String {
     documented(shop, "changes", "walpost prune").replace("7d", "1s")
 }
 
+/// Writes a number that the [`Writer`] never reaches, with a key of its own and yesterday's time.
+fn insert_backdated(shop: &Ordinary, number: u32) {
+    let insert = format!(
+        "INSERT INTO outbox ({}, created_at) VALUES ('{ROUTE}', '{number}', 'Set', '{number}', now() - interval '1 day')",
+        Mode::Wal.columns()
+    );
+    shop.sql(Role::Application, &insert).unwrap();
+}
+
 #[test]
 #[ignore = "slow: runs pg_upgrade"]
 fn a_major_upgrade_loses_no_event() {
     let mut shop = start();
     let scram = Authentication::Scram { password: Role::Administrator.password() };
     let mut new = Postgres::builder().default_settings().authentication(scram).own_system_identifier().start().unwrap();
+    insert_backdated(&shop, BACKDATED);
+    let is_settled = "SELECT settled_xid > (SELECT xmin::text::int8 FROM outbox) FROM walpost.horizon";
+    eventually("the horizon to pass that row", || shop.value(is_settled).is_ok_and(|value| value == "t"));
     let writer = Writer::start(&shop);
     writer.await_more_events();
     stop_instances(&mut shop);
     run(&shop, &documented(&shop, "changes", "pg_drop_replication_slot"));
+    insert_backdated(&shop, BACKDATED + 1);
     writer.await_more_events();
 
     new.upgrade_from(&mut shop.postgres).unwrap();
@@ -157,12 +171,17 @@ fn a_major_upgrade_loses_no_event() {
     *writer.url.lock().unwrap() = shop.url(Role::Application);
     writer.await_more_events();
     call(&shop, "run").assert_said(33, &["walpost repair … checkpoint forget"]);
+    let preview = call(&shop, "repair --fill --since 1h");
+    preview.assert_said(0, &["loses no row"]);
+    assert!(!preview.output.says("warning:"), "{}", preview.output);
     run(&shop, &documented(&shop, "changes", "--since 1h --yes"));
     shop.start_instances().unwrap();
 
     let committed = writer.finish();
     call(&shop, "wait").assert_success();
-    assert_complete(&committed, &received(&shop));
+    let (backdated, others): (Vec<u32>, Vec<u32>) = received(&shop).iter().partition(|number| **number >= BACKDATED);
+    assert_eq!(backdated, [BACKDATED, BACKDATED + 1]);
+    assert_complete(&committed, &others);
     assert_clean_status(&shop);
     assert_prunes(&shop, &prune_unproven(&shop));
 }

@@ -113,8 +113,7 @@ impl Concern {
                 ),
             Self::TimeColumnNeeded => cannot_order(codes::FILL_TIME_COLUMN_NEEDED)
                 .cause(format!("track_commit_timestamp is off, and {name} has no timestamp with the expected name")),
-            Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN)
-                .cause(format!("track_commit_timestamp was off when some rows of {name} were committed")),
+            Self::CommitTimesNeeded => cannot_order(codes::FILL_COMMIT_TIMES_UNKNOWN).cause(without_commit_times(name)),
             Self::OrderUndecided => cannot_order(codes::FILL_ROWS_UPDATED)
                 .cause(format!("rows of {name} may have been updated, which changes their commit times"))
                 .hint(order_options(table)),
@@ -170,10 +169,7 @@ impl Concern {
                 may_reorder(codes::FILL_ORDER_UNPROVEN, &counted(keys.unsigned_abs(), "key"))
                     .cause(format!("no column of {name} orders the rows that one statement inserts"))
             }
-            Self::CommitTimesReplaced => Diagnostic::new(
-                codes::FILL_COMMIT_TIMES_UNKNOWN,
-                format!("track_commit_timestamp was off when some rows of {name} were committed"),
-            ),
+            Self::CommitTimesReplaced => Diagnostic::new(codes::FILL_COMMIT_TIMES_UNKNOWN, without_commit_times(name)),
             Self::UntimedRowsExcluded(count) => Diagnostic::new(
                 codes::FILL_COMMIT_TIMES_UNKNOWN,
                 format!("the fill excludes {} of {name} from before the server tracked commit times", rows(count)),
@@ -229,6 +225,10 @@ fn cannot_order(code: Code) -> Diagnostic {
 
 fn may_lose(code: Code) -> Diagnostic {
     Diagnostic::new(code, "the fill may miss events")
+}
+
+fn without_commit_times(table: impl std::fmt::Display) -> String {
+    format!("some rows of {table} were committed while track_commit_timestamp was off, or before pg_upgrade")
 }
 
 fn may_reorder(code: Code, keys: &str) -> Diagnostic {

@@ -203,7 +203,7 @@ impl GapAnalysis {
     pub(crate) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
         let older = self.outboxes.iter().filter_map(OutboxAnalysis::tally).map(|tally| tally.older);
         let is_covered = diagnosis.checkpoint_in_this_history().is_some_and(|stored| stored.commit_time.is_some());
-        if is_covered { 0 } else { older.sum() }
+        if is_covered || diagnosis.horizon_before_upgrade.is_some() { 0 } else { older.sum() }
     }
 
     async fn check_setup(
@@ -262,7 +262,7 @@ impl GapAnalysis {
         let is_marked = diagnosis.stored.as_ref().is_some_and(|stored| stored.position == unfinished::START_OF_WAL);
         gap.start = GapStart {
             since: self.since.unwrap_or_default(),
-            horizon: diagnosis.horizon.as_ref().map(|horizon| horizon.xid),
+            horizon: diagnosis.horizon.as_ref().map(|horizon| horizon.xid).or(diagnosis.horizon_before_upgrade),
             selects_by_time: !diagnosis.is_automatic || is_marked || diagnosis.horizon.is_none(),
             tracks_commits: self.facts.commit_times != CommitTimes::Off,
         };

@@ -14,7 +14,8 @@ pub(super) async fn since(diagnosis: &Diagnosis, fill: &Fill) -> Result<Option<T
         StartState::SlotMissing { .. } | StartState::SlotLost { .. } | StartState::SlotAhead { .. }
     );
     let has_no_time = is_lost && fill.since.or(settled(diagnosis)).is_none();
-    if !(diagnosis.is_automatic || has_no_time) || diagnosis.horizon.is_none() {
+    let has_no_margin = is_lost && fill.since.is_none() && fill.margin.is_zero();
+    if !(diagnosis.is_automatic || has_no_time || has_no_margin) || diagnosis.horizon.is_none() {
         return Ok(since_with_margin(diagnosis, fill));
     }
     // The horizon selects the whole gap. The time only shows which of its rows are old, and may have been updated.
