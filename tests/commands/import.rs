@@ -67,6 +67,27 @@ fn imported_config_is_valid_and_overwrites_no_file() {
 }
 
 #[test]
+fn iam_login_is_imported_with_tls_and_without_the_password() {
+    let factory = "io.debezium.connector.postgresql.connection.PostgresAwsIamConnectionFactory";
+    for (login, expected) in [
+        (format!(r#""database.connection.factory.class":"{factory}""#), r#"sslmode = "require""#),
+        (
+            r#""driver.wrapperPlugins":"failover, iam","driver.iamRegion":"eu-west-1""#.to_owned(),
+            r#"aws_region = "eu-west-1""#,
+        ),
+        (r#""database.wrapperPlugins":"iam","database.sslmode":"verify-full""#.to_owned(), "verify-full"),
+    ] {
+        let options = format!(r#"{login},"database.password":"unused-secret","database.user""#);
+        let directory = TempDir::new();
+        let printed = import(&[&directory.write("orders.json", &CONNECTOR.replace(r#""database.user""#, &options))]);
+        assert!(printed.status.success(), "{}", text(&printed.stderr));
+        let config = text(&printed.stdout);
+        assert!(config.contains("aws_iam = true") && config.contains(expected), "{config}");
+        assert!(!config.contains("unused-secret") && !config.contains("\npassword"), "{config}");
+    }
+}
+
+#[test]
 fn several_connectors_require_an_output_directory() {
     let directory = TempDir::new();
     let orders = directory.write("orders.json", CONNECTOR);
