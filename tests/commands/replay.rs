@@ -66,7 +66,7 @@ fn refuses_before_it_sends_anything() {
         ("--since 1h", 6, "[replay_compacted]"),
         (&format!("--since 1h --to {topic}"), 6, "[replay_compacted]"),
         ("--since 1h --to walpost.checkpoint", 2, "keeps its state"),
-        ("--since 1h --until 2h", 2, "swap"),
+        ("--since 1h --until 2h", 2, "set --until"),
         ("--since 1h --order-by payload", 2, "[selection_invalid]"),
         ("--since 1h --archive missing", 2, "[archive_unreadable]"),
         ("--since 1h --key=", 2, "empty"),

@@ -345,8 +345,8 @@ fn reject_empty_time_range(filter: &Filter) -> Result<(), CommandError> {
         _ => false,
     };
     if is_empty {
-        let message =
-            "[dlq_time_range_empty] no dead letter can match: --until is not later than --since; swap the two values";
+        let message = "[dlq_time_range_empty] no dead letter can match: --until is not later than --since; set --until \
+                       to a later time or day";
         return Err(CommandError::usage(message));
     }
     Ok(())

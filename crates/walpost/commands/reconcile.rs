@@ -4,6 +4,7 @@ mod publish;
 
 use std::collections::BTreeSet;
 
+use serde::Serialize;
 use walpost_core::internal::continuity::Notice;
 
 use super::counted;
@@ -26,7 +27,7 @@ pub(crate) async fn reconcile(settings: Settings, options: Reconcile) -> Outcome
 async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupError> {
     let mut comparison = compare(configured, options.clone(), BTreeSet::new()).await?;
     let exit = if options.is_json {
-        comparison.matched.report.print_json();
+        print_json(&comparison, options);
         comparison.matched.report.exit()
     } else {
         print_and_publish(&mut comparison, options).await?
@@ -41,6 +42,24 @@ async fn run(configured: &Settings, options: &Reconcile) -> Result<Exit, SetupEr
     }
     continuity::report::print(&notices);
     Ok(exit)
+}
+
+/// The report, with the period that it covers.
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    #[serde(flatten)]
+    report: &'a Report,
+    since: Option<String>,
+    until: Option<String>,
+}
+
+fn print_json(comparison: &Comparison, options: &Reconcile) {
+    let report = JsonReport {
+        report: &comparison.matched.report,
+        since: (options.gaps != Gaps::Selected).then(|| options.since.to_rfc3339()),
+        until: options.until.map(|until| until.to_rfc3339()),
+    };
+    say!("{}", serde_json::to_string_pretty(&report).unwrap_or_default());
 }
 
 async fn print_and_publish(comparison: &mut Comparison, options: &Reconcile) -> Result<Exit, SetupError> {

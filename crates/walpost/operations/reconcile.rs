@@ -219,7 +219,7 @@ async fn open_tables(
 ) -> Result<Vec<Table>, SetupError> {
     let usage = |message: &str| Err(CommandError::usage(message).into());
     if options.until.is_some_and(|until| until <= options.since) {
-        return usage("cannot reconcile: --until is not later than --since; swap the two values");
+        return usage("cannot reconcile: --until is not later than --since; set --until to a later time or day");
     }
     if !backfill::pending(sql, settings, true).await?.is_empty() {
         return usage("[backfilling] cannot reconcile: a backfill has not finished; let the relay finish it first");

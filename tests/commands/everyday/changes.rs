@@ -89,6 +89,8 @@ fn a_constant_header_arrives_and_a_date_selects_its_utc_day() {
         assert_eq!(consumer.read_count(1, crate::support::rig::LIMIT).unwrap()[0].header("source"), Some("the shop"));
         call(&shop, &format!("reconcile --since {today}")).assert_said(0, &["midnight UTC", "matching … 1"]);
         call(&shop, &format!("reconcile --since 2020-01-01 --until {today}")).assert_said(0, &["matching … 0"]);
+        call(&shop, &format!("reconcile --since 2020-01-01 --until {today} --json"))
+            .assert_said(0, &["since … 2020-01-01T00:00:00", &format!("until … {today}T00:00:00")]);
         call(&shop, &format!("dlq list --since {today}")).assert_said(0, &["midnight UTC"]);
     }
 }

@@ -47,6 +47,9 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
             Mode::Poll => ("DELETE FROM outbox", "[poll_rows_deleted]"),
         };
         shop.insert(ROUTE, "1", "2").unwrap();
+        let stopped = call_on_call(&shop, "status");
+        assert!(!stopped.output.says("grant") && !stopped.output.says("SQLSTATE"), "{stopped:?}");
+        call_on_call(&shop, "dlq list").assert_said(4, &["use the relay's role"]);
         administer(loss).unwrap();
         let status = call_on_call(&shop, "status");
         status.assert_said(10, &["unhealthy", code]);

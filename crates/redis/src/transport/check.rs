@@ -146,5 +146,6 @@ async fn denied_commands(streams: &Streams, name: &str) -> Result<String, SendEr
 }
 
 fn denial(subject: &str, commands: &str) -> Finding {
-    closed_route(subject, &format!("the user may not run {commands}"), "add them and the stream to the user's ACL")
+    let hint = "give the user the ACL in docs/redis.md, with a key pattern that matches the stream";
+    closed_route(subject, &format!("the user may not run {commands}"), hint)
 }

@@ -93,7 +93,7 @@ impl Request {
     pub(super) fn validate(&self, settings: &Settings) -> Result<(), CommandError> {
         let own_topics = [settings.checkpoint().topic(), settings.dead_letter().topic()];
         let (cause, hint) = if self.until.is_some_and(|until| until <= self.since) {
-            ("--until is not later than --since", "swap the two values")
+            ("--until is not later than --since", "set --until to a later time or day")
         } else if self.to.as_deref().is_some_and(|topic| own_topics.contains(&topic)) {
             ("--to names a topic in which walpost keeps its state", "choose another topic")
         } else if settings.outboxes().is_empty() {

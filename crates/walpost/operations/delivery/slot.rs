@@ -141,7 +141,7 @@ impl SlotWatch {
             let age = repair::now(sql).await?.since(committed_at).unwrap_or_default();
             Some(Unsettled::Event { commit_lsn: settled, age, hides_progress: false })
         } else if own.is_some() || is_reporting || is_early {
-            Some(Unsettled::Unknown(format!("the relay has settled the events before {settled}, of {}", self.end)))
+            Some(Unsettled::Unknown(format!("events may be waiting in the WAL from {settled} to {}", self.end)))
         } else {
             self.oldest(sql, settings, settled).await?
         };
@@ -175,7 +175,7 @@ impl SlotWatch {
         if !is_current {
             let started_at = Instant::now();
             self.search = search(sql, settings, settled, self.end).await.unwrap_or_else(|error| {
-                let reason = format!("cannot decode a temporary copy of the slot: {}", CommandError::from(error));
+                let reason = search_failure(error);
                 let retry_at = Instant::now() + (started_at.elapsed() * RETRY_FACTOR).max(MIN_RETRY_DELAY);
                 Some(Search::Failed { reason, from: settled, retry_at })
             });
@@ -193,6 +193,16 @@ impl SlotWatch {
                 hides_progress: *is_large && !switch::is_recorded(sql, settings).await?,
             },
         }))
+    }
+}
+
+/// Says why a search has failed. It suggests no grant, because a role with `REPLICATION` can read every table.
+fn search_failure(error: SetupError) -> String {
+    match error {
+        SetupError::Postgres(error) if error.is_denied() => {
+            "this role may not decode the WAL, which would show the oldest waiting event".to_owned()
+        }
+        error => format!("cannot decode a temporary copy of the slot: {}", CommandError::from(error)),
     }
 }
 

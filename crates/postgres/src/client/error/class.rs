@@ -129,7 +129,7 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
             Class::NeedsOperator("give the role the attribute REPLICATION")
         }
         "42501" => needs_operator!(
-            "as the owner, grant that privilege. Only if this is the relay's own role, run: {}",
+            "use the relay's role, or have the owner grant that privilege. Only if this is the relay's own role, run: {}",
             command("init --grant-to ROLE")
         ),
         "42P01" | "42703" | "3F000" => needs_operator!("a table or column is missing: run {}", command("init")),

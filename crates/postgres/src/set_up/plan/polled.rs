@@ -130,7 +130,7 @@ impl TablePlanner<'_> {
         let table = &self.outbox.table;
         let role = quote_identifier(role);
         let finding = if !self.facts.may_poll {
-            let remedy = Hint::new("as the owner, run: ").sql(format!(
+            let remedy = Hint::new("use the relay's role. If this is that role, have the owner run: ").sql(format!(
                 "GRANT USAGE ON SCHEMA {} TO {role}; GRANT {POLL} ON {} TO {role}",
                 quote_identifier(&table.schema),
                 quote_table(table)
