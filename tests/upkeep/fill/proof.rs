@@ -235,7 +235,8 @@ fn a_key_ends_with_its_newest_event_although_an_old_row_was_updated() {
 
 #[test]
 fn a_fill_without_a_margin_sends_no_settled_row() {
-    let rig = without_slot(tracking(), "fill_exact", UUID);
+    let server = tracking().start().unwrap();
+    let rig = without_slot(server.endpoint(), "fill_exact", UUID);
     rig.sql("INSERT INTO outbox (payload) VALUES ('missed')");
     let filled = fill(&rig, &["--margin", "0s"]);
     assert_eq!(payloads(&filled), ["missed"]);
