@@ -350,7 +350,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 fn instant(text: &str) -> Option<Timestamp> {
     let midnight = format!("{text}T00:00:00Z");
     let Some(time) = Timestamp::from_rfc3339(&midnight) else { return Timestamp::from_rfc3339(text) };
-    crate::output::error_line(&format!("note: {text} means midnight UTC at the start of that day, {midnight}"));
+    crate::output::error_line(format!("note: {text} means midnight UTC at the start of that day, {midnight}"));
     Some(time)
 }
 
@@ -470,7 +470,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> Exit {
         Err(error) => {
             let printed = error.print();
             if let Some(hint) = config_flag_hint(&error) {
-                output::error_line(&hint);
+                output::error_line(hint);
             }
             if error.use_stderr() {
                 return Exit::Usage;

@@ -7,17 +7,17 @@ macro_rules! say {
     };
 }
 
-/// Like `say!`, for a line that a terminal shows coloured and wrapped.
+/// Like `say!`, for prose that a terminal shows coloured and wrapped. Pass a line with a command to `output::report`.
 macro_rules! report {
     ($($arguments:tt)*) => {
-        $crate::output::report(&format!($($arguments)*))
+        $crate::output::report(format!($($arguments)*))
     };
 }
 
-/// Prints a line to standard error.
+/// Prints prose to standard error. Pass a line with a command to `output::error_line`.
 macro_rules! complain {
     ($($arguments:tt)*) => {
-        $crate::output::error_line(&format!($($arguments)*))
+        $crate::output::error_line(format!($($arguments)*))
     };
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::io::Write as _;
 
 use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::{Diagnostic, Finding};
+use walpost_core::internal::{Diagnostic, Finding, Hint};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::client::error::Class;
 
@@ -212,6 +212,22 @@ impl CommandError {
             Some(Messages(messages)) => messages.clone(),
             None => vec![format!("{:#}", self.cause)],
         }
+    }
+
+    /// Returns the [messages](Self::messages) with typed commands. It searches only an error that is plain text.
+    pub(crate) fn lines(&self) -> Vec<Hint> {
+        if let Some(diagnostic) = self.cause.downcast_ref::<Diagnostic>() {
+            return vec![diagnostic.to_line()];
+        }
+        if let Some(Findings(findings)) = self.cause.downcast_ref() {
+            return findings.iter().map(Finding::to_line).collect();
+        }
+        self.messages().iter().map(|message| Hint::parse(message)).collect()
+    }
+
+    /// Returns the line that `Display` writes, with typed commands.
+    pub(crate) fn to_line(&self) -> Hint {
+        self.lines().into_iter().fold(Hint::default(), Hint::also)
     }
 
     /// Returns all problems on one line, each with its code.

@@ -14,7 +14,7 @@ use console::Term;
 pub(crate) use problem::Problem;
 pub(crate) use terminal::has_colours;
 pub(crate) use walpost_core::internal::counted;
-use walpost_core::internal::{Diagnostic, Finding, codes};
+use walpost_core::internal::{Diagnostic, Finding, Hint, codes};
 
 use crate::exit::Exit;
 
@@ -32,14 +32,15 @@ pub fn line(line: Arguments<'_>) {
     });
 }
 
-/// Prints a line of a report for people, which a terminal shows coloured and wrapped.
-pub(crate) fn report(line: &str) {
-    keep(writeln!(io::stdout().lock(), "{}", terminal::laid_out_text(line, &Term::stdout())));
+/// Prints a line of a report for people, which a terminal shows coloured and wrapped. Only the typed commands of a
+/// [`Hint`] stay on one line.
+pub(crate) fn report(line: impl Into<Hint>) {
+    keep(writeln!(io::stdout().lock(), "{}", terminal::laid_out(&line.into(), &Term::stdout())));
 }
 
 /// Prints a line to standard error. A failure to write it cannot be reported anywhere.
-pub(crate) fn error_line(line: &str) {
-    let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out_text(line, &Term::stderr()));
+pub(crate) fn error_line(line: impl Into<Hint>) {
+    let _ = writeln!(io::stderr().lock(), "{}", terminal::laid_out(&line.into(), &Term::stderr()));
 }
 
 /// Prints a problem as part of a report.

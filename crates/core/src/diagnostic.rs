@@ -41,6 +41,13 @@ impl Diagnostic {
         Self { hint: hint.into(), ..self }
     }
 
+    /// Returns the line that `Display` writes, with its commands still typed.
+    #[must_use]
+    pub fn to_line(&self) -> Hint {
+        let problem = Self { hint: Hint::default(), ..self.clone() };
+        Hint::new(problem.to_string()).also(self.hint.clone())
+    }
+
     /// Returns the one line, for a log event that has the code as a field.
     #[must_use]
     pub fn without_code(&self) -> String {

@@ -67,7 +67,7 @@ async fn reporting_waits<F: Future<Output = Outcome>>(
     command: impl FnOnce(Settings) -> F,
 ) -> Outcome {
     let connection = settings.connection().clone();
-    lock_wait::reporting(&connection, |wait| output::error_line(&wait.to_string()), Box::pin(command(settings))).await
+    lock_wait::reporting(&connection, |wait| output::error_line(wait.to_string()), Box::pin(command(settings))).await
 }
 
 pub(super) fn with_settings_for<F>(purpose: Purpose, config: &ConfigFile, command: impl FnOnce(Settings) -> F) -> Exit
@@ -76,7 +76,7 @@ where
 {
     let Some(Loaded { settings, warnings }) = load(purpose, &config.path) else { return Exit::Configuration };
     for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", label(&config.path)));
+        output::error_line(format!("warning: {}: {warning}", label(&config.path)));
     }
     finish(command(settings))
 }
@@ -155,7 +155,7 @@ pub(super) fn load(purpose: Purpose, path: &Path) -> Option<Loaded> {
             None
         }
         Err(invalid) => {
-            output::error_line(&invalid.to_string());
+            output::error_line(invalid.to_string());
             None
         }
     }
@@ -168,7 +168,7 @@ pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
         let missing = [codes::CONFIG_VARIABLE_UNSET, codes::CONFIG_FILE_UNREADABLE];
         for secret in faults.clone().iter().filter(|error| missing.iter().any(|code| code.is_code_of(&error.reason))) {
             faults.retain(|error| error.key != secret.key);
-            output::error_line(&format!(
+            output::error_line(format!(
                 "note: {} was not checked, because its variable or file is missing",
                 secret.key
             ));
@@ -176,12 +176,12 @@ pub(super) fn check_config(path: &Path, without_secrets: bool) -> Exit {
         if faults.is_empty() {
             return print(&format!("{}: valid apart from those keys\n", path.display()));
         }
-        output::error_line(&Error::Faulty { path, faults }.to_string());
+        output::error_line(Error::Faulty { path, faults }.to_string());
         return Exit::Configuration;
     }
     let Some(Loaded { settings, warnings }) = load(Purpose::Routing, path) else { return Exit::Configuration };
     for warning in warnings {
-        output::error_line(&format!("warning: {}: {warning}", label(path)));
+        output::error_line(format!("warning: {}: {warning}", label(path)));
     }
     let (tables, sink) = (settings.outbox_names(), settings.sink_place());
     print(&format!("{}: valid; relay {:?} publishes {tables} to {sink}\n", label(path), settings.name()))

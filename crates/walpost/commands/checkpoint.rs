@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use walpost_core::internal::Hint;
 use walpost_core::position::Checkpoint as Stored;
 use walpost_core::wal::startup;
 use walpost_core::wal::startup::{ServerState, SlotState, StartState};
@@ -17,7 +18,7 @@ use crate::exit::{CommandError, Exit};
 use crate::hint::command;
 use crate::operations::error::start_error;
 use crate::operations::history::Audit;
-use crate::telemetry::events;
+use crate::output;
 
 /// A `walpost checkpoint` subcommand.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,7 +103,8 @@ async fn show(settings: &Settings) -> Outcome {
         server.flushed
     );
     let state = startup::compare(&server, slot.as_ref(), stored.as_ref(), &factory::wanted(settings));
-    report!("next start: {}", events::with_remedy(&state.message(), state.remedy().as_deref()));
+    let remedy = Hint::parse(&state.remedy().unwrap_or_default());
+    output::report(Hint::new(format!("next start: {}", state.message())).also(remedy));
     Ok(Exit::Success)
 }
 

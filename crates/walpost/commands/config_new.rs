@@ -22,7 +22,7 @@ mod topic;
 mod url;
 
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_postgres::ConnectionSettings;
 use walpost_postgres::admin::inspect;
 use walpost_postgres::client::sql;
@@ -35,7 +35,6 @@ use self::library::Library;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::{self, Process};
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::hint::command;
 use crate::operations::error::SetupError;
 use crate::operations::support;
 use crate::operations::trial;
@@ -98,7 +97,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         file::sink(&mut draft, &options.sink, true);
         output::bytes(draft.text().as_bytes());
         complain!("note: no outbox was found, so the file describes a new one; if you have one, name it with --table");
-        complain!("save the output as walpost.toml, {init} --with-outbox");
+        output::error_line(Hint::new("save the output as walpost.toml, ").append(init).shell(" --with-outbox"));
         return Ok(());
     };
     let library = Library::of(table.columns.iter().map(|column| column.name.as_str()));
@@ -133,7 +132,7 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
     if !draft.is_incomplete {
         try_rows(&sql, &tried).await;
     }
-    print_next_step(&draft, &init);
+    print_next_step(&draft, init);
     Ok(())
 }
 
@@ -190,19 +189,17 @@ async fn try_rows(sql: &sql::Session, text: &str) {
 }
 
 /// Returns the end of the next step: the `init` that works with this role.
-fn init_step(role: &inspect::Role, request: &Request<'_>) -> String {
+fn init_step(role: &inspect::Role, request: &Request<'_>) -> Hint {
     let password = if request.has_password { "put the password into the variable PGPASSWORD, " } else { "" };
     if role.may_create && (role.may_replicate || request.is_polling) {
-        return format!("{password}and run: {}", command("init"));
+        return Hint::new(format!("{password}and run: ")).walpost("init");
     }
     let role = support::role_argument(&role.name);
-    format!(
-        "{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: {}",
-        command(&format!("init --grant-to {role}"))
-    )
+    Hint::new(format!("{password}and with an administrator's URL in WALPOST_SOURCE__URL, run: "))
+        .walpost(format!("init --grant-to {role}"))
 }
 
-fn print_next_step(draft: &Draft, init: &str) {
+fn print_next_step(draft: &Draft, init: Hint) {
     for decision in &draft.decisions {
         complain!("warning: [column_not_guessed] DECIDE {decision}");
     }
@@ -211,7 +208,7 @@ fn print_next_step(draft: &Draft, init: &str) {
         (true, true) => "review each CHECK comment",
         (true, false) => "review the columns",
     };
-    complain!("save the output as walpost.toml, {task}, {init}");
+    output::error_line(Hint::new(format!("save the output as walpost.toml, {task}, ")).append(init));
 }
 
 fn usage(message: String) -> CommandError {

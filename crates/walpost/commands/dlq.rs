@@ -16,10 +16,10 @@ use std::io::IsTerminal as _;
 
 pub(super) use json::line as json_line;
 pub(super) use show::text_or_hex;
-pub(super) use table::{age, printable};
+pub(super) use table::{age, printable, printable_line};
 use walpost_core::dlq::DeadLetter;
 use walpost_core::dlq::admin::{Affected, Filter, Mark, Selection, State, TimeBound, Unreadable};
-use walpost_core::internal::deferral;
+use walpost_core::internal::{Hint, deferral};
 use walpost_postgres::dlq::RowReader;
 
 use super::Outcome;
@@ -157,8 +157,8 @@ async fn list(admin: &AnyDlqAdmin, filter: &Filter, is_json: bool) -> Outcome {
         match is_json {
             true => say!("{}", json::line(&json::UnreadableEntry::new(entry))),
             false => {
-                let drop = command(&format!("dlq drop --id {} --yes", entry.id));
-                report!("{}; to drop it, run: {drop}", describe_unreadable(entry));
+                let line = Hint::new(describe_unreadable(entry)).also("to drop it, run: ");
+                output::report(line.walpost(format!("dlq drop --id {} --yes", entry.id)));
             }
         }
     }
@@ -247,11 +247,11 @@ async fn show(
     match form {
         DlqFormat::Text => {
             for line in show::lines(&listed, &entry) {
-                report!("{line}");
+                output::report(line);
             }
             if suggests_correction {
-                let replay = command(&format!("dlq replay --id {id} --changed"));
-                report!("hint:       if the row is wrong, correct it in its table, then run: {replay}");
+                let hint = Hint::new("hint:       if the row is wrong, correct it in its table, then run: ");
+                output::report(hint.walpost(format!("dlq replay --id {id} --changed")));
             }
         }
         DlqFormat::Json => say!("{}", json::line(&json::FullEntry::new(&listed, &entry))),
@@ -296,7 +296,7 @@ async fn fetch_row(rows: &mut RowReader, id: i64, entry: DeadLetter) -> Result<D
         CommandError::usage(format!("[dlq_entry_unsendable] cannot send dead letter {id}: {}", printable(&reason)))
     })?;
     if !reference.is_of(&row) {
-        complain!("{}", printable(&dlq::changed(id, &entry)));
+        output::error_line(Hint::parse(&printable(&dlq::changed(id, &entry))));
     }
     Ok(entry.with_row(row))
 }
@@ -363,7 +363,9 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
         return Ok(Exit::Success);
     }
     if count == 0 {
-        report!("[dlq_no_match] no open dead letter matches; to list the open ones, run: {}", command("dlq list"));
+        output::report(
+            Hint::new("[dlq_no_match] no open dead letter matches; to list the open ones, run: ").walpost("dlq list"),
+        );
         return Ok(Exit::Success);
     }
     // Compute the hints before marking, because the relay may send or drop the dead letters immediately.
@@ -374,7 +376,7 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
         if affected.len() > PREVIEW_KEYS {
             report!("… and {} more", affected.len() - PREVIEW_KEYS);
         }
-        hints.iter().for_each(|hint| report!("{hint}"));
+        hints.into_iter().for_each(output::report);
         report!("dry run, nothing was marked; to apply, add --yes");
         return Ok(Exit::Success);
     }
@@ -384,37 +386,33 @@ async fn mark(admin: &mut AnyDlqAdmin, marking: Marking, keeps_order: bool, audi
     let count = admin.mark(&selection, mark, &operator_name(&Process)).await?;
     entry.finish(count.unsigned_abs()).await;
     if count == 0 {
-        report!(
-            "[dlq_unchanged] nothing changed, because the dead letters are already in that state; to list them, run: \
-             {}",
-            command("dlq list")
-        );
+        let line = Hint::new("[dlq_unchanged] nothing changed, because the dead letters are already in that state");
+        output::report(line.also("to list them, run: ").walpost("dlq list"));
         return Ok(Exit::Success);
     }
-    report!("{}", describe_result(mark, count));
-    hints.iter().for_each(|hint| report!("{hint}"));
+    output::report(describe_result(mark, count));
+    hints.into_iter().for_each(output::report);
     Ok(Exit::Success)
 }
 
 /// Describes what was marked and what happens next.
-fn describe_result(mark: Mark, count: i64) -> String {
+fn describe_result(mark: Mark, count: i64) -> Hint {
     let entries = counted(count);
     match mark {
-        Mark::Replay | Mark::ReplayChanged => format!(
+        Mark::Replay | Mark::ReplayChanged => Hint::new(format!(
             "{entries} marked for replay\na running relay sends them in order within seconds; to see any that remain \
-             or fail again, run: {}",
-            command("dlq list")
-        ),
-        Mark::Drop => format!(
-            "{entries} marked to be dropped\na running relay drops them within seconds; to see any that remain, run: \
-             {}",
-            command("dlq list --state drop")
-        ),
-        Mark::Nothing => format!(
+             or fail again, run: "
+        ))
+        .walpost("dlq list"),
+        Mark::Drop => Hint::new(format!(
+            "{entries} marked to be dropped\na running relay drops them within seconds; to see any that remain, run: "
+        ))
+        .walpost("dlq list --state drop"),
+        Mark::Nothing => Hint::new(format!(
             "{entries} unmarked\nthey and the events parked behind them wait until you mark them again; to see any \
-             that the relay had already sent or dropped, run: {}",
-            command("dlq list --state sent,dropped")
-        ),
+             that the relay had already sent or dropped, run: "
+        ))
+        .walpost("dlq list --state sent,dropped"),
     }
 }
 
@@ -425,38 +423,39 @@ async fn hints(
     affected: &[Affected],
     mark: Mark,
     keeps_order: bool,
-) -> Result<Vec<String>, CommandError> {
+) -> Result<Vec<Hint>, CommandError> {
     let first = |matches: fn(&Affected) -> bool| affected.iter().find(|affected| matches(affected));
     let mut hints = Vec::new();
     if !keeps_order || mark == Mark::Nothing {
         return Ok(hints);
     }
     if mark == Mark::ReplayChanged {
-        hints.push(CHANGED_ORDER.to_owned());
+        hints.push(Hint::new(CHANGED_ORDER));
     }
     if let Some(affected) = first(|affected| affected.in_front > 0) {
-        hints.push(format!(
-            "[dlq_unmarked_in_front] earlier dead letters with the same key are not marked, and block these; to list \
-             them, run: {}",
-            command(&format!("dlq list --state waiting {}", queue::options(admin, affected).await?))
-        ));
+        let text = "[dlq_unmarked_in_front] earlier dead letters with the same key are not marked, and block \
+                    these; to list them, run: ";
+        let options = queue::options(admin, affected).await?;
+        hints.push(Hint::new(text).walpost(format!("dlq list --state waiting {options}")));
     }
     let count = |of: fn(&Affected) -> i64| affected.iter().map(of).sum::<i64>();
     if let Some(affected) = first(|affected| affected.following > 0).filter(|_| mark == Mark::Drop) {
-        hints.push(format!(
+        let text = format!(
             "[dlq_parked_follow] {} parked behind these will then be sent in order; to drop all dead letters of a \
-             key, run: {}",
-            counted(count(|affected| affected.following)),
-            command(&format!("dlq drop --state waiting,replay {}", queue::options(admin, affected).await?))
-        ));
+             key, run: ",
+            counted(count(|affected| affected.following))
+        );
+        let options = queue::options(admin, affected).await?;
+        hints.push(Hint::new(text).walpost(format!("dlq drop --state waiting,replay {options}")));
     }
     if let Some(affected) = first(|affected| affected.staying > 0).filter(|_| mark == Mark::Drop) {
-        hints.push(format!(
+        let text = format!(
             "[dlq_parked_remain] {} will keep waiting behind a dead letter that failed or was unmarked; to list them, \
-             run: {}",
-            counted(count(|affected| affected.staying)),
-            command(&format!("dlq list --state waiting {}", queue::options(admin, affected).await?))
-        ));
+             run: ",
+            counted(count(|affected| affected.staying))
+        );
+        let options = queue::options(admin, affected).await?;
+        hints.push(Hint::new(text).walpost(format!("dlq list --state waiting {options}")));
     }
     Ok(hints)
 }

@@ -9,7 +9,7 @@ use answer::Answer;
 use queue::{Entry, Queue};
 use walpost_core::connect::postgres_text::Kind;
 use walpost_core::internal::rows::{Reason, State};
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::protocol::pgoutput::Message;
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
@@ -103,7 +103,7 @@ async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<V
         if tables.is_empty() {
             return Err(error.into());
         }
-        complain!("warning: {error}");
+        output::error_line(Hint::new("warning: ").append(error.to_line()));
     }
     Ok(tables)
 }

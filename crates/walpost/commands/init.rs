@@ -6,7 +6,7 @@ pub(super) mod records;
 mod summary;
 
 use walpost_core::diagnostics::finding::Severity;
-use walpost_core::internal::codes;
+use walpost_core::internal::{Hint, codes};
 use walpost_postgres::internal::setup::{self, Access, Caller, Difference, script};
 
 use self::summary::Summary;
@@ -14,12 +14,12 @@ use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::checks::{self, Context, User};
 use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
-use crate::hint;
 use crate::operations::error::SetupError;
 use crate::operations::long_reads;
 use crate::operations::polled::Polled;
 use crate::operations::setup::{Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code};
 use crate::operations::wanted::Extras;
+use crate::output;
 
 /// The options of `walpost init`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,13 +79,13 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     }
     let (applied, position) = preparation.apply(settings).await?;
     for unpublished in older_rows(settings, &applied) {
-        report!("note: {unpublished}");
+        output::report(Hint::new("note: ").append(unpublished));
     }
     for warning in preparation.warnings(settings).await {
-        report!("note: {warning}");
+        output::report(Hint::new("note: ").append(warning));
     }
     for finding in preparation.missing_support(settings).await? {
-        crate::output::report_finding("warning", &finding);
+        output::report_finding("warning", &finding);
     }
     match position {
         _ if preparation.plan.creates_slot() => {}
@@ -104,14 +104,15 @@ fn announce(plan: &setup::Plan) {
     Summary::default().print(&plan.steps);
     for Difference { message, sql, change } in &plan.differences {
         report!("note: {message}");
+        let hint = Hint::new("hint: to change that, unless another client relies on it, ");
         if let Some(change) = change {
-            report!("hint: to change that, unless another client relies on it, {}", change.hint());
+            output::report(hint.append(change.hint()));
         } else if let Some(sql) = sql {
-            report!("hint: to change that, unless another client relies on it, run: {sql};");
+            output::report(hint.text("run: ").sql(format!("{sql};")));
         }
     }
     for finding in &plan.findings {
-        crate::output::report_finding("note", finding);
+        output::report_finding("note", finding);
     }
 }
 
@@ -126,10 +127,10 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     for finding in warnings.iter().chain(&context.trial().await.findings) {
         match finding.severity {
             Severity::Note if finding.code == codes::ROWS_NOT_TRIED => {}
-            Severity::Note => crate::output::report_finding("note", finding),
-            Severity::Warning | Severity::Error => crate::output::report_finding("warning", finding),
+            Severity::Note => output::report_finding("note", finding),
+            Severity::Warning | Severity::Error => output::report_finding("warning", finding),
         }
     }
-    report!("Next: {}", hint::command("run"));
+    output::report(Hint::new("Next: ").walpost("run"));
     Ok(())
 }

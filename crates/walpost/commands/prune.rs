@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use walpost_core::internal::Hint;
 use walpost_core::internal::rows::Reason;
 use walpost_core::router::Input;
 use walpost_core::table::TableName;
@@ -15,6 +16,7 @@ use super::counted;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::operations::rows::changes;
 use crate::operations::rows::dead_letters::DeadLetters;
+use crate::output;
 
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
@@ -99,7 +101,7 @@ fn validate(settings: &Settings, request: Request<'_>) -> Result<(), CommandErro
 async fn print_time_zone_warnings(settings: &Settings) -> Result<(), SetupError> {
     let sql = settings.connect(STATEMENT_TIMEOUT).await?;
     for finding in local_time::of_outboxes(&sql, settings).await? {
-        crate::output::report_finding("warning", &finding);
+        output::report_finding("warning", &finding);
     }
     Ok(())
 }
@@ -146,7 +148,7 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
     let targets = prune::targets(&sql, settings, request, &settled).await?;
     drop(spinner);
     for finding in [changes::findings(&sql, settings).await?, updates::findings(&sql, settings).await?].concat() {
-        crate::output::report_finding("warning", &finding);
+        output::report_finding("warning", &finding);
     }
     // One refusal stops the command before it changes any table.
     for target in targets.into_iter().collect::<Result<Vec<_>, _>>()? {
@@ -161,7 +163,7 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
         drop(spinner);
         print_tally(&target, &tally, proven, request);
         for finding in prune::table_findings(&sql, target.name(), true).await? {
-            crate::output::report_finding("warning", &finding);
+            output::report_finding("warning", &finding);
         }
         if is_agreed {
             let entry = audit.begin_prune(target.name(), request).await;
@@ -196,17 +198,18 @@ fn print_tally(target: &Target, tally: &Tally, proven: i64, request: Request<'_>
 
     let other_relay = target.other_relays.first().map(prune::other_relay_reason).unwrap_or_default();
     let kept = [
-        (tally.unconfirmed, "not confirmed by the relay yet"),
-        (tally.dead_letters, Reason::Failed.phrase()),
-        (tally.filtered, Reason::Excluded.phrase()),
-        (tally.for_other_relays, other_relay.as_str()),
-        (tally.unproven - tally.filter_unproven, Reason::NotFollowed.phrase()),
-        (tally.filter_unproven, Reason::FilterUnproven.phrase()),
+        (tally.unconfirmed, Hint::new("not confirmed by the relay yet")),
+        (tally.dead_letters, Reason::Failed.phrase().into()),
+        (tally.filtered, Reason::Excluded.phrase().into()),
+        (tally.for_other_relays, other_relay),
+        (tally.unproven - tally.filter_unproven, Reason::NotFollowed.phrase().into()),
+        (tally.filter_unproven, Reason::FilterUnproven.phrase().into()),
     ];
     for (count, reason) in kept.into_iter().filter(|(count, _)| *count > 0) {
-        report!("  keeping {}: {reason}", rows(count));
+        output::report(Hint::new(format!("  keeping {}: ", rows(count))).append(reason));
     }
     if tally.unproven > 0 {
-        report!("  for the unproven rows: {}", prune::unproven_hint(&target.table, request.older_than));
+        let hint = prune::unproven_hint(&target.table, request.older_than);
+        output::report(Hint::new("  for the unproven rows: ").append(hint));
     }
 }

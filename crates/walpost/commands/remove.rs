@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use walpost_core::dlq::admin::State;
+use walpost_core::internal::Hint;
 use walpost_postgres::admin::{inspect, repair};
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::Removal;
@@ -18,7 +19,6 @@ use crate::checks::{self, User};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::hint::command;
 use crate::operations::delivery::{Unsettled, Watch};
 use crate::operations::error::SetupError;
 use crate::operations::history::Audit;
@@ -26,6 +26,7 @@ use crate::operations::polled::Polled;
 use crate::operations::rows::discarded;
 use crate::operations::setup::refuse_foreign_code;
 use crate::operations::{added_outboxes, publisher, slot_copy};
+use crate::output;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -60,13 +61,13 @@ pub(crate) async fn remove(settings: Settings, options: Remove) -> Outcome {
     report!("This removes {slot}the progress of the relay {:?} in {database} at {}", settings.name(), sql.endpoint());
     let loss = match losses(settings, &removal, has_slot).await {
         _ if has_slot && deletes.is_empty() => {
-            "the slot may belong to another program, because walpost has no record of it".to_owned()
+            Hint::new("the slot may belong to another program, because walpost has no record of it")
         }
-        Ok(losses) => losses.join(", and "),
-        Err(error) => CommandError::from(error).to_string(),
+        Ok(losses) => losses.into_iter().reduce(|all, loss| all.text(", and ").append(loss)).unwrap_or_default(),
+        Err(error) => CommandError::from(error).to_line(),
     };
     if !loss.is_empty() {
-        report!("warning: [remove_loses_events] events may stay unpublished: {loss}");
+        output::report(Hint::new("warning: [remove_loses_events] events may stay unpublished: ").append(loss));
         for outbox in settings.all_outboxes().iter() {
             for other in removal.readers_of(&outbox.table.to_string()).await? {
                 report!("warning: [remove_loses_events] {other} could then prune their rows from {}", outbox.table);
@@ -116,9 +117,9 @@ async fn has_idle_slot(sql: &sql::Session, settings: &Settings) -> Result<bool, 
 }
 
 /// Says what the relay has not published. An error means that this is unknown.
-async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> Result<Vec<String>, SetupError> {
+async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> Result<Vec<Hint>, SetupError> {
     if !has_slot && !settings.is_polling() {
-        let loss = format!("the slot is missing, and only {} can find them", command("repair"));
+        let loss = Hint::new("the slot is missing, and only ").walpost("repair").text(" can find them");
         return Ok(if removal.was_interrupted().await? { Vec::new() } else { vec![loss] });
     }
     checks::refuse_skipped_events(settings, User::Wait).await?;
@@ -126,7 +127,8 @@ async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> R
     if let Some(polled) = Polled::of(settings) {
         let rows = polled.open(sql, None).await?.summary(sql).await?;
         let unsent = rows.pending + rows.scheduled + rows.retrying + rows.parked + rows.dead;
-        return Ok(Vec::from_iter((unsent > 0).then(|| format!("the table has {}", counted(unsent, "unsent row")))));
+        let loss = Hint::new(format!("the table has {}", counted(unsent, "unsent row")));
+        return Ok(if unsent > 0 { vec![loss] } else { Vec::new() });
     }
     let mut watch = Watch::new(settings);
     watch.skip_to(slot_copy::start_state(sql, settings).await?.0.start().unwrap_or_default());
@@ -134,23 +136,21 @@ async fn losses(settings: &Settings, removal: &Removal<'_>, has_slot: bool) -> R
     if let Some(Unsettled::Unknown(_)) = watch.look(None).await?.oldest {
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
-    let mut losses = Vec::from_iter(watch.look_with_marks(None).await?.0.oldest.map(|oldest| oldest.to_string()));
+    let mut losses = Vec::from_iter(watch.look_with_marks(None).await?.0.oldest.map(|oldest| oldest.to_line()));
     for record in added_outboxes::records(sql, settings).load().await? {
         if !added_outboxes::is_listed(settings, &record.columns.table) {
-            losses.push(format!("this file lacks the relay's outbox {}", record.columns.table));
+            losses.push(Hint::new(format!("this file lacks the relay's outbox {}", record.columns.table)));
         }
     }
-    losses.extend(watch.dead_letters().await?.diagnostic().map(|open| open.what));
+    losses.extend(watch.dead_letters().await?.diagnostic().map(|open| Hint::new(open.what)));
     Ok(losses)
 }
 
 async fn drop_dead_letters(settings: &Settings, removal: &Removal<'_>) -> Result<(), SetupError> {
     // A copy of the database may be unable to reach the DLQ topic.
     if let Err(error) = discarded::record_drops(removal.session, settings, &State::OPEN).await {
-        report!(
-            "warning: [replay_drops_unknown] cannot record the dead letters as drops: {}",
-            CommandError::from(error)
-        );
+        let warning = Hint::new("warning: [replay_drops_unknown] cannot record the dead letters as drops: ");
+        output::report(warning.append(CommandError::from(error).to_line()));
     }
     Ok(removal.drop_dead_letters().await?)
 }
@@ -158,24 +158,25 @@ async fn drop_dead_letters(settings: &Settings, removal: &Removal<'_>) -> Result
 /// Prints what remains, and how to remove it.
 async fn print_rest(settings: &Settings, removal: &Removal<'_>) -> Outcome {
     if matches!(settings.checkpoint().store(), Store::File(_) | Store::Kafka(_)) {
-        let forget = crate::hint::command("checkpoint forget");
-        report!(
+        let line = Hint::new(
             "The checkpoint outside the database remains, and a fill could resume from it. Unless this database is a \
-             copy, run: {forget}"
+             copy, run: ",
         );
+        output::report(line.walpost("checkpoint forget"));
     }
     if settings.dead_letter().is_used() && !settings.dead_letter().is_used_table() {
         let topic = settings.dead_letter().topic();
-        report!("The DLQ topic remains. If no relay uses it, run: kafka-topics.sh --delete --topic {topic}");
+        let line = Hint::new("The DLQ topic remains. If no relay uses it, run: ");
+        output::report(line.shell(format!("kafka-topics.sh --delete --topic {topic}")));
     }
     report!("The outbox tables remain with their columns and indexes, because applications may still write to them.");
     let publications = if settings.is_polling() { &[] } else { settings.source().publications() };
     let roles = removal.roles(&settings.outbox_names()).await?;
     let rest = Uninstallation::plan(&Installed::read(removal.session).await?, publications, &roles);
     for note in &rest.kept {
-        crate::output::report_finding("note", note);
+        output::report_finding("note", note);
     }
-    report!("To start afresh, run: {}", crate::hint::command("init"));
+    output::report(Hint::new("To start afresh, run: ").walpost("init"));
     if removal.has_neighbours().await? {
         report!("Another relay or subscriber may use the rest. Once it is gone too, an administrator can run:");
         say!("{}", script::comment(&rest.script()).trim_end());

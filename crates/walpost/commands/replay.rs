@@ -17,7 +17,7 @@ use collect::{Collector, Tally};
 use request::Progress;
 pub(crate) use request::{Replay, Request};
 
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::{erased, origin};
@@ -25,7 +25,6 @@ use walpost_postgres::internal::{erased, origin};
 use super::counted;
 use super::resend::{Sorted, Spool};
 use crate::config::Settings;
-use crate::hint::command;
 use crate::operations::continuity::checklist::Checklist;
 use crate::operations::continuity::closing::Closing;
 use crate::operations::continuity::report;
@@ -129,11 +128,11 @@ async fn review(
     if ids == 0 && !request.is_of_gap {
         plan::warn_about_missing_rows(settings, request, plans);
     } else if tally.events() < ids {
-        complain!(
+        let warning = Hint::new(
             "warning: [replay_incomplete] some IDs have no row that can be resent; for their state and their exact \
-             spelling, pass the same --id options to {}",
-            command("explain")
+             spelling, pass the same --id options to ",
         );
+        output::error_line(warning.walpost("explain"));
     }
     reject_bad_rows(tally, request)?;
     if tally.events() > 0 {

@@ -11,7 +11,7 @@ pub(super) use spool::{Position, Sorted, Spool};
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::diagnostics::label::EventLabel;
-use walpost_core::internal::{Diagnostic, Resender, codes};
+use walpost_core::internal::{Diagnostic, Hint, Resender, codes};
 use walpost_core::port::{Sink as _, Window};
 use walpost_core::record::Record;
 use walpost_core::util::backoff::Backoff;
@@ -108,7 +108,7 @@ impl<'a> Sender<'a> {
                 self.recover().await?;
             }
             if let Some(reason) = self.sink.away().filter(|_| was_reachable) {
-                complain!("warning: waiting for the sink: {reason}");
+                output::error_line(Hint::new("warning: waiting for the sink: ").append(Hint::parse(reason)));
             }
             was_reachable = self.sink.away().is_none();
         }
@@ -153,7 +153,7 @@ impl<'a> Sender<'a> {
         if failure.class == Class::Configuration || self.rejections == MAX_REJECTIONS {
             return Err(self.interruption(failure));
         }
-        complain!("warning: retrying: {}", failure.reason);
+        output::error_line(Hint::new("warning: retrying: ").append(Hint::parse(&failure.reason)));
         let _ = timeout(self.backoff.next_wait(), self.stop.asked()).await;
         Ok(())
     }

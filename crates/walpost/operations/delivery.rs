@@ -11,6 +11,7 @@ use std::time::Duration;
 pub(crate) use dead_letters::OpenDeadLetters;
 use slot::SlotWatch;
 use tokio::time::{Instant, sleep};
+use walpost_core::internal::Hint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_postgres::admin::inspect::slot_state;
 use walpost_postgres::client::sql;
@@ -216,6 +217,16 @@ impl Watch {
 /// Describes a slot or a table that nothing reads. A poller gives up its leases while its sink is unreachable.
 pub(crate) fn no_relay(settings: &Settings) -> &'static str {
     if settings.is_polling() { "no relay is connected, or none can reach its sink" } else { "no relay is connected" }
+}
+
+impl Unsettled {
+    /// Returns the line that `Display` writes, with the commands of a stored reason or an error message typed.
+    pub(crate) fn to_line(&self) -> Hint {
+        match self {
+            Self::Deferred(_) | Self::Unknown(_) => Hint::parse(&self.to_string()),
+            _ => Hint::new(self.to_string()),
+        }
+    }
 }
 
 impl fmt::Display for Unsettled {

@@ -9,8 +9,8 @@ pub(crate) mod unfinished;
 
 use std::time::Duration;
 
-use walpost_core::internal::Finding;
 use walpost_core::internal::continuity::Event;
+use walpost_core::internal::{Finding, Hint};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::table::TableName;
@@ -237,6 +237,7 @@ impl Diagnosis {
 }
 
 /// Returns the error for a recovery option that is not possible.
-pub(crate) fn impossible(reasons: &[String]) -> CommandError {
-    CommandError::with_messages(Exit::SourceRefused, reasons)
+pub(crate) fn impossible(reasons: &[Hint]) -> CommandError {
+    let messages: Vec<String> = reasons.iter().map(Hint::to_string).collect();
+    CommandError::with_messages(Exit::SourceRefused, &messages)
 }

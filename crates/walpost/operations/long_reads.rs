@@ -42,7 +42,7 @@ struct Watch {
 /// Runs a command, and stops it if one of its reads blocks another process.
 pub(crate) async fn command(settings: &Settings, work: impl Future<Output = Outcome>) -> Outcome {
     let connection = settings.connection();
-    let print_warning = |message: &str| output::error_line(&format!("warning: {message}"));
+    let print_warning = |message: &str| output::error_line(format!("warning: {message}"));
     let watch = start_watcher(connection, drop, print_warning);
 
     let outcome = tokio::task::LocalSet::new().run_until(Box::pin(work)).await;

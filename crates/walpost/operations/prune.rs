@@ -183,14 +183,16 @@ fn partitions_blocked(table: &TableName) -> Finding {
 }
 
 /// Explains why rows stay for another relay, and how to release them.
-pub(crate) fn other_relay_reason(relay: &OtherRelay) -> String {
+pub(crate) fn other_relay_reason(relay: &OtherRelay) -> Hint {
     let name = quote_literal(&relay.name);
-    format!(
+    let reason = format!(
         "the relay {:?} has not confirmed them, has missed them, or has open dead letters in Kafka. If it is retired, \
-         use the command `remove` with its file. Without that file, run: DELETE FROM walpost.coverage WHERE relay = \
-         {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}",
+         use the command `remove` with its file. Without that file, run: ",
         relay.name
-    )
+    );
+    Hint::new(reason).sql(format!(
+        "DELETE FROM walpost.coverage WHERE relay = {name}; DELETE FROM walpost.coverage_range WHERE relay = {name}"
+    ))
 }
 
 /// Checks the privileges and the time column.

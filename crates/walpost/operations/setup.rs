@@ -78,10 +78,10 @@ async fn create_prepared(settings: &Settings, mut preparation: Preparation) -> R
     }
     let (applied, _) = preparation.apply(settings).await?;
     for warning in older_rows(settings, &applied) {
-        events::warning_text(&warning);
+        events::warning_text(&warning.to_string());
     }
     for warning in preparation.warnings(settings).await {
-        events::warning_text(&warning);
+        events::warning_text(&warning.to_string());
     }
     Ok(())
 }
@@ -95,9 +95,9 @@ pub(crate) async fn refuse_foreign_code(sql: &sql::Session, settings: &Settings)
 }
 
 /// Reports the rows that are older than a new slot, unless a backfill will publish them.
-pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<String> {
+pub(crate) fn older_rows(settings: &Settings, applied: &Applied) -> Vec<Hint> {
     let without_backfill = applied.unpublished.iter().filter(|rows| !backfill::is_configured(settings, &rows.table));
-    without_backfill.map(|rows| format!("{rows}; {}", backfill::suggestion())).collect()
+    without_backfill.map(|rows| Hint::new(rows.to_string()).also(backfill::suggestion())).collect()
 }
 
 /// Returns whether `state` prevents a start and setup cannot fix it. A busy slot does not count, because a running
@@ -210,7 +210,7 @@ impl Preparation {
     }
 
     /// Names the rows that may be missed because the applied plan added tables to an existing slot's publication.
-    pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<String> {
+    pub(crate) async fn warnings(&self, settings: &Settings) -> Vec<Hint> {
         let mut warnings = Vec::new();
         let added = &self.plan.added_tables;
         for table in added.iter().filter(|table| !backfill::is_configured(settings, table)) {
@@ -226,9 +226,9 @@ impl Preparation {
             }
             let message = format!(
                 "[rows_before_publication] rows committed to {table} while it was outside the publication are not \
-                 published ({rows}); {hint}"
+                 published ({rows})"
             );
-            warnings.push(message);
+            warnings.push(Hint::new(message).also(hint));
         }
         let created =
             self.facts.outboxes.iter().filter(|table| table.found.is_none()).map(|table| &table.subject.table);
@@ -245,13 +245,13 @@ impl Preparation {
                 settings.slot(),
                 new.join(", ")
             );
-            warnings.push(message);
+            warnings.push(message.into());
         }
         if settings.reads(Input::Messages) && matches!(switch::active_instance(&self.sql, settings).await, Ok(Some(_)))
         {
             let message = "[outbox_added_while_streaming] the running relay has another file, and skips the messages \
                            of a prefix that its file lacks; restart it before the application emits them";
-            warnings.push(message.to_owned());
+            warnings.push(message.into());
         }
         warnings
     }
@@ -275,8 +275,9 @@ impl Preparation {
                 }
                 result => return Ok(result?),
             }
+            let is_relay = self.wanted.caller == Caller::Relay;
             let report =
-                if self.wanted.caller == Caller::Relay { events::warning_text } else { crate::output::error_line };
+                |line: &str| if is_relay { events::warning_text(line) } else { crate::output::error_line(line) };
             writers::wait(&self.sql, &self.plan.added_tables, deadline, report).await?;
             // Another instance may have applied the same plan in the meantime.
             let checkpoint = self.facts.checkpoint.take();

@@ -13,15 +13,6 @@ const GLUE: &str = "\u{2028}";
 /// A longer line quotes a huge value, and is left to the terminal.
 const MAX_WRAPPED_BYTES: usize = 4000;
 
-/// Like [`laid_out`], for lines whose commands are known only from their text.
-pub(super) fn laid_out_text(text: &str, stream: &Term) -> String {
-    if !stream.is_term() {
-        return escaped(text);
-    }
-    let lines: Vec<String> = text.split('\n').map(|line| laid_out(&Hint::parse(line), stream)).collect();
-    lines.join("\n")
-}
-
 /// Returns the text as this stream should show it.
 pub(super) fn laid_out(text: &Hint, stream: &Term) -> String {
     if !stream.is_term() {
@@ -87,8 +78,10 @@ mod tests {
     #[test]
     fn wraps_between_words_and_keeps_each_command_on_one_line() {
         let grant = "GRANT USAGE ON SCHEMA a TO b; GRANT SELECT, DELETE ON a.b, a.c TO b";
-        let line =
-            format!("hint: walpost needs a long-lived role, so run: {grant}; then run: walpost init --with-outbox");
+        let line = Hint::new("hint: walpost needs a long-lived role, so run: ")
+            .sql(grant)
+            .text("; then run: ")
+            .walpost("init --with-outbox");
         let expected = [
             "hint: walpost needs a",
             "long-lived role, so run:",
@@ -96,6 +89,12 @@ mod tests {
             "then run:",
             "walpost init --with-outbox",
         ];
-        assert_eq!(wrapped(&glued(&Hint::parse(&line)), 30), expected.join("\n      "));
+        assert_eq!(wrapped(&glued(&line), 30), expected.join("\n      "));
+    }
+
+    #[test]
+    fn wraps_prose_that_looks_like_sql() {
+        let line = Hint::new("note: ALTER TABLE or pg_repack has rewritten the table");
+        assert_eq!(wrapped(&glued(&line), 30), "note: ALTER TABLE or pg_repack\n      has rewritten the table");
     }
 }

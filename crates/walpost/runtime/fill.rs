@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use walpost_core::diagnostics::failure::{Class, chain};
 use walpost_core::dlq::{Inventory, OnBadRow, Policy};
+use walpost_core::internal::Hint;
 use walpost_core::port::{Checkpoints as _, DeadLetters as _, Sink as _};
 use walpost_core::position::{Identity, NO_TIMELINE};
 use walpost_core::protocol::lsn::Lsn;
@@ -89,7 +90,7 @@ pub(crate) struct Filled {
     /// The time of the last published row.
     pub(crate) last: Option<Timestamp>,
     /// The warnings of the last analysis.
-    pub(crate) warnings: Vec<String>,
+    pub(crate) warnings: Vec<Hint>,
 }
 
 /// Runs a fill, and records it in the audit trail. `status` receives the state of its session.
@@ -234,7 +235,7 @@ impl Filling<'_> {
         let held = self.read(&slot.snapshot).await?;
         for message in [self.analysis.warnings(), self.analysis.notes()].concat() {
             if self.diagnosis.is_automatic || !printed.contains(&message) {
-                events::warning_text(&message);
+                events::warning_text(&message.to_string());
             }
         }
         Ok((created, held))

@@ -112,6 +112,12 @@ impl Finding {
         if names_subject { self.message.clone() } else { format!("{}: {}", self.subject, self.message) }
     }
 
+    /// Returns the line that `Display` writes, with its commands still typed.
+    #[must_use]
+    pub fn to_line(&self) -> Hint {
+        Diagnostic::from(self.clone()).to_line()
+    }
+
     /// Returns the message and the cause.
     #[must_use]
     pub fn message_with_cause(&self) -> String {
@@ -158,6 +164,8 @@ mod tests {
         let finding = Finding::error(codes::SLOT_MISSING, "source.slot", "it is gone", Hint::run("repair")).cause("a");
         let line = "[slot_missing] source.slot: it is gone: a; run: walpost repair";
         assert_eq!(finding.to_string(), line);
+        assert_eq!(finding.to_line().to_string(), line);
+        assert!(finding.to_line().parts().ends_with(finding.hint.parts()));
         assert_eq!(released::Finding::from(finding).without_severity(), line);
         assert_eq!(Finding::note(codes::STARTING, "", "wait", "").to_string(), "[starting] wait");
     }

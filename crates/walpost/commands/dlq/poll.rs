@@ -6,7 +6,7 @@ use std::io::IsTerminal as _;
 
 use serde::Serialize;
 use walpost_core::dlq::admin::{Filter, Mark};
-use walpost_core::internal::codes;
+use walpost_core::internal::{Hint, codes};
 use walpost_postgres::admin::repair;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::dropped::DroppedRow;
@@ -180,7 +180,10 @@ impl Admin<'_> {
             } else {
                 ""
             };
-            report!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: {}", command("dlq list"));
+            output::report(
+                Hint::new(format!("[dlq_no_match] no failed row matches{parked}; to list the rows, run: "))
+                    .walpost("dlq list"),
+            );
         } else if !is_meant {
             match drops {
                 true => report!("would delete {} without publishing:", counted(count, "row")),
@@ -209,10 +212,9 @@ impl Admin<'_> {
         } else {
             let count = self.table.replay(&self.sql, filter).await?;
             entry.finish(count).await;
-            report!(
-                "{} pending again; to see any that fail again, run: {}",
-                counted(count, "row"),
-                command("dlq list")
+            output::report(
+                Hint::new(format!("{} pending again; to see any that fail again, run: ", counted(count, "row")))
+                    .walpost("dlq list"),
             );
         }
         Ok(())

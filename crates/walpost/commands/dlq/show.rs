@@ -6,8 +6,7 @@ use walpost_core::internal::{Hint, TYPE_HEADER};
 use walpost_core::protocol::pgoutput::{Cell, Message};
 use walpost_core::record::Record;
 
-use super::table::{age, printable};
-use crate::hint::command;
+use super::table::{age, printable, printable_line};
 
 /// The maximum number of payload bytes to print.
 const PAYLOAD_BYTES: usize = 2 << 10;
@@ -16,22 +15,24 @@ const PAYLOAD_BYTES: usize = 2 << 10;
 const VALUE_BYTES: usize = 200;
 
 /// Returns the lines that describe the dead letter, its record and its row.
-pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<String> {
+pub(super) fn lines(listed: &Listed, entry: &DeadLetter) -> Vec<Hint> {
     let mut lines = metadata_lines(listed);
     if let Some(record) = &entry.record {
         lines.extend(record_lines(record, entry.row.reference.is_some() || is_cleared(listed, entry), listed.id));
     }
     if is_cleared(listed, entry) {
-        lines.push("row:        removed when it was sent".to_owned());
+        lines.push("row:        removed when it was sent".into());
         return lines;
     }
-    lines.extend(row_lines(entry));
+    lines.extend(row_lines(entry).into_iter().map(Hint::new));
     if entry.row.reference.is_some() {
-        lines.push(format!(
-            "kept:       a reference only; to read the full row from {}, if it still exists, run: {}",
-            printable(&entry.table.to_string()),
-            command(&format!("dlq show {} --fetch", listed.id))
-        ));
+        lines.push(
+            Hint::new(format!(
+                "kept:       a reference only; to read the full row from {}, if it still exists, run: ",
+                printable(&entry.table.to_string())
+            ))
+            .walpost(format!("dlq show {} --fetch", listed.id)),
+        );
     }
     lines
 }
@@ -41,16 +42,19 @@ pub(super) fn is_cleared(listed: &Listed, entry: &DeadLetter) -> bool {
     listed.state == State::Sent.word() && entry.row.insert.is_empty()
 }
 
-fn metadata_lines(listed: &Listed) -> Vec<String> {
+fn metadata_lines(listed: &Listed) -> Vec<Hint> {
     let text =
         |text: &Option<String>| text.as_deref().map_or_else(|| "none".to_owned(), |text| value(Some(text.as_bytes())));
+    let reason = match &listed.reason {
+        Some(reason) => printable_line(&Hint::parse(reason)),
+        None => Hint::new(super::table::default_reason(&listed.cause)),
+    };
     let mut lines = vec![
-        format!("dlq entry:  {}", listed.id),
-        format!("state:      {}", listed.state),
-        match &listed.reason {
-            Some(reason) => format!("cause:      {}: {}", listed.cause, printable(&Hint::parse(reason).to_string())),
-            None => format!("cause:      {}: {}", listed.cause, super::table::default_reason(&listed.cause)),
-        },
+        Hint::new(format!("dlq entry:  {}", listed.id)),
+        Hint::new(format!("state:      {}", listed.state)),
+        Hint::new(format!("cause:      {}: ", listed.cause)).append(reason),
+    ];
+    let details = [
         format!(
             "added:      {} ({} ago), tried {}, last attempt {}",
             listed.first_at,
@@ -68,12 +72,13 @@ fn metadata_lines(listed: &Listed) -> Vec<String> {
             listed.ordinal, listed.commit_lsn, listed.timeline
         ),
     ];
+    lines.extend(details.map(Hint::new));
     if let Some(by) = &listed.marked_by {
         let at = listed.marked_at.as_ref().map(|at| format!("{at} ")).unwrap_or_default();
-        lines.push(format!("marked:     {at}by {}", printable(by)));
+        lines.push(format!("marked:     {at}by {}", printable(by)).into());
     }
     if let Some(at) = &listed.ended_at {
-        lines.push(format!("ended:      {at}"));
+        lines.push(format!("ended:      {at}").into());
     }
     lines
 }
@@ -82,40 +87,39 @@ fn times(count: i32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times") }
 }
 
-fn record_lines(record: &Record, lacks_payload: bool, id: i64) -> Vec<String> {
+fn record_lines(record: &Record, lacks_payload: bool, id: i64) -> Vec<Hint> {
     let partition = record.partition.map_or_else(|| "chosen by key".to_owned(), |partition| partition.to_string());
-    let mut lines = vec![
+    let fields = [
         "record:".to_owned(),
         format!("  topic:      {}", printable(&record.topic)),
         format!("  partition:  {partition}"),
         format!("  key:        {}", value(record.key.as_deref())),
         format!("  timestamp:  {} ms since 1970 (UTC)", record.timestamp_ms),
     ];
+    let mut lines = Vec::from(fields.map(Hint::new));
     // The relay added that header for itself, and it is never sent.
     for header in record.headers.iter().filter(|header| *header.name != *TYPE_HEADER) {
-        lines.push(format!("  header:     {} = {}", printable(&header.name), value(header.value.as_deref())));
+        lines.push(format!("  header:     {} = {}", printable(&header.name), value(header.value.as_deref())).into());
     }
     match record.value.as_deref() {
-        None if lacks_payload => lines.push("  payload:    not kept".to_owned()),
-        None => lines.push("  payload:    none (tombstone)".to_owned()),
+        None if lacks_payload => lines.push("  payload:    not kept".into()),
+        None => lines.push("  payload:    none (tombstone)".into()),
         Some(payload) => lines.extend(payload_lines(payload, id)),
     }
     lines
 }
 
 /// Formats the start of the payload as one escaped line, so that it cannot imitate the report's own lines.
-fn payload_lines(payload: &[u8], id: i64) -> Vec<String> {
+fn payload_lines(payload: &[u8], id: i64) -> Vec<Hint> {
     let shown = payload.get(..PAYLOAD_BYTES).unwrap_or(payload);
     let cut = if shown.len() < payload.len() {
-        format!(
-            ", showing the first {}; to see all of it, run: {}",
-            shown.len(),
-            command(&format!("dlq show {id} --payload"))
-        )
+        Hint::new(format!(", showing the first {}; to see all of it, run: ", shown.len()))
+            .walpost(format!("dlq show {id} --payload"))
     } else {
-        String::new()
+        Hint::default()
     };
-    vec![format!("  payload:    {} bytes{cut}", payload.len()), format!("    {}", printable(&text_or_hex(shown)))]
+    let heading = Hint::new(format!("  payload:    {} bytes", payload.len())).append(cut);
+    vec![heading, Hint::new(format!("    {}", printable(&text_or_hex(shown))))]
 }
 
 /// Returns the whole payload, line by line, with control characters escaped.

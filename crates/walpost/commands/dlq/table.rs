@@ -5,6 +5,8 @@ use std::time::Duration;
 use console::Term;
 use unicode_width::UnicodeWidthChar as _;
 use walpost_core::dlq::admin::{Affected, Listed};
+use walpost_core::internal::Hint;
+use walpost_core::internal::hint::Part;
 use walpost_core::table::TableName;
 
 use crate::output::is_terminal_control;
@@ -164,6 +166,16 @@ pub(in crate::commands) fn printable(text: &str) -> String {
         }
     }
     printable
+}
+
+/// Like [`printable`], for a line whose commands must stay whole.
+pub(in crate::commands) fn printable_line(line: &Hint) -> Hint {
+    let mut escaped = Hint::default();
+    for part in line.parts() {
+        let text = printable(&part.to_string());
+        escaped = if matches!(part, Part::Text(_)) { escaped.text(text) } else { escaped.shell(text) };
+    }
+    escaped
 }
 
 /// Truncates text to `max_width` columns, ending it with an ellipsis if it was too long.

@@ -1,10 +1,12 @@
 //! What `walpost explain` prints about one event. The JSON field names are a stable interface.
 
 use serde::Serialize;
+use walpost_core::internal::Hint;
 use walpost_core::internal::rows::{Reason, State};
 use walpost_core::table::TableName;
 
 use crate::commands::dlq::printable;
+use crate::output;
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Answer {
@@ -61,10 +63,13 @@ impl Answer {
             (Some(outbox), Some(time)) => Some(format!("{outbox}, {time}")),
             (outbox, _) => outbox.clone(),
         };
-        for (label, value) in [("type: ", &self.r#type), ("row:  ", &row), ("topic:", &topic), ("next: ", &self.next)] {
+        for (label, value) in [("type: ", &self.r#type), ("row:  ", &row), ("topic:", &topic)] {
             if let Some(value) = value {
                 report!("  {label} {}", printable(value));
             }
+        }
+        if let Some(command) = &self.next {
+            output::report(Hint::new("  next:  ").shell(printable(command)));
         }
     }
 }

@@ -8,11 +8,12 @@ use walpost_postgres::client::sql;
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit, Outcome};
-use crate::hint::{command, quoted};
+use crate::hint::quoted;
 use crate::operations::added_outboxes::{RETIRE, is_listed, records};
 use crate::operations::continuity;
 use crate::operations::history::Audit;
 use crate::operations::setup::refuse_foreign_code;
+use crate::output;
 
 /// Lets the relay skip a table's rows from now on.
 pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
@@ -29,8 +30,8 @@ pub(crate) async fn retire(settings: Settings, table: TableName) -> Outcome {
         "retired {table}; an instance whose file lacks it skips its rows, including any that are not published yet"
     );
     if settings.dead_letter().defers {
-        let drop = command(&format!("dlq drop --outbox {} --yes", quoted(&table.to_string())));
-        report!("any deferred rows stay in the DLQ; to discard them, run: {drop}");
+        let line = Hint::new("any deferred rows stay in the DLQ; to discard them, run: ");
+        output::report(line.walpost(format!("dlq drop --outbox {} --yes", quoted(&table.to_string()))));
     }
     Ok(Exit::Success)
 }

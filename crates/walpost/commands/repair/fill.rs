@@ -1,14 +1,15 @@
 //! `walpost repair --fill`: previews a [fill](crate::runtime::fill), or runs it.
 
+use walpost_core::internal::Hint;
+
 use super::{Outcome, options, show};
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{Diagnosis, Fill, dead_letters, impossible};
 use crate::operations::history::Audit;
 use crate::operations::orphaned_dlq;
-use crate::output::counted;
+use crate::output::{self, counted};
 use crate::runtime::fill::{self, Filled, Plan, RepairLock};
 use crate::runtime::signals::Stop;
 use crate::telemetry::clock::Clock;
@@ -32,18 +33,18 @@ pub(super) async fn fill(
     if lock.is_none()
         && let Err(error) = orphaned_dlq::ensure_none(&diagnosis.sql, &settings).await
     {
-        analysis.obstacles.extend(error.messages());
+        analysis.obstacles.extend(error.lines());
     }
     let outcome = options::filling(&diagnosis, &analysis, &request).map_err(|reasons| impossible(&reasons))?;
     // The stdout sink reserves standard output for records.
     let is_quiet = lock.is_some() && settings.prints_records();
-    let print = |line: &str| if is_quiet { complain!("{line}") } else { report!("{line}") };
-    print(&format!("filling the gap {outcome}"));
+    let print = |line: Hint| if is_quiet { output::error_line(line) } else { output::report(line) };
+    print(Hint::new(format!("filling the gap {outcome}")));
     for line in show::lines(&analysis) {
-        print(&line);
+        print(line);
     }
     if let Some(note) = dead_letters::preview_note(&settings).await? {
-        print(&format!("note: {note}"));
+        print(Hint::new("note: ").append(note));
     }
     let Some(lock) = lock else {
         report!("dry run, nothing was changed; to apply, add --yes");
@@ -54,11 +55,11 @@ pub(super) async fn fill(
     let relay = settings.name().to_owned();
     let plan = Plan { settings, diagnosis, analysis, request };
     let filled = fill::run(plan, lock, audit, stop, &SharedStatus::new(Clock::start())).await?;
-    print(&summary(&relay, &filled));
+    print(summary(&relay, &filled));
     Ok(Exit::Success)
 }
 
-fn summary(relay: &str, filled: &Filled) -> String {
+fn summary(relay: &str, filled: &Filled) -> Hint {
     let Filled { published, skipped, dead_letters, position, last, .. } = *filled;
     let bad = if skipped == 0 { String::new() } else { format!(", {skipped} skipped") };
     let dead_letters = match dead_letters {
@@ -66,10 +67,10 @@ fn summary(relay: &str, filled: &Filled) -> String {
         count => format!(", {count} skipped as open or dropped dead letters"),
     };
     let until = last.map(|time| format!(", latest row time {}", time.to_rfc3339())).unwrap_or_default();
-    format!(
+    Hint::new(format!(
         "{} published{bad}{dead_letters}{until}; the checkpoint of relay {relay:?} is now at the slot's position, \
-         {position}; to resume streaming, run: {}",
-        counted(published, "row"),
-        command("run")
-    )
+         {position}; to resume streaming, run: ",
+        counted(published, "row")
+    ))
+    .walpost("run")
 }

@@ -1,7 +1,7 @@
 //! The output of `walpost repair --json`. The field names are a stable interface, and times are RFC 3339, in UTC.
 
 use serde::Serialize;
-use walpost_core::internal::Finding;
+use walpost_core::internal::{Finding, Hint};
 use walpost_postgres::admin::repair::Tally;
 
 use super::Diagnosis;
@@ -130,7 +130,7 @@ impl<'a> Gap<'a> {
             to: range.map(|(_, to)| to.to_string()),
             bytes: range.map(|(from, to)| to.get() - from.get()),
             outboxes: analysis.outboxes.iter().map(Outbox::new).collect(),
-            notes: [analysis.warnings(), analysis.notes()].concat(),
+            notes: [analysis.warnings(), analysis.notes()].concat().iter().map(Hint::to_string).collect(),
         }
     }
 }
@@ -180,7 +180,7 @@ struct Recovery<'a> {
     prospect: Option<&'a str>,
     /// Why the option is not possible. Omitted if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
-    reasons: Option<&'a [String]>,
+    reasons: Option<Vec<String>>,
 }
 
 impl<'a> Recovery<'a> {
@@ -190,7 +190,7 @@ impl<'a> Recovery<'a> {
             command: &option.command,
             possible: option.outcome.is_ok(),
             prospect: option.outcome.as_deref().ok(),
-            reasons: option.outcome.as_ref().err().map(Vec::as_slice),
+            reasons: option.outcome.as_ref().err().map(|reasons| reasons.iter().map(Hint::to_string).collect()),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The recovery options for a state: what each one loses or duplicates, or why it is not possible.
 
+use walpost_core::internal::Hint;
 use walpost_core::internal::fill::rows;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::startup::StartState;
@@ -18,7 +19,7 @@ pub(super) struct EvaluatedOption {
     /// Whether the option loses rows that a fill could publish.
     pub(super) loses_rows: bool,
     /// What the option loses and duplicates, or the reasons why it is not possible.
-    pub(super) outcome: Result<String, Vec<String>>,
+    pub(super) outcome: Result<String, Vec<Hint>>,
 }
 
 /// Returns all options, in order of preference. Returns none if the relay can start.
@@ -34,8 +35,8 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
         outcome: Ok("starts at the current WAL position; does not publish rows that are already in the outbox tables"
             .to_owned()),
     });
-    let unless_blocked = |outcome: Result<String, Vec<String>>| match diagnosis.slot_blocker() {
-        Some(reason) => Err(vec![reason]),
+    let unless_blocked = |outcome: Result<String, Vec<Hint>>| match diagnosis.slot_blocker() {
+        Some(reason) => Err(vec![Hint::new(reason)]),
         None => outcome,
     };
     let adopt = EvaluatedOption {
@@ -64,19 +65,19 @@ pub(super) fn evaluate(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fil
 }
 
 /// Describes the outcome of continuing from the slot's position.
-pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<String>> {
-    let Some(slot) = &diagnosis.slot else { return Err(vec!["[slot_missing] the slot does not exist".to_owned()]) };
+pub(super) fn adopting(diagnosis: &Diagnosis) -> Result<String, Vec<Hint>> {
+    let Some(slot) = &diagnosis.slot else { return Err(vec![Hint::new("[slot_missing] the slot does not exist")]) };
     if let Some(reason) = &slot.lost {
-        return Err(vec![format!("[slot_lost] the server has invalidated the slot ({reason})")]);
+        return Err(vec![Hint::new(format!("[slot_lost] the server has invalidated the slot ({reason})"))]);
     }
     let Some(confirmed) = slot.confirmed.filter(|position| position.is_valid()) else {
-        return Err(vec!["[slot_unfinished] the slot has no confirmed position".to_owned()]);
+        return Err(vec![Hint::new("[slot_unfinished] the slot has no confirmed position")]);
     };
     if confirmed > diagnosis.server.flushed {
-        return Err(vec![format!(
+        return Err(vec![Hint::new(format!(
             "[position_beyond_wal] the slot's position {confirmed} is beyond the end of the server's WAL at {}",
             diagnosis.server.flushed
-        )]);
+        ))]);
     }
     let loses_nothing = format!(
         "loses nothing that this server has, because the WAL from {confirmed} on is retained; duplicates any rows \
@@ -122,7 +123,7 @@ pub(super) fn recreating(diagnosis: &Diagnosis, analysis: &GapAnalysis) -> Strin
 }
 
 /// Describes the outcome of filling the gap.
-pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Result<String, Vec<String>> {
+pub(super) fn filling(diagnosis: &Diagnosis, analysis: &GapAnalysis, fill: &Fill) -> Result<String, Vec<Hint>> {
     let reasons = analysis.reasons(fill);
     if !reasons.is_empty() {
         return Err(reasons);

@@ -1,5 +1,6 @@
 //! The two recovery options that publish nothing: adopting the slot's position, and recreating the slot.
 
+use walpost_core::internal::Hint;
 use walpost_core::internal::continuity::Event;
 use walpost_core::wal::startup::{ServerState, SlotState};
 use walpost_postgres::admin::{inspect, repair};
@@ -9,12 +10,12 @@ use super::{Diagnosis, Fill, Outcome, options};
 use crate::backends::factory;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::command;
 use crate::operations::continuity;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::{impossible, unfinished};
 use crate::operations::history::Audit;
 use crate::operations::reused_ids;
+use crate::output;
 
 /// Sets the checkpoint to the slot's confirmed position.
 pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<'_>) -> Outcome {
@@ -22,12 +23,12 @@ pub(super) async fn adopt(diagnosis: &Diagnosis, is_agreed: bool, audit: &Audit<
     let outcome = options::adopting(diagnosis).map_err(|reasons| impossible(&reasons))?;
     report!("adopting the slot {outcome}");
     if !is_agreed {
-        report!("dry run, nothing was changed; to apply, run: {}", command("repair --adopt-slot --yes"));
+        output::report(Hint::new("dry run, nothing was changed; to apply, run: ").walpost("repair --adopt-slot --yes"));
         return Ok(Exit::Success);
     }
     let Some(slot) = &diagnosis.slot else { return Ok(Exit::SlotMissing) };
     adopt_slot(&diagnosis.sql, &diagnosis.configured, &diagnosis.server, slot, audit).await?;
-    report!("to resume streaming, run: {}", command("run"));
+    output::report(Hint::new("to resume streaming, run: ").walpost("run"));
     Ok(Exit::Success)
 }
 
@@ -59,13 +60,13 @@ pub(crate) async fn adopt_slot(
     if let Some(loss) = loss {
         let since = stored.as_ref().and_then(|stored| stored.commit_time);
         let since = since.map_or("TIME".to_owned(), |time| time.before(Fill::default().margin).to_rfc3339());
-        complain!(
-            "warning: [adoption_skips_events] this {loss}. To send those rows, run: {}",
-            command(&format!("repair --fill --since {since}"))
+        output::error_line(
+            Hint::new(format!("warning: [adoption_skips_events] this {loss}. To send those rows, run: "))
+                .walpost(format!("repair --fill --since {since}")),
         );
     }
     for finding in reused_ids::after_lost_commits(sql, settings, server, stored.as_ref()).await? {
-        complain!("{finding}");
+        output::error_line(finding.to_line());
     }
     Ok(())
 }
@@ -83,10 +84,12 @@ pub(super) async fn recreate(
     let outcome = options::recreating(diagnosis, &analysis);
     report!("recreating the slot {outcome}");
     for warning in &analysis.reused_ids {
-        complain!("warning: {warning}");
+        output::error_line(Hint::new("warning: ").append(warning.clone()));
     }
     if !is_agreed {
-        report!("dry run, nothing was changed; to apply, run: {}", command("repair --recreate --accept-gap --yes"));
+        output::report(
+            Hint::new("dry run, nothing was changed; to apply, run: ").walpost("repair --recreate --accept-gap --yes"),
+        );
         return Ok(Exit::Success);
     }
     continuity::apply(&diagnosis.sql, &diagnosis.configured, Event::NewSlot).await?;
@@ -110,6 +113,6 @@ pub(super) async fn recreate(
         );
     }
     entry.finish(0).await;
-    report!("to resume streaming, run: {}", command("run"));
+    output::report(Hint::new("to resume streaming, run: ").walpost("run"));
     Ok(Exit::Success)
 }

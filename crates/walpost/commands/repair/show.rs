@@ -1,5 +1,6 @@
 //! The report of `walpost repair` without an option: the problem, the extent of the gap, and the recovery options.
 
+use walpost_core::internal::Hint;
 use walpost_core::internal::fill::rows;
 use walpost_core::protocol::lsn::Lsn;
 
@@ -9,6 +10,7 @@ use crate::config::Settings;
 use crate::exit::Exit;
 use crate::operations::gap::analysis::GapAnalysis;
 use crate::operations::gap::facts::OutboxAnalysis;
+use crate::output;
 
 /// Prints the report. Exits with 0 if the relay can start, and otherwise with the code that `walpost run` would exit
 /// with.
@@ -26,7 +28,7 @@ pub(super) async fn report(settings: &Settings, diagnosis: &Diagnosis, request: 
     } else {
         print_state(settings, diagnosis);
         if let Some(problem) = &problem {
-            crate::output::report_problem(&crate::output::Problem::aligned(12, "problem", problem.clone()));
+            output::report_problem(&output::Problem::aligned(12, "problem", problem.clone()));
         }
         print_gap(diagnosis, &analysis);
         print_options(&options);
@@ -74,15 +76,16 @@ fn print_gap(diagnosis: &Diagnosis, analysis: &GapAnalysis) {
         report!("gap:        {} bytes of WAL, from {from} to {to}", to.get() - from.get());
     }
     for line in lines(analysis) {
-        report!("{line}");
+        output::report(line);
     }
 }
 
 /// Describes the rows of the gap.
-pub(super) fn lines(analysis: &GapAnalysis) -> Vec<String> {
-    let mut lines: Vec<String> = analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)).collect();
-    lines.extend(analysis.warnings().iter().map(|warning| format!("warning: {warning}")));
-    lines.extend(analysis.notes().iter().map(|note| format!("note: {note}")));
+pub(super) fn lines(analysis: &GapAnalysis) -> Vec<Hint> {
+    let mut lines: Vec<Hint> =
+        analysis.outboxes.iter().flat_map(|outbox| tally(analysis, outbox)).map(Hint::new).collect();
+    lines.extend(analysis.warnings().into_iter().map(|warning| Hint::new("warning: ").append(warning)));
+    lines.extend(analysis.notes().into_iter().map(|note| Hint::new("note: ").append(note)));
     lines
 }
 
@@ -109,21 +112,25 @@ fn print_options(options: &[EvaluatedOption]) {
     let (mut possible, impossible): (Vec<_>, Vec<_>) = options.iter().partition(is_offered);
     possible.sort_by_key(|option| option.loses_rows);
     for (index, option) in possible.iter().enumerate() {
-        report!("{}{}", if index == 0 { "options:    " } else { "            " }, option.command);
+        let label = if index == 0 { "options:    " } else { "            " };
+        output::report(Hint::new(label).shell(&option.command));
         match &option.outcome {
             Ok(outcome) => report!("              {outcome}"),
             Err(requirements) => {
                 report!(
                     "              publishes the missed rows from the outbox tables, once you resolve the following:"
                 );
-                requirements.iter().for_each(|requirement| report!("              - {requirement}"));
+                for requirement in requirements {
+                    output::report(Hint::new("              - ").append(requirement.clone()));
+                }
             }
         }
     }
     for (index, option) in impossible.iter().enumerate() {
-        report!("{}{}", if index == 0 { "blocked:    " } else { "            " }, option.command);
+        let label = if index == 0 { "blocked:    " } else { "            " };
+        output::report(Hint::new(label).shell(&option.command));
         for reason in option.outcome.as_ref().err().into_iter().flatten() {
-            report!("              {reason}");
+            output::report(Hint::new("              ").append(reason.clone()));
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use walpost_core::connect::postgres_text::Kind;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::router::Input;
 use walpost_core::router::outbox::Outbox;
 use walpost_core::time::Timestamp;
@@ -70,11 +70,11 @@ pub(super) async fn outboxes(
         evidence = Evidence::Progress(Some(await_confirmed(sql, settings).await?));
         orphaned_dlq::ensure_none(sql, settings).await?;
         for finding in changes::findings(sql, settings).await? {
-            complain!("warning: {}", finding.to_string());
+            output::error_line(Hint::new("warning: ").append(finding.to_line()));
         }
     }
     for finding in local_time::of_outboxes(sql, settings).await? {
-        complain!("warning: {}", finding.to_string());
+        output::error_line(Hint::new("warning: ").append(finding.to_line()));
     }
     require_setup(sql, settings).await?;
     let mut states = States::new(sql, settings, evidence).await?;

@@ -18,7 +18,7 @@ use walpost_postgres::internal::objects::RelayTable;
 use crate::commands::resend::Position;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
-use crate::hint::{command, quoted};
+use crate::hint::quoted;
 use crate::operations::error::SetupError;
 use crate::operations::history::HIDDEN_KEY;
 use crate::operations::selection::Selection;
@@ -169,14 +169,12 @@ impl Progress {
     }
 
     /// Returns the next step after an interruption.
-    pub(super) fn resume_hint(&self, id: Option<i64>) -> String {
-        let Some(id) = id else { return "without walpost.history, the replay can only start over".to_owned() };
+    pub(super) fn resume_hint(&self, id: Option<i64>) -> Hint {
+        let Some(id) = id else { return "without walpost.history, the replay can only start over".into() };
         let mut keys: Vec<String> =
             self.request.selection.keys.iter().map(|key| format!(" --key {}", quoted(key))).collect();
         keys.extend(self.request.selection.ids.iter().map(|id| format!(" --id {}", quoted(id))));
-        format!(
-            "to resume after an interruption, run: {}",
-            command(&format!("replay --resume {id}{} --yes", keys.concat()))
-        )
+        Hint::new("to resume after an interruption, run: ")
+            .walpost(format!("replay --resume {id}{} --yes", keys.concat()))
     }
 }

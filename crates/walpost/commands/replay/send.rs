@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use walpost_core::diagnostics::failure::chain;
-use walpost_core::internal::{Diagnostic, codes};
+use walpost_core::internal::{Diagnostic, Hint, codes};
 use walpost_core::record::{Header, Record};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::internal::{erased, history};
@@ -49,7 +49,7 @@ pub(super) async fn run(
         record
     };
     tracker.save_or_warn().await;
-    complain!("sending; {}", progress.resume_hint(entry.id));
+    output::error_line(Hint::new("sending").also(progress.resume_hint(entry.id)));
     let outcome = tokio::select! {
         outcome = sender.send(settings, records, replayed) => outcome,
         interruption = tracker.track(total, erasures) => Err(interruption),
@@ -59,7 +59,7 @@ pub(super) async fn run(
     tracker.save_or_warn().await;
     let what = format!("the replay stopped after {} of {total} events", tracker.position.get().events);
     let skip = if exit == Exit::BadRow { "to skip rejected events, start a new replay with --skip-bad; " } else { "" };
-    let hint = format!("{skip}{}", progress.resume_hint(entry.id));
+    let hint = Hint::new(skip).append(progress.resume_hint(entry.id));
     let failure = Diagnostic::new(codes::REPLAY_INTERRUPTED, what).cause(cause).hint(hint);
     Err(CommandError::because(exit, failure))
 }

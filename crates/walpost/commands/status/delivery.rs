@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use tokio::time::{Instant, timeout};
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_postgres::admin::repair::lock_holder;
@@ -23,7 +23,8 @@ const WATCH_TIME: Duration = Duration::from_secs(5);
 #[derive(Debug, Serialize)]
 pub(super) struct Delivery {
     pub(super) state: State,
-    pub(super) reason: String,
+    #[serde(serialize_with = "as_text")]
+    pub(super) reason: Hint,
     /// The finding, unless another check has reported the cause.
     #[serde(skip)]
     pub(super) problem: Option<Finding>,
@@ -39,8 +40,12 @@ pub(super) enum State {
     Unknown,
 }
 
+fn as_text<S: Serializer>(reason: &Hint, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(reason)
+}
+
 impl Delivery {
-    fn new(state: State, reason: impl Into<String>) -> Self {
+    fn new(state: State, reason: impl Into<Hint>) -> Self {
         Self { state, reason: reason.into(), problem: None }
     }
 }
@@ -48,17 +53,17 @@ impl Delivery {
 /// Returns the state of a slot or a table that no relay reads.
 pub(super) async fn without_relay(context: &Context, source: Source<'_>) -> Option<Delivery> {
     let settings = &context.configured;
-    let mut reason = no_relay(settings).to_owned();
+    let mut reason = Hint::new(no_relay(settings));
     let problem = match source {
         Source::Slot(position, _) if position.usage.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none()) => {
             let can_start = position.start.as_ref().is_none_or(|state| state.start().is_some());
             if let Ok(Some(_)) = lock_holder(context.connected()?, settings.slot()).await {
-                "the stream is waiting for a running fill".clone_into(&mut reason);
+                reason = Hint::new("the stream is waiting for a running fill");
             } else if can_start
                 && let Ok(Ok(Look { oldest: Some(oldest), .. })) =
                     timeout(WATCH_TIME, Watch::new(settings).look(None)).await
             {
-                reason = format!("{reason}, and {oldest}");
+                reason = reason.text(", and ").append(oldest.to_line());
             }
             let message = format!("no relay is reading the slot {}", settings.slot());
             let hint = Hint::new("if the relay has exited, read its log. To start it, run: ").walpost("run");
@@ -108,7 +113,7 @@ async fn watch_slot(settings: &Settings, mut watch: Watch, has_marks: bool) -> D
                     return delivery;
                 }
             }
-            Err(error) => return Delivery::new(State::Unknown, CommandError::from(error).to_string()),
+            Err(error) => return Delivery::new(State::Unknown, CommandError::from(error).to_line()),
         }
         deadline.get_or_insert_with(|| Instant::now() + WATCH_TIME);
         watch.pause().await;
@@ -118,7 +123,7 @@ async fn watch_slot(settings: &Settings, mut watch: Watch, has_marks: bool) -> D
 /// Returns `None` if a further look may show progress.
 fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
     let Some(oldest) = look.oldest else { return Some(Delivery::new(State::Idle, "no event is waiting")) };
-    let still = format!("{oldest}, and nothing has advanced in {} s", WATCH_TIME.as_secs());
+    let still = oldest.to_line().text(format!(", and nothing has advanced in {} s", WATCH_TIME.as_secs()));
     Some(match oldest {
         Unsettled::Backfill if look.has_advanced => Delivery::new(State::Flowing, "a backfill is moving"),
         _ if look.has_advanced => Delivery::new(State::Flowing, "the backlog is moving"),
@@ -129,7 +134,7 @@ fn conclude(look: Look, max_age: Duration, is_last: bool) -> Option<Delivery> {
             format!("{oldest}, in a large transaction whose progress this relay does not record"),
         ),
         Unsettled::Event { .. } => {
-            let problem = Finding::error(codes::DELIVERY_STALLED, "", still, "read the relay's log");
+            let problem = Finding::error(codes::DELIVERY_STALLED, "", still.to_string(), "read the relay's log");
             Delivery { problem: Some(problem), ..Delivery::new(State::Stalled, oldest.to_string()) }
         }
         _ => Delivery::new(State::Unknown, still),

@@ -1,7 +1,7 @@
 //! Prints the status report as text.
 
 use indicatif::HumanBytes;
-use walpost_core::internal::Severity;
+use walpost_core::internal::{Hint, Severity};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::time::Timestamp;
@@ -13,9 +13,8 @@ use super::{Source, Status, dlq, poll};
 use crate::backends::factory;
 use crate::checks::Position;
 use crate::commands::counted;
-use crate::commands::dlq::printable;
+use crate::commands::dlq::{printable, printable_line};
 use crate::config::Settings;
-use crate::hint::command;
 use crate::output;
 use crate::telemetry::server::wall_clock;
 
@@ -26,13 +25,15 @@ const COLUMN: usize = 12;
 const UNKNOWN: &str = ", so the relay's own findings are unknown";
 
 pub(super) fn table(settings: &Settings, status: &Status<'_>) {
-    report!("status:     {}", conclusion(status));
+    output::report(Hint::new("status:     ").append(conclusion(status)));
     print_all(status, Severity::Error, "problem");
     let is_idle = status.delivery.as_ref().map_or(status.relay.is_idle(), |delivery| delivery.state == State::Idle);
     if status.deferred > 0 && is_idle {
         report!("delivery:   only the deferred events are waiting");
     } else if let Some(delivery) = &status.delivery {
-        report!("delivery:   {} ({})", format!("{:?}", delivery.state).to_lowercase(), printable(&delivery.reason));
+        let state = format!("{:?}", delivery.state).to_lowercase();
+        let reason = printable_line(&delivery.reason);
+        output::report(Hint::new(format!("delivery:   {state} (")).append(reason).text(")"));
     } else if let Some(backlog) = status.relay.backlog().filter(|_| !settings.is_polling()) {
         report!("delivery:   {backlog}");
     }
@@ -57,21 +58,21 @@ fn print_all(status: &Status<'_>, severity: Severity, label: &str) {
     status.problems.laid_out(severity, COLUMN, label).iter().for_each(output::report_problem);
 }
 
-fn conclusion(status: &Status<'_>) -> String {
-    let mut remarks = Vec::new();
+fn conclusion(status: &Status<'_>) -> Hint {
+    let mut remarks = Hint::default();
     let warnings = status.problems.count(Severity::Warning);
     if warnings > 0 && status.problems.is_healthy() {
-        remarks.push(format!("it has {}", counted(warnings, "warning")));
+        remarks = Hint::new(format!("it has {}", counted(warnings, "warning")));
     }
-    let list = command("dlq list");
+    let list = Hint::run("dlq list");
     match status.source {
         Some(Source::Slot(_, dlq)) => match dlq.open().unsigned_abs().saturating_sub(status.deferred) {
             0 => {}
-            1 => remarks.push(format!("1 dead letter is open; run: {list}")),
-            open => remarks.push(format!("{open} dead letters are open; run: {list}")),
+            1 => remarks = remarks.also("1 dead letter is open").also(list),
+            open => remarks = remarks.also(format!("{open} dead letters are open")).also(list),
         },
         Some(Source::Table(summary)) if summary.dead > 0 => {
-            remarks.push(format!("some rows have failed; run: {list}"));
+            remarks = remarks.also("some rows have failed").also(list);
         }
         _ => {}
     }
@@ -80,10 +81,10 @@ fn conclusion(status: &Status<'_>) -> String {
         false if status.problems.is_unknown() => ("unknown", "and"),
         false => ("unhealthy", "and"),
         true if is_unknown => ("delivery: unknown", "and"),
-        true if remarks.is_empty() => return "healthy, no problems found".to_owned(),
+        true if remarks.is_empty() => return "healthy, no problems found".into(),
         true => ("healthy", "but"),
     };
-    if remarks.is_empty() { state.to_owned() } else { format!("{state}, {conjunction} {}", remarks.join("; ")) }
+    if remarks.is_empty() { state.into() } else { Hint::new(format!("{state}, {conjunction} ")).append(remarks) }
 }
 
 fn endpoint(settings: &Settings, relay: &Readiness) -> String {

@@ -169,7 +169,7 @@ pub(crate) fn still_open(table: &TableName, obstacle: Obstacle) -> Finding {
 pub(crate) fn print(notices: &[Notice]) {
     for notice in notices {
         match notice {
-            Notice::Closed(table) => output::error_line(&format!("the gap of {table} is closed")),
+            Notice::Closed(table) => output::error_line(format!("the gap of {table} is closed")),
             Notice::StillOpen(table, obstacle) => output::warning(&still_open(table, *obstacle).into()),
             Notice::Changed { .. } | Notice::Detached(_) => {}
         }

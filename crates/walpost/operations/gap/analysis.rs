@@ -26,7 +26,6 @@ use super::{Diagnosis, Fill, backfills, impossible, start, unfinished};
 use crate::config::Settings;
 use crate::config::settings::Store;
 use crate::exit::CommandError;
-use crate::hint::command;
 use crate::operations::rows::changes::Changes;
 use crate::operations::rows::{discarded, origin, tables};
 use crate::operations::{destination, reused_ids, schema_check, support};
@@ -39,11 +38,9 @@ const STATISTICS_WAIT: Duration = Duration::from_secs(2);
 const STATISTICS_STEP: Duration = Duration::from_millis(100);
 
 /// Why a fill cannot write its checkpoint.
-fn no_table() -> String {
+fn no_table() -> Hint {
     let hint = Hint::new("run ").walpost("init").text(" first, then ").walpost("repair --fill --since TIME");
-    Diagnostic::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist")
-        .hint(hint)
-        .to_string()
+    Diagnostic::new(codes::CHECKPOINT_TABLE_MISSING, "the table walpost.checkpoint does not exist").hint(hint).to_line()
 }
 
 /// The result of analyzing the gap.
@@ -53,9 +50,9 @@ pub(crate) struct GapAnalysis {
     pub(crate) since: Option<Timestamp>,
     pub(crate) outboxes: Vec<OutboxAnalysis>,
     /// The errors of the set-up, and what else the operator should know apart from the plan.
-    pub(crate) obstacles: Vec<String>,
-    pub(super) notes: Vec<String>,
-    pub(crate) reused_ids: Vec<String>,
+    pub(crate) obstacles: Vec<Hint>,
+    pub(super) notes: Vec<Hint>,
+    pub(crate) reused_ids: Vec<Hint>,
     /// The tables that an unfinished backfill publishes instead of the fill.
     pub(crate) deferred: Vec<TableName>,
     /// Whether some outboxes are missing from `outboxes`.
@@ -152,14 +149,15 @@ impl GapAnalysis {
     }
 
     /// Returns every reason why the gap cannot be filled.
-    pub(crate) fn reasons(&self, fill: &Fill) -> Vec<String> {
+    pub(crate) fn reasons(&self, fill: &Fill) -> Vec<Hint> {
         let options = Fill { rows_are_kept: true, ..fill.clone() }.arguments();
         let arguments = ["repair --fill", &options].concat();
-        let consent = format!("; to fill with the rows that remain, run: {}", command(&arguments));
+        let consent = Hint::new("to fill with the rows that remain, run: ").walpost(arguments);
         let mut reasons = self.obstacles.clone();
         for (concern, diagnostic) in &self.plan.concerns {
             if concern.prevents_fill(fill.rows_are_kept) {
-                reasons.push(format!("{diagnostic}{}", if concern.needs_consent() { &consent } else { "" }));
+                let reason = diagnostic.to_line();
+                reasons.push(if concern.needs_consent() { reason.also(consent.clone()) } else { reason });
             }
         }
         reasons
@@ -172,17 +170,17 @@ impl GapAnalysis {
     }
 
     /// Returns the ways in which consumers may miss events, or get them out of order.
-    pub(crate) fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<Hint> {
         self.messages(&self.reused_ids, &[Effect::Loss, Effect::Reordering])
     }
 
-    pub(crate) fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<Hint> {
         self.messages(&self.notes, &[Effect::Note])
     }
 
-    fn messages(&self, own: &[String], effects: &[Effect]) -> Vec<String> {
+    fn messages(&self, own: &[Hint], effects: &[Effect]) -> Vec<Hint> {
         let planned = self.plan.concerns.iter().filter(|(concern, _)| effects.contains(&concern.effect()));
-        own.iter().cloned().chain(planned.map(|(_, diagnostic)| diagnostic.to_string())).collect()
+        own.iter().cloned().chain(planned.map(|(_, diagnostic)| diagnostic.to_line())).collect()
     }
 
     /// Returns the number of rows in the gap, if it is known for every outbox.
@@ -218,7 +216,7 @@ impl GapAnalysis {
         }
         match self.since {
             Some(since) => self.notes.extend(start::earlier_note(diagnosis, fill, since)),
-            None => self.obstacles.push(start::unknown(diagnosis)),
+            None => self.obstacles.push(Hint::new(start::unknown(diagnosis))),
         }
         let mut errors = missing_privileges(settings, diagnosis).await?;
         errors.extend(diagnosis.publication_problem(settings));
@@ -226,7 +224,7 @@ impl GapAnalysis {
         errors.extend(support::hidden_erasures(sql).await?);
         self.refuse(&errors);
         let reused = reused_ids::after_lost_commits(sql, &diagnosis.configured, server, stored.as_ref()).await?;
-        self.reused_ids.extend(reused.iter().map(Finding::to_string));
+        self.reused_ids.extend(reused.iter().map(Finding::to_line));
         Ok(())
     }
 
@@ -252,10 +250,10 @@ impl GapAnalysis {
         self.refuse(&schema_check::mismatches(outbox, shape, publications));
         if let Some(by) = by.filter(|_| gap.columns.time.is_none()) {
             self.is_partial = true;
-            self.obstacles.push(format!(
+            self.obstacles.push(Hint::new(format!(
                 "[fill_time_column_invalid] {name} has no column \"{by}\" of type timestamp or timestamptz; choose \
                  another column with --by COLUMN"
-            ));
+            )));
             return Ok(());
         }
         // An unfinished fill may have been asked to start earlier.
@@ -273,17 +271,17 @@ impl GapAnalysis {
                 discarded::drops(sql, settings, outbox, &gap.table, shape).await?.as_ref().map(Drops::in_table);
         }
         if let erased @ 1.. = ErasedIds::load(sql, &gap.table).await?.count() {
-            self.notes.push(format!(
+            self.notes.push(Hint::new(format!(
                 "[erased_events_skipped] the fill skips any rows of {name} with the IDs of the {erased} erased events. \
                  If the table's IDs have been restarted since, first delete its rows from walpost.erased"
-            ));
+            )));
         }
         self.outboxes.push(analysis);
         Ok(())
     }
 
     fn refuse(&mut self, errors: &[Finding]) {
-        self.obstacles.extend(errors.iter().map(Finding::to_string));
+        self.obstacles.extend(errors.iter().map(Finding::to_line));
     }
 }
 

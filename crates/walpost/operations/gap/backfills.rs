@@ -4,6 +4,7 @@
 //! fill therefore leaves such a table to the backfill. The backfill starts again, because those rows may sort before
 //! its cursor.
 
+use walpost_core::internal::Hint;
 use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
@@ -22,7 +23,7 @@ pub(crate) async fn defer(
         let pending = match pending {
             Ok(pending) => pending,
             Err(finding) => {
-                analysis.obstacles.push(finding.to_string());
+                analysis.obstacles.push(finding.to_line());
                 continue;
             }
         };
@@ -30,10 +31,10 @@ pub(crate) async fn defer(
         if let Some(outbox) = analysis.outboxes.iter_mut().find(|outbox| outbox.gap.table.name == *name) {
             outbox.gap.columns.is_backfilled.clone_from(&pending.backfill.selection.condition);
         }
-        analysis.notes.push(format!(
+        analysis.notes.push(Hint::new(format!(
             "[fill_backfill_unfinished] the backfill of {name} has not finished, so the fill leaves that table to it. \
              The relay starts the backfill again, with duplicates, and publishes the rows of the gap in its order"
-        ));
+        )));
         analysis.deferred.push(name.clone());
     }
     Ok(())

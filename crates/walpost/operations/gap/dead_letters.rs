@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use walpost_core::dlq::DeadLetteredRows;
 use walpost_core::dlq::admin::{Filter, Listed, State};
+use walpost_core::internal::Hint;
 use walpost_core::internal::rows::Reason;
 use walpost_postgres::client::sql;
 
@@ -20,17 +21,17 @@ use crate::operations::error::SetupError;
 use crate::operations::rows::dead_letters::{DeferredKeys, reason_of};
 
 /// Returns the note about skipped dead letters.
-pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<String>, CommandError> {
+pub(crate) async fn preview_note(settings: &Settings) -> Result<Option<Hint>, CommandError> {
     if !settings.dead_letter().is_used() {
         return Ok(None);
     }
     let count = skipped(&AnyDlqAdmin::open(settings).await?).await?.len();
     Ok((count > 0).then(|| {
-        format!(
+        Hint::new(format!(
             "[fill_skips_dead_letters] the fill skips any rows in the gap that belong to open or dropped dead letters \
-             ({count}); to list them, run: {}",
-            command("dlq list --state waiting,dropped")
-        )
+             ({count}); to list them, run: "
+        ))
+        .walpost("dlq list --state waiting,dropped")
     }))
 }
 

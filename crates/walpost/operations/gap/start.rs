@@ -1,6 +1,6 @@
 //! Finds the time at which a gap starts.
 
-use crate::hint::command;
+use walpost_core::internal::Hint;
 use walpost_core::time::Timestamp;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::repair;
@@ -88,13 +88,13 @@ pub(super) fn unknown(diagnosis: &Diagnosis) -> String {
 }
 
 /// Returns a note if the fill starts before the time of `--since`.
-pub(super) fn earlier_note(diagnosis: &Diagnosis, fill: &Fill, since: Timestamp) -> Option<String> {
-    Some(format!(
+pub(super) fn earlier_note(diagnosis: &Diagnosis, fill: &Fill, since: Timestamp) -> Option<Hint> {
+    let note = format!(
         "[fill_older_rows] the fill starts earlier than {}: the checkpoint shows that rows may be unpublished since {} \
          minus the margin, and recreating the slot discards the WAL that it retains; to use your time anyway, first \
-         run: {}",
+         run: ",
         fill.since.filter(|requested| *requested != since)?.to_rfc3339(),
         settled(diagnosis)?.to_rfc3339(),
-        command("checkpoint forget")
-    ))
+    );
+    Some(Hint::new(note).walpost("checkpoint forget"))
 }

@@ -8,6 +8,7 @@
 //! 3. The erasures: [`States::of_table`].
 
 use tokio::sync::OnceCell;
+use walpost_core::internal::Hint;
 use walpost_core::internal::rows::{Facts, Reason};
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::client::sql;
@@ -106,7 +107,7 @@ impl<'a> States<'a> {
         let Some(outbox) = configured.filter(|_| prover.has_period(name)) else { return Ok(Proof::default()) };
         match prover.proof(outbox, readable).await {
             Err(SetupError::Refused(reason)) => {
-                output::error_line(&format!("warning: {reason}"));
+                output::error_line(Hint::new("warning: ").append(reason.to_line()));
                 Ok(Proof::default())
             }
             proof => proof,

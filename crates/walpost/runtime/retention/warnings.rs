@@ -108,7 +108,7 @@ impl Warnings {
         let stuck = target.other_relays.first().filter(|relay| self.is_stuck(table, relay.released_xid));
         let mut reasons = Vec::new();
         if let Some(relay) = stuck.filter(|_| tally.for_other_relays > 0) {
-            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay), Hint::default()));
+            reasons.push((tally.for_other_relays, prune::other_relay_reason(relay).to_string(), Hint::default()));
         }
         if tally.unproven > 0 {
             let hint = prune::unproven_hint(&target.table, older_than);

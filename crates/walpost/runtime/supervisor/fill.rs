@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use walpost_core::internal::lasting::{self, Lifetime};
 use walpost_core::internal::recovery::{MAX_UNFINISHED_FILLS, Recovery};
-use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
+use walpost_core::internal::{Diagnostic, Finding, Hint, Severity, codes};
 use walpost_core::wal::startup::StartState;
 
 use super::Supervisor;
@@ -56,7 +56,7 @@ impl Supervisor {
             Ok(filled) => {
                 tracing::info!(code = "fill_finished", rows = filled.published, "the fill has finished");
                 for warning in filled.warnings {
-                    let warning = Diagnostic::parse(codes::FILL_AUTOMATIC, &warning);
+                    let warning = Diagnostic::parse(codes::FILL_AUTOMATIC, &warning.to_string());
                     lasting::show(Finding::of(Severity::Warning, "source.on_slot_lost", warning), Lifetime::HOUR);
                 }
                 self.backoff.reset();
@@ -102,7 +102,7 @@ impl Supervisor {
         self.recorder.filling("reading the outbox tables");
         let request = Fill::default();
         let analysis = GapAnalysis::run(&settings, &diagnosis, &request, None).await?;
-        let mut reasons = analysis.reasons(&request);
+        let mut reasons: Vec<String> = analysis.reasons(&request).iter().map(Hint::to_string).collect();
         reasons.extend(diagnosis.slot_blocker());
         reasons.extend(unfinished::missing_history(sql).await?.as_ref().map(Finding::to_string));
         if !reasons.is_empty() {
