@@ -2,6 +2,7 @@
 
 mod beside;
 mod cost;
+mod deletes;
 mod dropped;
 mod erased;
 mod fill;

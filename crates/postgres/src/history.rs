@@ -8,6 +8,7 @@ use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
 use crate::client::server_time::ServerTime;
 use crate::client::sql::{BACKGROUND_WRITE, Session, field};
+use crate::retention::prune::LOCK_KEY;
 use crate::statistics::RESET_AT;
 
 const FORMAT_VERSION: i32 = 1;
@@ -17,6 +18,9 @@ const STOPPED: &str = ", stopped by a signal";
 
 /// The operation by which an operator acknowledges deletes. Its subject is the table.
 pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
+
+/// Reads an entry's [`prune_progress`].
+const UNCOUNTED: &str = "coalesce((progress ->> 'uncounted')::int8, 0)";
 
 /// An operation that is about to start.
 #[derive(Debug, Clone, Copy)]
@@ -91,15 +95,18 @@ pub async fn update(
     session.execute_batch(&statements).await
 }
 
-/// Adds a round of a recurring operation to its entry of this UTC day.
+/// Adds a round of a recurring operation to its entry of this UTC day. See [`prune_progress`] for `uncounted`.
 ///
 /// # Errors
 /// The table cannot be written.
-pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64) -> Result<(), Error> {
-    const TODAY: &str = "
-SELECT max(id) FROM walpost.history
-WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')";
-    let today = session.query_one(TODAY, &[&start.relay, &start.operation, &start.subject]).await?;
+pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64, uncounted: u64) -> Result<(), Error> {
+    // A reset of the statistics begins a new entry, because only the later rounds explain their deletes.
+    let query = format!(
+        "SELECT max(id) FROM walpost.history
+         WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')
+           AND ({RESET_AT}) NOT BETWEEN started_at AND now()"
+    );
+    let today = session.query_one(&query, &[&start.relay, &start.operation, &start.subject]).await?;
     let id = match field(&today, 0)? {
         Some(id) => id,
         None => begin(session, start).await?,
@@ -109,6 +116,8 @@ WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('d
         "{BACKGROUND_WRITE};
          UPDATE walpost.history
          SET events = coalesce(events, 0) + {events}, finished_at = now(),
+             progress = CASE WHEN {uncounted} = 0 THEN progress
+                             ELSE jsonb_build_object('uncounted', {UNCOUNTED} + {uncounted}) END,
              pruned_before = greatest(pruned_before, {pruned_before})
          WHERE id = {id}"
     );
@@ -126,6 +135,14 @@ pub async fn list(session: &Session, since: Option<Timestamp>, limit: i64) -> Re
          ORDER BY id DESC LIMIT $1"
     );
     session.query(&query, &[&limit]).await?.iter().map(entry).collect()
+}
+
+/// Returns the highest ID of a finished operation.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn last_finished(session: &Session) -> Result<Option<i64>, Error> {
+    session.query_value("SELECT max(id) FROM walpost.history WHERE finished_at IS NOT NULL", &[]).await
 }
 
 /// Returns the progress of a relay's unfinished operation.
@@ -161,22 +178,41 @@ pub async fn failures(session: &Session, relay: &str, operation: &str, progress:
     Ok(failures)
 }
 
-/// Returns how many of a table's deletes since the last reset of the statistics nothing accounts for: no prune, no
-/// erasure and no [acknowledgement](ACCEPT_DELETES). A prune that is running or was killed has no count, and accounts
-/// for all.
+/// Returns how many of the deletes in a table's statistics the prunes and [acknowledgements](ACCEPT_DELETES) account for.
+/// The result is negative if a prune has dropped a partition with deletes that nothing explained.
 ///
 /// # Errors
 /// The table cannot be read.
-pub async fn unexplained_deletes(session: &Session, table: &str, deletes: i64) -> Result<i64, Error> {
+pub async fn explained_deletes(session: &Session, table: &str) -> Result<i64, Error> {
     let query = format!(
-        "SELECT CASE WHEN bool_or(finished_at IS NULL AND operation = 'prune') THEN 0
-                     ELSE greatest($2::int8 - coalesce(sum(events), 0), 0) END::int8
-         FROM walpost.history
-         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ') OR operation LIKE '%erase'
+        "SELECT coalesce(sum(events - {UNCOUNTED}), 0)::int8 FROM walpost.history
+         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ')
                 OR (operation, subject) = ('{ACCEPT_DELETES}', $1))
            AND coalesce(finished_at, started_at) >= ({RESET_AT})"
     );
-    session.query_value(&query, &[&table, &deletes]).await
+    session.query_value(&query, &[&table]).await
+}
+
+/// Returns whether `walpost prune` is removing rows of a table. Its entry gets its count only at the end. That of a
+/// killed prune never does, but its lock is gone.
+///
+/// # Errors
+/// The table cannot be read.
+pub async fn is_being_pruned(session: &Session, table: &str, oid: u32) -> Result<bool, Error> {
+    let query = format!(
+        "SELECT EXISTS (
+             SELECT FROM walpost.history, pg_locks
+             WHERE operation = 'prune' AND starts_with(subject, $2 || ', ') AND events IS NULL
+               AND locktype = 'advisory' AND objsubid = 1 AND (classid::int8 << 32 | objid::int8) = {LOCK_KEY}
+               AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))"
+    );
+    session.query_value(&query, &[&oid, &table]).await
+}
+
+/// Returns the progress of a prune whose events exceed the growth of the table's counter of deletes by this many.
+#[must_use]
+pub fn prune_progress(uncounted: u64) -> Option<String> {
+    (uncounted > 0).then(|| serde_json::json!({ "uncounted": uncounted }).to_string())
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.

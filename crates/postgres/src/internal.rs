@@ -160,7 +160,7 @@ pub mod retention {
         Obstacle, Upcoming, can_drop, drop_watched, obstacle, upcoming, watch,
     };
     pub use crate::retention::proof::{Confirmed, Proof};
-    pub use crate::retention::prune::{pruner, try_lock, unlock, unmatched_dead_letters};
+    pub use crate::retention::prune::{counted_deletes, pruner, try_lock, unlock, unmatched_dead_letters};
     pub use crate::retention::side_effects::{SideEffects, cascading_key};
 }
 

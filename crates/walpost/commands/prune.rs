@@ -123,7 +123,7 @@ async fn run_polled(
         let rows = target.prune(polled.settings, |rows| bar.set_position(rows)).await;
         entry.end(bar.position(), rows.is_ok()).await;
         drop(bar);
-        print_removed(Pruned { rows: rows?, partitions: 0 }, request);
+        print_removed(Pruned { rows: rows?, ..Pruned::default() }, request);
     }
     Ok(())
 }
@@ -168,8 +168,13 @@ async fn run(settings: &Settings, request: Request<'_>, audit: &Audit<'_>, is_ag
         if is_agreed {
             let entry = audit.begin_prune(target.name(), request).await;
             let bar = progress::start("removing rows", Some(tally.published.unsigned_abs()));
-            let pruned = target.prune(&sql, settings, |done| bar.set_position(done.rows)).await;
-            entry.end(bar.position(), pruned.is_ok()).await;
+            let mut removed = Pruned::default();
+            let pruning = target.prune(&sql, settings, |done| {
+                bar.set_position(done.rows);
+                removed = done;
+            });
+            let pruned = pruning.await;
+            entry.end_prune(removed, pruned.is_ok()).await;
             drop(bar);
             print_removed(pruned?, request);
         }
@@ -182,7 +187,7 @@ fn print_count(table: &TableName, count: u64, cutoff: Option<Timestamp>) {
     report!("{table}: {} to remove (published{age})", counted(count, "row"));
 }
 
-fn print_removed(Pruned { rows, partitions }: Pruned, request: Request<'_>) {
+fn print_removed(Pruned { rows, partitions, .. }: Pruned, request: Request<'_>) {
     let dropped = (partitions > 0).then(|| format!(", and dropped {}", counted(partitions, "partition")));
     let archived = request.archive.map(|directory| format!(" after archiving them in {}", directory.display()));
     report!("  removed {}{}{}", counted(rows, "row"), archived.unwrap_or_default(), dropped.unwrap_or_default());

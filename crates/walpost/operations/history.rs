@@ -44,7 +44,7 @@ pub(crate) struct Entry {
     /// `None` if it could not be written.
     pub(crate) id: Option<i64>,
     /// The progress that stays in the entry when the operation ends.
-    progress: Option<String>,
+    pub(super) progress: Option<String>,
 }
 
 impl<'a> Audit<'a> {
@@ -60,17 +60,17 @@ impl<'a> Audit<'a> {
 
     /// Records a backfill that has finished.
     pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
-        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows).await;
+        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows, 0).await;
     }
 
     /// Records work of the running relay, which has already warned about a missing table.
-    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64) {
+    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64, uncounted: u64) {
         let add = async {
             let sql = connect(self.settings.connection()).await?;
             if !RelayTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
-            history::add_to_today(&sql, start, events).await
+            history::add_to_today(&sql, start, events, uncounted).await
         };
         if let Err(error) = add.await {
             let warning = not_recorded().cause(chain(&error));

@@ -82,6 +82,9 @@ pub(crate) struct Settled {
 pub(crate) struct Pruned {
     pub(crate) rows: u64,
     pub(crate) partitions: u64,
+    /// How many of the rows that this and earlier prunes have recorded are not, or no longer, in the table's counter of
+    /// deletes. They must not excuse the deletes of others.
+    pub(crate) uncounted: u64,
 }
 
 /// Inspects each outbox table, and returns it or the reason why it must not be pruned.

@@ -11,9 +11,11 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 use walpost_postgres::internal::retention::Confirmed;
 
+use walpost_postgres::Error as PostgresError;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::horizon;
 use walpost_postgres::internal::long_reads::mark;
+use walpost_postgres::internal::objects::RelayTable;
+use walpost_postgres::internal::{history, horizon};
 use walpost_postgres::retention::Tally;
 
 use self::warnings::Warnings;
@@ -21,6 +23,7 @@ use super::background;
 use crate::operations::rows::changes;
 use crate::operations::rows::dead_letters::DeadLetters;
 
+use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::config::Settings;
 use crate::exit::CommandError;
 use crate::operations::error::SetupError;
@@ -32,6 +35,9 @@ use crate::telemetry::measurements::KeptRows;
 use crate::telemetry::status::SharedStatus;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often the relay reads the audit trail while it reports kept rows.
+const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The subject of a failure that concerns no single table.
 const SUBJECT: &str = "retention";
@@ -59,14 +65,37 @@ async fn run(settings: &Settings, status: &SharedStatus, older_than: Duration) {
             warnings.failed(SUBJECT, &error.into());
         }
         warnings.end_round(settings.retention().interval);
-        sleep(warnings.pause(settings.retention().interval)).await;
+        tokio::select! {
+            () = sleep(warnings.pause(settings.retention().interval)) => {}
+            () = next_operation(settings), if warnings.keeps_rows() => {}
+        }
     }
+}
+
+/// Waits until an operator has finished a recorded operation, which may have removed the rows that the last round kept.
+async fn next_operation(settings: &Settings) {
+    let before = last_operation(settings).await.unwrap_or_default();
+    loop {
+        sleep(HISTORY_INTERVAL).await;
+        // The next round reports a database that fails.
+        if last_operation(settings).await.is_ok_and(|last| last > before) {
+            return;
+        }
+    }
+}
+
+async fn last_operation(settings: &Settings) -> Result<Option<i64>, PostgresError> {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    if !RelayTable::History.is_usable(&sql).await? {
+        return Ok(None);
+    }
+    history::last_finished(&sql).await
 }
 
 async fn polled_round(polled: Polled<'_>, request: Request<'_>) -> Result<(), SetupError> {
     let target = PolledTarget::open(polled, request).await?;
-    let mut removed = 0;
-    let pruned = target.prune(polled.settings, |rows| removed = rows).await;
+    let mut removed = Pruned::default();
+    let pruned = target.prune(polled.settings, |rows| removed.rows = rows).await;
     Audit::new(polled.settings, None, &[]).add_retention(&polled.outbox.table, request, removed).await;
     let rows = pruned?;
     if rows > 0 {
@@ -133,10 +162,10 @@ async fn prune_table(
     request: Request<'_>,
 ) -> Result<Tally, SetupError> {
     target.lock(sql, || tracing::debug!(table = %target.name(), "waiting for another prune")).await?;
-    let mut removed = 0;
-    let pruned = target.prune(sql, settings, |done| removed = done.rows).await;
+    let mut removed = Pruned::default();
+    let pruned = target.prune(sql, settings, |done| removed = done).await;
     Audit::new(settings, None, &[]).add_retention(target.name(), request, removed).await;
-    let Pruned { rows, partitions } = pruned?;
+    let Pruned { rows, partitions, .. } = pruned?;
     if rows + partitions > 0 {
         tracing::info!(code = "pruned", table = %target.name(), rows, partitions, "removed published rows");
     }

@@ -131,8 +131,9 @@ impl Concern {
                     .cause(format!("its `where` excludes {} of the gap, which would overtake older rows", rows(count)))
                     .hint("widen `where` under [outbox.backfill]")
             }
-            Self::Pruned => Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows")
-                .cause(format!("walpost has pruned {name}, and guard.rows_are_kept does not rule out other deletes")),
+            Self::Pruned => Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows").cause(
+                format!("those of {name} were pruned or accepted, but guard.rows_are_kept does not rule out others"),
+            ),
             Self::MessagesLost => may_lose(codes::FILL_MESSAGES_LOST).cause("logical messages exist only in the WAL"),
             Self::TablesRemoved(ref tables) => may_lose(codes::FILL_ROWS_MAYBE_DELETED).cause(format!(
                 "{tables} was truncated, dropped, detached, rewritten or removed from the configuration in the gap or \

@@ -270,7 +270,15 @@ pub async fn unmatched_dead_letters(session: &Session, table: &Table, criteria: 
     session.query_value(&query, &[&criteria.dead_letters]).await
 }
 
-const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";
+/// Returns the deletes that the statistics have counted in a partition. Dropping it takes them out of the table's total.
+///
+/// # Errors
+/// The session has ended.
+pub async fn counted_deletes(session: &Session, partition: &Partition) -> Result<u64, Error> {
+    session.query_value("SELECT pg_stat_get_tuples_deleted($1)", &[&partition.id]).await.map(i64::unsigned_abs)
+}
+
+pub(crate) const LOCK_KEY: &str = "hashtextextended('walpost prune of ' || $1::oid::text, 0)";
 
 /// Takes the session-level lock that excludes other prunes of the table with this OID, if it is free.
 ///

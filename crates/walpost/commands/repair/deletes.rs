@@ -26,8 +26,8 @@ pub(crate) async fn accept_deletes(settings: Settings, is_agreed: bool, note: Op
     let mut has_deletes = false;
     for outbox in patterns::expand(settings.clone()).await?.outboxes().iter() {
         let table = outbox.table.to_string();
-        let deletes = Changes::read(sql, &settings, &outbox.table).await?.deletes();
-        let unexplained = history::unexplained_deletes(sql, &table, deletes).await?.unsigned_abs();
+        let changes = Changes::read(sql, &settings, &outbox.table).await?;
+        let unexplained = changes.unexplained_deletes(sql, &outbox.table).await?;
         if unexplained == 0 {
             continue;
         }

@@ -1,9 +1,9 @@
 //! Records prunes in the audit trail.
 
 use walpost_core::table::TableName;
-use walpost_postgres::internal::history::Start;
+use walpost_postgres::internal::history::{Start, prune_progress};
 
-use super::Request;
+use super::{Pruned, Request};
 use crate::operations::history::{Audit, Entry};
 use crate::wall_clock::wall_clock;
 
@@ -13,14 +13,23 @@ impl Audit<'_> {
     }
 
     /// Adds a round of `[retention]` to the entry of this day.
-    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, rows: u64) {
-        if rows > 0 {
-            self.add_to_today(self.prune_start("retention", &prune_subject(table, request), request), rows).await;
+    pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, pruned: Pruned) {
+        if pruned.rows + pruned.uncounted > 0 {
+            let subject = prune_subject(table, request);
+            self.add_to_today(self.prune_start("retention", &subject, request), pruned.rows, pruned.uncounted).await;
         }
     }
 
     fn prune_start<'s>(&'s self, operation: &'s str, subject: &'s str, request: Request<'_>) -> Start<'s> {
         Start { pruned_before: Some(wall_clock().before(request.older_than)), ..self.start(operation, subject) }
+    }
+}
+
+impl Entry {
+    /// Records the result of a prune that may have failed.
+    pub(crate) async fn end_prune(mut self, pruned: Pruned, is_finished: bool) {
+        self.progress = prune_progress(pruned.uncounted);
+        self.end(pruned.rows, is_finished).await;
     }
 }
 

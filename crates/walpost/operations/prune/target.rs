@@ -16,6 +16,7 @@ use super::archive::Archive;
 use super::{Pruned, cascade_error, consume};
 use crate::config::Settings;
 use crate::operations::error::SetupError;
+use crate::operations::rows::changes;
 use crate::operations::rows::discarded::Expiring;
 use crate::operations::setup::writers;
 
@@ -91,11 +92,15 @@ impl Target {
         mut report: impl FnMut(Pruned),
     ) -> Result<Pruned, SetupError> {
         let pruner = self.pruner(sql);
-        let mut pruned = Pruned::default();
+        let mut pruned = Pruned { uncounted: changes::vanished_deletes(sql, self.name()).await?, ..Pruned::default() };
+        report(pruned);
         if let Some(before) = self.partitions_before {
             for partition in partitions::expired(sql, self.table.id, before).await? {
+                let deletes = retention::counted_deletes(sql, &partition).await?;
                 if let Some(rows) = self.drop_partition(sql, &pruner, &partition).await? {
-                    pruned = Pruned { rows: pruned.rows + rows, partitions: pruned.partitions + 1 };
+                    pruned.rows += rows;
+                    pruned.partitions += 1;
+                    pruned.uncounted += rows + deletes;
                     report(pruned);
                 }
             }

@@ -76,9 +76,18 @@ impl Changes {
         if deletes == 0 {
             return Ok(if self.statistics.cover(since_xid) { Deleted::No } else { Deleted::Unknown });
         }
-        let is_pruned = RelayTable::History.is_usable(sql).await?
-            && history::unexplained_deletes(sql, &name.to_string(), deletes).await? == 0;
+        let is_pruned = RelayTable::History.is_usable(sql).await? && self.unexplained_deletes(sql, name).await? == 0;
         Ok(if is_pruned { Deleted::Pruned } else { Deleted::Unexplained })
+    }
+
+    /// Counts the deletes that no prune and no acknowledgement accounts for. A running prune accounts for all.
+    pub(crate) async fn unexplained_deletes(&self, sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
+        let name = name.to_string();
+        let unexplained = self.deletes() - history::explained_deletes(sql, &name).await?;
+        if unexplained <= 0 || history::is_being_pruned(sql, &name, self.table.id).await? {
+            return Ok(0);
+        }
+        Ok(unexplained.unsigned_abs())
     }
 
     /// Returns the transaction since which no row was updated.
@@ -90,6 +99,26 @@ impl Changes {
     pub(crate) fn suspects(&self) -> Range<i64> {
         self.statistics.suspects(&self.table)
     }
+}
+
+/// Counts the recorded deletes that have left a table's counter, because a partition was dropped by another program or by
+/// version 0.4.0.
+pub(crate) async fn vanished_deletes(sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
+    if surplus_of_history(sql, name).await? == 0 {
+        return Ok(0);
+    }
+    // The counter may still lack the previous prune.
+    sleep(statistics::delay(sql).await?).await;
+    surplus_of_history(sql, name).await
+}
+
+async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
+    let Some(table) = repair::outbox(sql, name).await? else { return Ok(0) };
+    if !table.is_partitioned || !RelayTable::History.is_usable(sql).await? {
+        return Ok(0);
+    }
+    let explained = history::explained_deletes(sql, &name.to_string()).await?;
+    Ok(u64::try_from(explained - table.changes.deletes).unwrap_or(0))
 }
 
 /// Notes a reset or an update, so that the counters prove the rows that are written from now on.

@@ -58,6 +58,11 @@ impl Warnings {
         if self.failed_rounds > 0 { interval.min(RETRY_INTERVAL) } else { interval }
     }
 
+    /// Returns whether the last round has reported expired rows that it must keep.
+    pub(super) fn keeps_rows(&self) -> bool {
+        self.previous.iter().any(|finding| finding.code == codes::PRUNE_KEEPS_ROWS)
+    }
+
     pub(super) fn add(&mut self, finding: Finding) {
         if !has(&self.previous, &finding) {
             log_finding!(&finding);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, codes};
+use walpost_core::internal::{Finding, Severity, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::admin::inspect::{InsertPath, Publication};
 use walpost_postgres::internal::preflight;
@@ -38,7 +38,9 @@ impl BypassWatch {
         for (before, now) in self.paths.iter().flatten().zip(&paths) {
             log_partition_changes(before, now);
         }
-        status.show_findings("bypasses", bypasses.clone(), true);
+        // A note describes a risk of every such table, so nothing could end it.
+        let problems = bypasses.iter().filter(|bypass| bypass.severity > Severity::Note);
+        status.show_findings("bypasses", problems.cloned().collect(), true);
         let error = bypasses.iter().find(|bypass| bypass.is_error()).cloned();
         *self = Self { paths: Some(paths), bypasses };
         error
