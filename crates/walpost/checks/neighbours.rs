@@ -26,7 +26,11 @@ const SPARE_CONNECTIONS: i32 = 4;
 
 /// Reports a lasting lock on an outbox. It does not stop the stream, but it stops a poller.
 pub(super) async fn locks(context: &Context) -> Checked {
-    let first = blockers(context).await?;
+    let first = match blockers(context).await {
+        // The check of the functions warns about this.
+        Err(error) if error.is_denied() => return Ok(Vec::new()),
+        found => found?,
+    };
     if first.is_empty() {
         return Ok(Vec::new());
     }

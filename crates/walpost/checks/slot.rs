@@ -59,7 +59,8 @@ pub(super) async fn start(context: &Context) -> Checked {
 }
 
 fn refusal(state: &StartState, hint: Hint) -> Finding {
-    Finding::parse(codes::SLOT_UNUSABLE, "source.slot", &state.message()).also(hint)
+    let subject = if matches!(state, StartState::InRecovery) { "source.url" } else { "source.slot" };
+    Finding::parse(codes::SLOT_UNUSABLE, subject, &state.message()).also(hint)
 }
 
 fn hint_of(state: &StartState) -> Hint {

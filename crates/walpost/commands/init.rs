@@ -7,6 +7,7 @@ mod summary;
 
 use walpost_core::diagnostics::finding::Severity;
 use walpost_core::internal::{Hint, codes};
+use walpost_postgres::internal::sessions::on_standby;
 use walpost_postgres::internal::setup::{self, Access, Caller, Difference, script};
 
 use self::summary::Summary;
@@ -16,7 +17,7 @@ use crate::config::Settings;
 use crate::exit::{Exit, Outcome};
 use crate::operations::error::SetupError;
 use crate::operations::long_reads;
-use crate::operations::polled::Polled;
+use crate::operations::polled::{Polled, refuse_errors};
 use crate::operations::setup::{Preparation, create_dlq_topic, needs_repair, older_rows, refuse_foreign_code};
 use crate::operations::wanted::Extras;
 use crate::output;
@@ -41,8 +42,12 @@ pub async fn init(settings: Settings, options: Init) -> Outcome {
 /// Like [`init`], with the options that the public struct lacks.
 pub(crate) async fn init_with(settings: Settings, extras: Extras, is_dry_run: bool) -> Outcome {
     extras.validate(&settings)?;
-    // Even reading a view can run code, so this comes first.
-    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?, &settings).await?;
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    // A standby lacks the primary's slot, which must not be reported as lost.
+    refuse_errors(on_standby(&sql).await?.as_slice())?;
+    // Even reading a view can run code, so this precedes the inspection.
+    refuse_foreign_code(&sql, &settings).await?;
+    drop(sql);
     long_reads::command(&settings, prepare(&settings, &extras, is_dry_run)).await?;
     if !is_dry_run {
         if let Some(role) = &extras.grant_to {

@@ -5,8 +5,9 @@ use walpost_core::internal::{Finding, Hint, Severity, codes};
 
 use walpost_core::router::outbox::Outbox;
 use walpost_postgres::Error as PostgresError;
-use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::{inspect, repair};
 
+use walpost_postgres::client::identifier::quote_identifier;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::objects::Object;
 use walpost_postgres::internal::setup::{self, Action, Batch, Caller, Facts, Plan, Source, Step};
@@ -67,7 +68,7 @@ impl<'a> Polled<'a> {
         }
         let mut plan = setup::plan(&wanted, &facts);
         if sql.is_observer() {
-            plan.missing_relay_privileges.clear();
+            plan.missing_relay_privileges = Vec::from_iter(self.hidden_rows(sql).await?);
         }
         // Refuse before the existing rows are numbered in the wrong order.
         if lacks_id {
@@ -78,6 +79,19 @@ impl<'a> Polled<'a> {
             plan.findings.extend(schema_check::mismatches(self.outbox, table, &[]));
         }
         Ok(Inspected { table: Some(table.clone()), plan })
+    }
+
+    /// Returns the error for an observer to whom the table may look empty.
+    async fn hidden_rows(self, sql: &sql::Session) -> Result<Option<Finding>, PostgresError> {
+        let table = &self.outbox.table;
+        if repair::outbox(sql, table).await?.is_none_or(|found| !found.hides_rows) {
+            return Ok(None);
+        }
+        let role = quote_identifier(self.settings.connection().user());
+        let message =
+            "row-level security may hide rows from this role, so walpost cannot tell whether events are stuck";
+        let hint = Hint::new("use the relay's role, or run: ").sql(format!("ALTER ROLE {role} BYPASSRLS"));
+        Ok(Some(Finding::error(codes::STATUS_LIMITED, format!("outbox {table}"), message, hint)))
     }
 
     pub(crate) fn time_column_error(self, shape: &inspect::Table) -> Option<Finding> {

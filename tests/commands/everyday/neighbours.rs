@@ -38,6 +38,11 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
             administer(&format!("SET ROLE oncall; SELECT {secret}")).unwrap_err();
         }
 
+        let state = if mode == Mode::Wal { "walpost.publisher" } else { "outbox" };
+        administer(&format!("ALTER ROLE walpost BYPASSRLS; ALTER TABLE {state} ENABLE ROW LEVEL SECURITY")).unwrap();
+        call_on_call(&shop, "status").assert_said(10, &["status: … unknown", "[status_limited]"]);
+        administer(&format!("ALTER TABLE {state} DISABLE ROW LEVEL SECURITY")).unwrap();
+
         relay.stop(LIMIT).unwrap();
         let (loss, code) = match mode {
             Mode::Wal => (
@@ -114,4 +119,21 @@ fn check_names_the_migration_that_has_stopped_daily_partitions() {
     shop.walpost.configure_as(&shop.config().to_string().replace("public.outbox", "public.events")).unwrap();
     follow_hint(&shop, "check", "partitions_not_created");
     shop.sql(Role::Relay, "SELECT walpost.add_partitions('public.events')").unwrap();
+}
+
+#[test]
+fn a_standby_is_named_once_and_not_taken_for_a_lost_slot() {
+    for mode in MODES {
+        let mut shop = prepare(mode);
+        if mode == Mode::Wal {
+            shop.sql(Role::Relay, "SELECT pg_drop_replication_slot('walpost')").unwrap();
+        }
+        shop.postgres.kill9().unwrap();
+        std::fs::write(shop.postgres.data().join("standby.signal"), "").unwrap();
+        shop.postgres.start_again().unwrap();
+        let init = call(&shop, "init");
+        init.assert_said(4, &["[server_is_standby]"]);
+        assert!(!init.log.says("[slot_missing]"), "{init:?}");
+        assert_eq!(call(&shop, "check").output.count_lines("[server_is_standby]"), 1);
+    }
 }

@@ -1,5 +1,7 @@
 //! Reads who is connected, and how many connections a role may have.
 
+use walpost_core::internal::{Finding, codes};
+
 use crate::client::error::Error;
 use crate::client::identifier::SlotName;
 use crate::client::sql::{Session, field};
@@ -12,7 +14,8 @@ const DIFFERENT_STANDBY: i32 = 0x7770_7362;
 const OBSERVER: &str = "
 WITH own AS (
     SELECT relname::text AS name, has_table_privilege(oid, 'INSERT, UPDATE') AS is_writable,
-           has_schema_privilege(relnamespace, 'USAGE') AND has_any_column_privilege(oid, 'SELECT') AS is_readable
+           has_schema_privilege(relnamespace, 'USAGE') AND has_any_column_privilege(oid, 'SELECT')
+               AND NOT row_security_active(oid) AS is_readable
     FROM pg_class WHERE relnamespace = to_regnamespace('walpost') AND relname = ANY ($2::text[]::name[]))
 SELECT rolname::text AS role, ARRAY(SELECT name FROM own WHERE NOT is_readable ORDER BY 1) AS hidden_tables
 FROM pg_roles
@@ -53,6 +56,13 @@ pub async fn observer(session: &Session, slot: Option<&SlotName>) -> Result<Opti
     let rows = session.query(OBSERVER, &[&slot.map(SlotName::as_str), &RelayTable::all_names()]).await?;
     let Some(row) = rows.first() else { return Ok(None) };
     Ok(Some(Observer { role: field(row, "role")?, hidden_tables: field(row, "hidden_tables")? }))
+}
+
+/// Returns the error for a session on a standby.
+pub async fn on_standby(session: &Session) -> Result<Option<Finding>, Error> {
+    let finding =
+        Finding::error(codes::SERVER_IS_STANDBY, "source.url", "the server is a standby", "connect to the primary");
+    Ok(session.is_in_recovery().await?.then_some(finding))
 }
 
 /// Returns the lowest limit that applies to the session's role.

@@ -197,7 +197,7 @@ impl Session {
         })
     }
 
-    async fn is_in_recovery(&self) -> Result<bool, Error> {
+    pub(crate) async fn is_in_recovery(&self) -> Result<bool, Error> {
         let row = self.query_one("SELECT pg_catalog.pg_is_in_recovery()", &[]).await?;
         field(&row, 0)
     }

@@ -6,6 +6,7 @@ use walpost_core::table::TableName;
 
 use super::PolledTable;
 use super::sql::{Sql, oid_of, with_partitions};
+use crate::admin::sessions::on_standby;
 use crate::client::error::Error;
 use crate::client::identifier::{quote_literal, quote_table};
 use crate::client::sql::Session;
@@ -18,16 +19,7 @@ use crate::objects::functions::enqueue_name;
 pub async fn hazards(session: &Session, table: &PolledTable) -> Result<Vec<Finding>, Error> {
     let subject = format!("outbox {}", table.outbox.table);
     let tables = with_partitions(&table.outbox.table);
-    let mut findings = Vec::new();
-
-    if first_text(session, "SELECT 1 WHERE pg_is_in_recovery()").await?.is_some() {
-        findings.push(Finding::error(
-            codes::SERVER_IS_STANDBY,
-            "source.url",
-            "the server is a standby",
-            "connect to the primary",
-        ));
-    }
+    let mut findings = Vec::from_iter(on_standby(session).await?);
 
     let unlogged = format!("SELECT oid::regclass FROM pg_class WHERE oid IN ({tables}) AND relpersistence = 'u'");
     if let Some(name) = first_text(session, &unlogged).await? {
