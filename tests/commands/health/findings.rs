@@ -118,7 +118,7 @@ fn a_slow_key_with_a_backlog_does_not_hold_its_bucket() {
 
 #[test]
 #[ignore = "slow: restarts the relay"]
-fn an_old_transaction_or_a_new_owner_is_no_gap() {
+fn an_old_transaction_is_no_gap_and_a_new_owner_only_a_possible_one() {
     let rig = Rig::with_tables("no_gap", &["public.outbox"]);
     let other = shared_postgres().fresh_database("no_gap_busy").unwrap();
     let name = rig.database.name();
@@ -126,12 +126,15 @@ fn an_old_transaction_or_a_new_owner_is_no_gap() {
     other.psql(&format!("SELECT pg_create_logical_replication_slot('{name}_other', 'pgoutput')")).unwrap();
     rig.init();
     rig.sql(&format!("CREATE ROLE {name}"));
-    for change in ["SELECT", "SELECT", &format!("ALTER PUBLICATION {name} OWNER TO {name}"), "SELECT"] {
+    let new_owner = format!("ALTER PUBLICATION {name} OWNER TO {name}");
+    for change in ["SELECT", "SELECT", &new_owner, "SELECT"] {
         rig.sql(change);
         rig.insert(&rig.value("SELECT gen_random_uuid()"), 0, 1);
         let log = rig.catch_up().log;
-        assert!(!log.contains("_after_slot"), "{change}: {log}");
+        assert!(!log.says("[outbox_added_after_slot]"), "{change}: {log}");
+        assert_eq!(log.says("[publication_altered_after_slot]"), change == new_owner, "{change}: {log}");
     }
+    rig.call(&["wait"]).assert_said(0, &["warning: [outbox_rows_maybe_skipped]"]);
 }
 
 #[test]

@@ -130,10 +130,15 @@ impl Checker<'_> {
     async fn report_late_members(self, planned: &Planned) -> Result<(), Error> {
         let records = &planned.stored.records;
         let mut changed = Vec::new();
+        let mut only_altered = Vec::new();
         for notice in &planned.plan.notices {
-            if let Notice::Changed { table, .. } = notice {
-                changed.push(table.clone());
+            let Notice::Changed { table, change, .. } = notice else { continue };
+            match change {
+                Change::Moved | Change::Rewritten | Change::Reattached => continue,
+                Change::PublicationAltered => only_altered.push(table),
+                _ => {}
             }
+            changed.push(table.clone());
         }
         if records.entries.is_some() && changed.is_empty() {
             return Ok(());
@@ -141,6 +146,10 @@ impl Checker<'_> {
         let source = self.settings.source();
         let mut late = inspect::late_members(self.sql, source.slot(), source.publications()).await?;
         late.retain(|member| records.entries.is_none() || changed.contains(&member.table));
+        // Another slot can hold back the catalog's horizon, so that an unchanged membership looks recent.
+        for member in &mut late {
+            member.is_added &= !only_altered.contains(&&member.table);
+        }
         // The record of a table shows whether it had rows when it was added.
         late.retain(|member| {
             !(member.is_added && records.outbox(&member.table).is_some_and(|record| record.was_added))
