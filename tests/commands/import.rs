@@ -76,6 +76,7 @@ fn iam_login_is_imported_with_tls_and_without_the_password() {
             r#"aws_region = "eu-west-1""#,
         ),
         (r#""database.wrapperPlugins":"iam","database.sslmode":"verify-full""#.to_owned(), "verify-full"),
+        (r#""driver.wrapperPlugins":"iam","driver.sslmode":"verify-ca""#.to_owned(), r#"sslmode = "verify-ca""#),
     ] {
         let options = format!(r#"{login},"database.password":"unused-secret","database.user""#);
         let directory = TempDir::new();
@@ -85,6 +86,15 @@ fn iam_login_is_imported_with_tls_and_without_the_password() {
         assert!(config.contains("aws_iam = true") && config.contains(expected), "{config}");
         assert!(!config.contains("unused-secret") && !config.contains("\npassword"), "{config}");
     }
+}
+
+#[test]
+fn a_converter_for_aws_glue_is_refused() {
+    let glue = r#""value.converter":"com.amazonaws.services.schemaregistry.kafkaconnect.AWSKafkaAvroConverter""#;
+    let directory = TempDir::new();
+    let connector = directory.write("orders.json", &CONNECTOR.replace(r#""value.converter":"StringConverter""#, glue));
+    let printed = import(&[&connector]);
+    assert!(!printed.status.success() && text(&printed.stdout).contains("Glue's"), "{}", text(&printed.stdout));
 }
 
 #[test]

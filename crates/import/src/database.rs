@@ -11,6 +11,7 @@ const DEFAULT_PLUGIN: &str = "decoderbufs";
 pub(crate) fn source(options: &mut OptionMap, draft: &mut Draft) {
     draft.section("[source]");
     url(options, draft);
+    merge_driver_tls(options, draft);
     iam(options, draft);
     password(options, draft);
     tls(options, draft);
@@ -62,6 +63,19 @@ fn encoded(value: &str, draft: &mut Draft) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let byte = |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     value.bytes().map(byte).collect()
+}
+
+/// Debezium passes the options of both prefixes to pgjdbc.
+fn merge_driver_tls(options: &mut OptionMap, draft: &mut Draft) {
+    for name in ["sslmode", "sslrootcert", "sslcert", "sslkey"] {
+        let usual = format!("database.{name}");
+        if !options.has(&usual)
+            && let Some(value) = options.take(&format!("driver.{name}"))
+        {
+            draft.comment(&format!("driver.{name}: read as {usual}"));
+            options.put(usual, value);
+        }
+    }
 }
 
 /// Imports the IAM login of RDS, which Debezium gets from its connection factory or from AWS's JDBC wrapper.

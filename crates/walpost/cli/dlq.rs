@@ -181,10 +181,10 @@ struct FilterArgs {
     /// Filter by state
     #[arg(long, value_delimiter = ',', ignore_case = true)]
     state: Vec<ColumnValue<State>>,
-    /// Dead-lettered since this time (2026-01-31T12:00:00Z) or age (30m, 7d)
+    /// Dead-lettered since this time (2026-01-31T12:00:00Z), date or age (30m, 7d)
     #[arg(long, value_name = "TIME")]
     since: Option<Time>,
-    /// Dead-lettered before this time or age
+    /// Dead-lettered before this time, date or age
     #[arg(long, value_name = "TIME")]
     until: Option<Time>,
     /// Select at most this many

@@ -30,7 +30,8 @@ const UNRELATED: [&str; 10] = [
 ];
 
 /// Patterns of the values that differ between runs, and what replaces each.
-const VALUES: [(&str, &str); 8] = [
+const VALUES: [(&str, &str); 9] = [
+    (r",\s+\d+\s+identical\s+error\(s\)\s+suppressed", ""),
     (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UUID"),
     (r"\b[0-9A-F]+/[0-9A-F]+\b", "LSN"),
     (r"\d{4}-\d\d-\d\dT[\d:.]+Z", "TIME"),

@@ -255,7 +255,7 @@ pub fn gap(publications: &[Publication], missing: &[TableName], subject: &Subjec
 
 /// Only the report of the gap knows which command fits the table, the slot and the destination.
 fn missed_rows_hint() -> Hint {
-    Hint::new("for the command that sends the rows from the meantime, then run: ").walpost("status")
+    Hint::new("to see how to send the missed rows, then run: ").walpost("status")
 }
 
 /// Like [`gap`], for a relay that has no slot and no checkpoint yet. No rows have been skipped, so no repair is needed.

@@ -237,12 +237,17 @@ async fn write(link: &Link, scripts: &[Vec<Job>], streams: &Streams) -> Result<V
 
 /// A name alone does not prove that an idle stream is this relay's, so the operator must choose the streams.
 fn trim_hint(options: &Options) -> Hint {
-    let limit = match options.max_age_ms {
-        0 => format!("MAXLEN {}", options.max_length),
-        age => format!("MINID $(($(date +%s) * 1000 - {age}))"),
-    };
-    Hint::new("raise maxmemory. The relay trims only the streams that it has written since it connected, so for each of its others, run: ")
-        .shell(format!("redis-cli XTRIM STREAM {limit}"))
+    const XTRIM: &str = "redis-cli -u URL XTRIM STREAM";
+    let mut commands = Vec::new();
+    if options.max_age_ms > 0 {
+        commands.push(format!("{XTRIM} MINID $(($(date +%s) * 1000 - {}))", options.max_age_ms));
+    }
+    if options.max_length > 0 {
+        commands.push(format!("{XTRIM} MAXLEN {}", options.max_length));
+    }
+    let text = "raise maxmemory. The relay trims only the streams that it has written since it connected, so for each of \
+                its others, take sink.redis.url and run: ";
+    Hint::new(text).shell(commands.join(" && "))
 }
 
 fn is_out_of_memory(reply: &Value) -> bool {

@@ -194,6 +194,12 @@ fn class_by_name(class_name: &str, side: Side) -> Result<Class, String> {
 
 fn unknown_class(class_name: &str, side: Side) -> String {
     let short = class_name.rsplit('.').next().unwrap_or(class_name);
+    if class_name.starts_with("com.amazonaws.services.schemaregistry.") {
+        return format!(
+            "\"{class_name}\" needs AWS Glue's schema registry, which walpost does not support; let the application \
+             store the encoded bytes in a bytea column, and choose ByteArrayConverter"
+        );
+    }
     let lowercase = short.to_lowercase();
     let needs_registry = ["avro", "protobuf", "jsonschema"].iter().any(|format| lowercase.contains(format));
     if needs_registry || lowercase.contains("cloudevents") {

@@ -29,7 +29,7 @@ const POOLER: &str = "the connection goes through a pooler: point source.url dir
 
 const CHECK_LOGIN: &str = "check the user in source.url and its password (source.password_file and \
      source.password_command take precedence over PGPASSWORD), and the pg_hba.conf line for this user, host and \
-     database";
+     database. With source.aws_iam, check the region, the policy's rds-db:connect and the membership in rds_iam";
 const GIVE_CREDENTIALS: &str = "give walpost an IAM role, or set AWS_PROFILE or an access key";
 const CHECK_COMMAND: &str = "run source.password_command by hand as walpost's user; it must print only the password";
 const CHECK_METHOD: &str = "change the method in pg_hba.conf, or allow it in require_auth or PGREQUIREAUTH";
@@ -148,6 +148,8 @@ fn classify(phase: Phase, error: &ServerError) -> Class {
         // idle_session_timeout, statement_timeout or cancel, serialization failure, deadlock, lock_timeout, read-only
         // after a failover
         "57P05" | "57014" | "40001" | "40P01" | "55P03" | "25006" => Class::Transient,
+        // idle_in_transaction_session_timeout and transaction_timeout end the session, like a lost connection.
+        "25P03" | "25P04" => Class::Transient,
         _ => classify_by_class(sqlstate.get(..2).unwrap_or_default()),
     }
 }
@@ -181,7 +183,7 @@ mod tests {
     #[test]
     fn temporary_errors_are_transient() {
         for sqlstate in
-            ["08006", "08001", "53300", "53100", "57P05", "57014", "40001", "40P01", "55P03", "58030", "25006"]
+            ["08006", "08001", "53300", "53100", "57P05", "57014", "40001", "40P01", "55P03", "58030", "25006", "25P03"]
         {
             let error = server(Phase::Streaming, &format!("m (SQLSTATE {sqlstate})"));
             assert_eq!(error.class(), Class::Transient, "{sqlstate}");

@@ -77,6 +77,13 @@ impl Conversion<'_> {
                               CloudEvent; set mode = \"binary\"";
                 self.error(&section.mode, reason);
             }
+            for (name, _) in &context.router.extensions().constant_headers {
+                if ["ce_specversion", "ce_id", "ce_source", "ce_type", "ce_time"].contains(&name.as_str()) {
+                    let reason =
+                        format!("[config_conflict] walpost sets {name} itself; remove it from constant_headers");
+                    self.error(&section.mode, reason);
+                }
+            }
             let source =
                 section.source.value.as_ref().map_or_else(|| default_source(context), |text| text.value.clone());
             let step = CloudEvents::new(&source, is_structured);

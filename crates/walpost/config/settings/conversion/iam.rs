@@ -18,7 +18,8 @@ impl Conversion<'_> {
             return Some(connection);
         }
         let configured = source.aws_region.value.as_ref().map(|region| region.value.clone());
-        let fallback = self.env.variable("AWS_REGION").or_else(|| self.env.variable("AWS_DEFAULT_REGION"));
+        let variables = ["AWS_REGION", "AWS_DEFAULT_REGION"].map(|name| self.env.variable(name));
+        let fallback = variables.into_iter().flatten().find(|region| !region.is_empty());
         let regions = Regions { configured, fallback };
         if let Some(reason) = obstacle(source, &connection, &regions) {
             self.error(&source.aws_iam, reason);
