@@ -93,8 +93,10 @@ fn a_converter_for_aws_glue_is_refused() {
     let glue = r#""value.converter":"com.amazonaws.services.schemaregistry.kafkaconnect.AWSKafkaAvroConverter""#;
     let directory = TempDir::new();
     let connector = directory.write("orders.json", &CONNECTOR.replace(r#""value.converter":"StringConverter""#, glue));
-    let printed = import(&[&connector]);
-    assert!(!printed.status.success() && text(&printed.stdout).contains("Glue's"), "{}", text(&printed.stdout));
+    let config = directory.write("walpost.toml", text(&import(&[&connector]).stdout));
+    let refused = Command::new(&*WALPOST).args(["config", "check", "-c", &config]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(3));
+    assert!(text(&refused.stderr).says("AWS Glue … does not support"), "{}", text(&refused.stderr));
 }
 
 #[test]
