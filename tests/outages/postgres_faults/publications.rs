@@ -227,6 +227,8 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
     let watched = Watched::start(with_time_column("harmless"));
     let Watched { rig, relay } = &watched;
     let name = rig.database.name();
+    // No change is reported for a table that has never had a row.
+    rig.insert("first", 0, 1);
     // Neither adding another table nor rewriting the catalog is reported.
     rig.sql(&format!("CREATE TABLE other (id int); ALTER PUBLICATION {name} ADD TABLE other"));
     rig.sql("VACUUM FREEZE pg_publication");
@@ -235,6 +237,7 @@ fn harmless_publication_changes_do_not_count_as_breaks() {
     let walsender = rig.walsender();
     rig.sql(&format!("SELECT pg_terminate_backend({})", walsender.unwrap()));
     eventually("another walsender", || rig.walsender().is_some_and(|pid| Some(pid) != walsender));
+    eventually("the second stream", || relay.log().count_lines("[streaming]") == 2);
     watched.wait_until_healthy();
     assert!(!relay.log().says("[publication_altered]"), "{}", relay.log());
     // A change to the publication's settings is logged as a warning.

@@ -192,6 +192,8 @@ impl Producer {
         let is_recreated = self.creates_topics || self.settings.topic_creation().is_some();
         match error.code {
             Code::UnknownTopic | Code::UnknownPartition if is_from_extra_client || is_recreated => true,
+            // The broker has reported the deletion before the client's metadata did.
+            Code::UnknownTopicOrPartition | Code::UnknownTopicId => is_recreated,
             // The producer chose a partition that a recreated topic lacks.
             Code::UnknownPartition => error.partition.is_none() && partition > 0,
             _ => false,
