@@ -2,7 +2,7 @@
 
 use walpost_testkit::relay::Says as _;
 
-use crate::support::events::{call, events_rig, insert};
+use crate::support::events::{call, events_rig, insert, prune_published};
 use crate::support::polling::metric;
 use crate::support::rig::{LIMIT, Rig, eventually};
 
@@ -36,7 +36,7 @@ fn a_dropped_partition_excuses_no_later_delete() {
         call(&rig, "repair --accept-deletes --yes").assert_success();
         call(&rig, "prune --older-than 7d --yes").assert_said(0, &["removed 12 rows … 1 partition"]);
         if is_recorded_by_earlier_version {
-            rig.sql("UPDATE walpost.history SET progress = NULL");
+            rig.sql("UPDATE walpost.history SET progress = NULL WHERE operation = 'prune'");
             call(&rig, "prune --older-than 7d --yes").assert_success();
         }
         call(&rig, "repair --accept-deletes").assert_said(0, &["nothing to accept"]);
@@ -54,6 +54,25 @@ fn retention_of_a_partitioned_outbox_exports_no_finding_and_excuses_no_delete() 
     assert_eq!(metric(&relay, "walpost_findings", &[("code", "outbox_update_moves_row")]), None);
     rig.sql("DELETE FROM outbox");
     await_unexplained(&rig, 5);
+}
+
+#[test]
+fn a_prune_accounts_for_its_table_under_any_name_and_not_for_a_replacement() {
+    let replace = "ALTER TABLE events RENAME TO former; CREATE TABLE events (LIKE former INCLUDING ALL);
+                   ALTER PUBLICATION $ ADD TABLE events";
+    for (migration, table) in [("ALTER TABLE events RENAME TO messages", "messages"), (replace, "events")] {
+        let (mut rig, _) = events_rig("deletes_renamed");
+        rig.init();
+        insert(&rig, "key", 5, "0");
+        rig.catch_up();
+        prune_published(&rig).assert_said(0, &["removed 5 rows"]);
+        rig.sql(&format!("BEGIN; {}; COMMIT", migration.replace('$', rig.database.name())));
+        rig.configure(|config| config.outbox_table(&format!("public.{table}")));
+        rig.init();
+        rig.catch_up();
+        rig.sql(&format!("INSERT INTO {table} (aggregateid) VALUES ('a'), ('b'); DELETE FROM {table}"));
+        await_unexplained(&rig, 2);
+    }
 }
 
 #[test]

@@ -19,8 +19,27 @@ const STOPPED: &str = ", stopped by a signal";
 /// The operation by which an operator acknowledges deletes. Its subject is the table.
 pub const ACCEPT_DELETES: &str = "repair --accept-deletes";
 
-/// Reads an entry's [`prune_progress`].
+/// The fields of an entry's [`Removal`].
+const RELATION: &str = "(progress ->> 'relation')::oid";
 const UNCOUNTED: &str = "coalesce((progress ->> 'uncounted')::int8, 0)";
+
+/// How the events of a prune or an acknowledgement relate to a table's counter of deletes. It is the entry's progress, so
+/// the names are part of a stored format. Without it, the entry counts in full for the table that has its name.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Removal {
+    /// The OID of the table, whose counter survives a rename but not a replacement.
+    pub relation: u32,
+    /// By how many the events exceed the growth of that counter.
+    pub uncounted: u64,
+}
+
+impl Removal {
+    /// Returns it as an entry's progress.
+    #[must_use]
+    pub fn to_json(self) -> String {
+        serde_json::json!(self).to_string()
+    }
+}
 
 /// An operation that is about to start.
 #[derive(Debug, Clone, Copy)]
@@ -95,29 +114,39 @@ pub async fn update(
     session.execute_batch(&statements).await
 }
 
-/// Adds a round of a recurring operation to its entry of this UTC day. See [`prune_progress`] for `uncounted`.
+/// Adds a round of a recurring operation to its entry of this UTC day.
 ///
 /// # Errors
 /// The table cannot be written.
-pub async fn add_to_today(session: &Session, start: Start<'_>, events: u64, uncounted: u64) -> Result<(), Error> {
+pub async fn add_to_today(
+    session: &Session,
+    start: Start<'_>,
+    events: u64,
+    removal: Option<Removal>,
+) -> Result<(), Error> {
     // A reset of the statistics begins a new entry, because only the later rounds explain their deletes.
     let query = format!(
         "SELECT max(id) FROM walpost.history
          WHERE (relay, operation, subject) = ($1, $2, $3) AND started_at >= date_trunc('day', now(), 'UTC')
-           AND ({RESET_AT}) NOT BETWEEN started_at AND now()"
+           AND ({RESET_AT}) NOT BETWEEN started_at AND now() AND {RELATION} IS NOT DISTINCT FROM $4"
     );
-    let today = session.query_one(&query, &[&start.relay, &start.operation, &start.subject]).await?;
+    let relation = removal.map(|removal| removal.relation);
+    let today = session.query_one(&query, &[&start.relay, &start.operation, &start.subject, &relation]).await?;
     let id = match field(&today, 0)? {
         Some(id) => id,
         None => begin(session, start).await?,
+    };
+    let progress = match removal {
+        Some(Removal { relation, uncounted }) => {
+            format!("jsonb_build_object('relation', {relation}, 'uncounted', {UNCOUNTED} + {uncounted})")
+        }
+        None => "NULL".to_owned(),
     };
     let pruned_before = optional_time(start.pruned_before);
     let statements = format!(
         "{BACKGROUND_WRITE};
          UPDATE walpost.history
-         SET events = coalesce(events, 0) + {events}, finished_at = now(),
-             progress = CASE WHEN {uncounted} = 0 THEN progress
-                             ELSE jsonb_build_object('uncounted', {UNCOUNTED} + {uncounted}) END,
+         SET events = coalesce(events, 0) + {events}, finished_at = now(), progress = {progress},
              pruned_before = greatest(pruned_before, {pruned_before})
          WHERE id = {id}"
     );
@@ -183,14 +212,14 @@ pub async fn failures(session: &Session, relay: &str, operation: &str, progress:
 ///
 /// # Errors
 /// The table cannot be read.
-pub async fn explained_deletes(session: &Session, table: &str) -> Result<i64, Error> {
+pub async fn explained_deletes(session: &Session, table: &str, oid: u32) -> Result<i64, Error> {
     let query = format!(
         "SELECT coalesce(sum(events - {UNCOUNTED}), 0)::int8 FROM walpost.history
-         WHERE (pruned_before IS NOT NULL AND starts_with(subject, $1 || ', ')
-                OR (operation, subject) = ('{ACCEPT_DELETES}', $1))
+         WHERE (pruned_before IS NOT NULL OR operation = '{ACCEPT_DELETES}')
+           AND coalesce({RELATION} = $2, starts_with(subject, $1 || ', '))
            AND coalesce(finished_at, started_at) >= ({RESET_AT})"
     );
-    session.query_value(&query, &[&table]).await
+    session.query_value(&query, &[&table, &oid]).await
 }
 
 /// Returns whether `walpost prune` is removing rows of a table. Its entry gets its count only at the end. That of a
@@ -207,12 +236,6 @@ pub async fn is_being_pruned(session: &Session, table: &str, oid: u32) -> Result
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))"
     );
     session.query_value(&query, &[&oid, &table]).await
-}
-
-/// Returns the progress of a prune whose events exceed the growth of the table's counter of deletes by this many.
-#[must_use]
-pub fn prune_progress(uncounted: u64) -> Option<String> {
-    (uncounted > 0).then(|| serde_json::json!({ "uncounted": uncounted }).to_string())
 }
 
 /// Returns the newest entry of a relay's operation whose subject starts with this text.

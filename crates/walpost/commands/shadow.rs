@@ -56,7 +56,7 @@ pub(crate) async fn shadow(settings: Settings, options: Shadow) -> Outcome {
         report.notes.push("no event was written to the outbox, so nothing was compared; raise --duration".to_owned());
     }
     if options.is_json {
-        report.print_json();
+        say!("{}", serde_json::to_string_pretty(&report).unwrap_or_default());
     } else {
         report!("compared {} with {}", counted(events, "event"), counted(report.topics.len() as u64, "topic"));
         report.print();

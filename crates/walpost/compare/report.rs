@@ -103,10 +103,6 @@ impl Report {
         if self.total() == 0 { Exit::Success } else { Exit::Findings }
     }
 
-    pub(crate) fn print_json(&self) {
-        output::line(format_args!("{}", serde_json::to_string_pretty(self).unwrap_or_default()));
-    }
-
     pub(crate) fn print(&self) {
         for (kind, count) in &self.counts {
             output::line(format_args!("  {:<15}{count:>10}", words(kind)));

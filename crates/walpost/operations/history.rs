@@ -12,7 +12,7 @@ use walpost_core::internal::{Diagnostic, Finding, Severity, codes};
 use walpost_core::table::TableName;
 use walpost_core::time::Timestamp;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::history::{self, Start};
+use walpost_postgres::internal::history::{self, Removal, Start};
 use walpost_postgres::internal::objects::RelayTable;
 use walpost_postgres::{ConnectionSettings, Error as PostgresError};
 
@@ -60,17 +60,17 @@ impl<'a> Audit<'a> {
 
     /// Records a backfill that has finished.
     pub(crate) async fn add_backfill(&self, backfill: &Backfill, rows: u64) {
-        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows, 0).await;
+        self.add_to_today(self.start(BACKFILL, &backfill_subject(backfill)), rows, None).await;
     }
 
     /// Records work of the running relay, which has already warned about a missing table.
-    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64, uncounted: u64) {
+    pub(crate) async fn add_to_today(&self, start: Start<'_>, events: u64, removal: Option<Removal>) {
         let add = async {
             let sql = connect(self.settings.connection()).await?;
             if !RelayTable::History.is_usable(&sql).await? {
                 return Ok(());
             }
-            history::add_to_today(&sql, start, events, uncounted).await
+            history::add_to_today(&sql, start, events, removal).await
         };
         if let Err(error) = add.await {
             let warning = not_recorded().cause(chain(&error));

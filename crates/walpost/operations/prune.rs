@@ -82,6 +82,8 @@ pub(crate) struct Settled {
 pub(crate) struct Pruned {
     pub(crate) rows: u64,
     pub(crate) partitions: u64,
+    /// The OID of the table, in WAL mode.
+    pub(crate) relation: Option<u32>,
     /// How many of the rows that this and earlier prunes have recorded are not, or no longer, in the table's counter of
     /// deletes. They must not excuse the deletes of others.
     pub(crate) uncounted: u64,

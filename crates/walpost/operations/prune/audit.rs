@@ -1,7 +1,7 @@
 //! Records prunes in the audit trail.
 
 use walpost_core::table::TableName;
-use walpost_postgres::internal::history::{Start, prune_progress};
+use walpost_postgres::internal::history::{Removal, Start};
 
 use super::{Pruned, Request};
 use crate::operations::history::{Audit, Entry};
@@ -16,7 +16,7 @@ impl Audit<'_> {
     pub(crate) async fn add_retention(&self, table: &TableName, request: Request<'_>, pruned: Pruned) {
         if pruned.rows + pruned.uncounted > 0 {
             let subject = prune_subject(table, request);
-            self.add_to_today(self.prune_start("retention", &subject, request), pruned.rows, pruned.uncounted).await;
+            self.add_to_today(self.prune_start("retention", &subject, request), pruned.rows, removal(pruned)).await;
         }
     }
 
@@ -28,9 +28,13 @@ impl Audit<'_> {
 impl Entry {
     /// Records the result of a prune that may have failed.
     pub(crate) async fn end_prune(mut self, pruned: Pruned, is_finished: bool) {
-        self.progress = prune_progress(pruned.uncounted);
+        self.progress = removal(pruned).map(Removal::to_json);
         self.end(pruned.rows, is_finished).await;
     }
+}
+
+fn removal(pruned: Pruned) -> Option<Removal> {
+    Some(Removal { relation: pruned.relation?, uncounted: pruned.uncounted })
 }
 
 fn prune_subject(table: &TableName, request: Request<'_>) -> String {

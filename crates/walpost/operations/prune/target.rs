@@ -92,7 +92,8 @@ impl Target {
         mut report: impl FnMut(Pruned),
     ) -> Result<Pruned, SetupError> {
         let pruner = self.pruner(sql);
-        let mut pruned = Pruned { uncounted: changes::vanished_deletes(sql, self.name()).await?, ..Pruned::default() };
+        let uncounted = changes::vanished_deletes(sql, self.name()).await?;
+        let mut pruned = Pruned { relation: Some(self.table.id), uncounted, ..Pruned::default() };
         report(pruned);
         if let Some(before) = self.partitions_before {
             for partition in partitions::expired(sql, self.table.id, before).await? {

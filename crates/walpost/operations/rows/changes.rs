@@ -39,6 +39,11 @@ impl Changes {
         Ok(Self { table, statistics: Statistics::read(sql, settings.name()).await? })
     }
 
+    /// Returns the OID of the table.
+    pub(crate) fn relation(&self) -> u32 {
+        self.table.id
+    }
+
     /// Returns the inserts since the last reset, including those that were rolled back.
     pub(crate) fn inserts(&self) -> i64 {
         self.table.changes.inserts
@@ -83,7 +88,7 @@ impl Changes {
     /// Counts the deletes that no prune and no acknowledgement accounts for. A running prune accounts for all.
     pub(crate) async fn unexplained_deletes(&self, sql: &sql::Session, name: &TableName) -> Result<u64, PostgresError> {
         let name = name.to_string();
-        let unexplained = self.deletes() - history::explained_deletes(sql, &name).await?;
+        let unexplained = self.deletes() - history::explained_deletes(sql, &name, self.table.id).await?;
         if unexplained <= 0 || history::is_being_pruned(sql, &name, self.table.id).await? {
             return Ok(0);
         }
@@ -117,7 +122,7 @@ async fn surplus_of_history(sql: &sql::Session, name: &TableName) -> Result<u64,
     if !table.is_partitioned || !RelayTable::History.is_usable(sql).await? {
         return Ok(0);
     }
-    let explained = history::explained_deletes(sql, &name.to_string()).await?;
+    let explained = history::explained_deletes(sql, &name.to_string(), table.id).await?;
     Ok(u64::try_from(explained - table.changes.deletes).unwrap_or(0))
 }
 
