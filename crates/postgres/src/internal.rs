@@ -157,7 +157,7 @@ pub mod retention {
         OtherRelay, backfilling_relays, has_live_pollers, is_in_a_publication, open_event_ids, other_relays,
     };
     pub use crate::retention::partitions::upkeep::{
-        Obstacle, Upcoming, can_drop, drop_watched, obstacle, upcoming, watch,
+        Obstacle, Upcoming, can_drop, drop_watched, obstacle, owner_without_usage, upcoming, watch,
     };
     pub use crate::retention::proof::{Confirmed, Proof};
     pub use crate::retention::prune::{counted_deletes, pruner, try_lock, unlock, unmatched_dead_letters};

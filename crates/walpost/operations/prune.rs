@@ -152,7 +152,12 @@ pub(crate) async fn table_findings(
     if is_pruned && !retention::can_drop(sql).await? {
         let message = "the role cannot run walpost.drop_watched_partition, so a prune deletes the rows of expired \
                        partitions and leaves them empty";
-        findings.push(Finding::warning(codes::PARTITIONS_NOT_DROPPED, &subject, message, support::remedy(sql).await?));
+        let hint = match retention::owner_without_usage(sql).await? {
+            Some(owner) => Hint::new("its owner lacks a privilege, so run: ")
+                .sql(format!("GRANT USAGE ON SCHEMA walpost TO {owner}")),
+            None => support::remedy(sql).await?,
+        };
+        findings.push(Finding::warning(codes::PARTITIONS_NOT_DROPPED, &subject, message, hint));
     }
     if let Some(obstacle) = retention::obstacle(sql, table).await? {
         findings.push(partitions_obstructed(table, obstacle));

@@ -137,3 +137,21 @@ fn a_standby_is_named_once_and_not_taken_for_a_lost_slot() {
         assert_eq!(call(&shop, "check").output.count_lines("[server_is_standby]"), 1);
     }
 }
+
+#[test]
+fn check_names_the_privilege_that_a_new_owner_needs_to_drop_partitions() {
+    let mut shop = prepare(Mode::Wal);
+    shop.configure(|config| config.set("retention", "older_than", "'7d'")).unwrap();
+    shop.sql(Role::Owner, "DROP TABLE outbox").unwrap();
+    let init = ["init", "--with-outbox", "--partitioned", "--grant-to", "walpost"];
+    shop.call_as(Role::Administrator, &init).unwrap().assert_success();
+    let expired = "CREATE TABLE outbox_20200101 PARTITION OF outbox FOR VALUES FROM ('2020-01-01Z') TO ('2020-01-02Z')";
+    shop.sql(Role::Owner, expired).unwrap();
+    call(&shop, "run --drain").assert_success();
+    let reassign = format!("CREATE ROLE heir; REASSIGN OWNED BY {} TO heir", Role::Owner.name());
+    shop.sql(Role::Administrator, &reassign).unwrap();
+    call(&shop, "run --drain").assert_success();
+    call(&shop, "prune --older-than 7d --yes").assert_said(0, &["[partitions_not_dropped]"]);
+    follow_hint(&shop, "check", "partitions_not_dropped");
+    call(&shop, "prune --older-than 7d --yes").assert_said(0, &["1 partition"]);
+}

@@ -41,7 +41,7 @@ FROM pg_class AS outbox WHERE oid = $1::text::regclass";
 const CAN_DROP: &str = "
 SELECT count(*) = 2 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
 WHERE n.nspname = 'walpost' AND p.proname IN ('watch_partition', 'drop_watched_partition')
-  AND has_function_privilege(p.oid, 'EXECUTE')";
+  AND has_function_privilege(p.oid, 'EXECUTE') AND has_schema_privilege(p.proowner, n.oid, 'USAGE')";
 
 /// The state of the partitions for today and the next seven days.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +113,18 @@ pub async fn upcoming(session: &Session, table: &TableName) -> Result<Upcoming, 
 /// The session has ended.
 pub async fn can_drop(session: &Session) -> Result<bool, Error> {
     session.query_value(CAN_DROP, &[]).await
+}
+
+/// Returns the quoted owner of the functions that drop a partition, if it may not use their schema. `REASSIGN OWNED`
+/// moves the functions, but not that privilege.
+///
+/// # Errors
+/// The session has ended.
+pub async fn owner_without_usage(session: &Session) -> Result<Option<String>, Error> {
+    let query = "SELECT max(proowner::regrole::text) FROM pg_proc
+                 WHERE pronamespace = to_regnamespace('walpost') AND proname IN ('watch_partition', 'drop_watched_partition')
+                   AND NOT has_schema_privilege(proowner, pronamespace, 'USAGE')";
+    session.query_value(query, &[]).await
 }
 
 /// Starts to count the writes to a partition, and returns the counter. Returns `None` if walpost may not drop it.
