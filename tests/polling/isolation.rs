@@ -19,7 +19,9 @@ fn locked_row_is_published_once_and_a_locked_bad_row_holds_only_its_key() {
         rig.write(13, 24, 3);
         rig.wait_for_count("status = 'sent'", 15);
         assert!(relay.log().says("[poll_row_locked]"));
-        rig.status_of(relay, &[]).assert_said(10, &["[poll_rows_stuck] … row 1"]);
+        let locker = rig.value("SELECT pid FROM pg_stat_activity, outbox WHERE id = 1 AND backend_xid = outbox.xmax");
+        let hint = format!("pg_terminate_backend({locker})");
+        rig.status_of(relay, &[]).assert_said(10, &["[poll_rows_stuck] … row 1", &hint]);
     });
     rig.wait_for_count("status = 'sent'", 16);
     rig.wait_for_count("status = 'dead' OR next_attempt_at = 'infinity'", 8);

@@ -12,7 +12,7 @@ use walpost_postgres::admin::inspect;
 use walpost_postgres::client::identifier::quote_literal;
 use walpost_postgres::client::sql;
 use walpost_postgres::poll::PolledTable;
-use walpost_postgres::poll::internal::{self, records_settings, stuck_row};
+use walpost_postgres::poll::internal::{self, StuckRow, records_settings, stuck_row};
 
 use super::{Checked, Context, User};
 use crate::operations::observed::{self, Counters};
@@ -190,18 +190,24 @@ pub(super) async fn progress(context: &Context) -> Checked {
     findings.extend(guard.and_then(|guard| guard.error()));
     let patience = settings.idle_interval + BATCH_TIME + round_time(settings.rate_limit);
     if !summary.instances.is_empty()
-        && let Some(id) = stuck_row(context.sql().await?, &table, patience).await?
+        && let Some(StuckRow { id, locker }) = stuck_row(context.sql().await?, &table, patience).await?
     {
         let message = format!("row {id} is due, but has not moved for {} s", patience.as_secs());
-        let remedy = match settings.rate_limit.bytes {
-            Some(_) => {
-                "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low"
-            }
-            None => "check the relays' logs, and whether a transaction locks it",
-        };
-        findings.push(Finding::error(codes::POLL_ROWS_STUCK, subject(polled), message, remedy));
+        let hint = stuck_row_hint(locker, settings.rate_limit);
+        findings.push(Finding::error(codes::POLL_ROWS_STUCK, subject(polled), message, hint));
     }
     Ok(findings)
+}
+
+fn stuck_row_hint(locker: Option<i32>, limit: RateLimit) -> Hint {
+    match locker {
+        Some(pid) => Hint::new(format!("pid {pid} has locked it. Wait for that transaction, or to end it, run: "))
+            .sql(format!("SELECT pg_terminate_backend({pid})")),
+        None if limit.bytes.is_some() => Hint::new(
+            "check the relays' logs, whether a transaction locks it, and whether the byte rate limit is too low",
+        ),
+        None => Hint::new("check the relays' logs, and whether a transaction locks it"),
+    }
 }
 
 /// Returns how long the rate limit needs for one row of each bucket.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use walpost_core::poll::BUCKETS;
 
-use super::sql::{Sql, buckets};
+use super::sql::{Sql, buckets, with_partitions};
 use super::{Columns, PolledTable};
 use crate::client::error::Error;
 use crate::client::identifier::quote_literal;
@@ -23,9 +23,6 @@ pub struct Committed {
 
 impl Committed {
     /// Describes the rows of this moment.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn now(session: &Session, table: &PolledTable) -> Result<Self, Error> {
         let Sql { table, columns: Columns { id, .. }, .. } = &table.sql;
         let row = session.text_row(&format!("SELECT coalesce(max({id}), 0), clock_timestamp() FROM {table}")).await?;
@@ -35,9 +32,6 @@ impl Committed {
 
     /// Returns the IDs of the first rows that a relay has yet to settle, in ascending order. A row that waits behind a
     /// dead one is settled.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn first_unsettled(&self, session: &Session, polled: &PolledTable) -> Result<Vec<i64>, Error> {
         let sql @ Sql { table, bucket, key, is_timed, is_new, is_dead, may_block, columns, .. } = &polled.sql;
         let Columns { id, next_attempt_at, .. } = columns;
@@ -66,9 +60,6 @@ impl Committed {
     }
 
     /// Returns whether any of these rows is sent, dead or gone by now.
-    ///
-    /// # Errors
-    /// The statement failed.
     pub async fn has_settled_any(session: &Session, polled: &PolledTable, ids: &[i64]) -> Result<bool, Error> {
         let Sql { table, is_open, columns: Columns { id, .. }, .. } = &polled.sql;
         let list = Vec::from_iter(ids.iter().map(i64::to_string)).join(",");
@@ -77,15 +68,49 @@ impl Committed {
     }
 }
 
-/// Watches the first ready and the first due row of each bucket. Returns the ID of one that is still there, unchanged,
-/// after `patience`. That is normal while the relay is still working through the other rows that were waiting,
-/// unless a transaction has locked the row, or has failed to update it.
-///
-/// # Errors
-/// A statement failed.
-pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duration) -> Result<Option<i64>, Error> {
-    let sql @ Sql { version, columns, .. } = &table.sql;
-    let id = &columns.id;
+/// A row that should have moved.
+#[derive(Debug, Clone, Copy)]
+pub struct StuckRow {
+    /// Its ID.
+    pub id: i64,
+    /// The process that has locked it. The catalog does not show that for a lock that several transactions share.
+    pub locker: Option<i32>,
+}
+
+/// The first ready row or the first due row of a bucket.
+#[derive(Debug, Clone, Copy)]
+struct FirstRow {
+    id: i64,
+    version: i64,
+    /// The last transaction that locked the row or tried to change it, or 0.
+    xmax: i64,
+}
+
+/// Watches the first ready and the first due row of each bucket. Returns one that is still there, unchanged, after
+/// `patience`. That is normal while the relay is still working through the other rows that were waiting, unless a
+/// transaction has locked the row, or has failed to update it.
+pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duration) -> Result<Option<StuckRow>, Error> {
+    let deadline = Instant::now() + patience;
+    let committed = Committed::now(session, table).await?;
+    let mut watched = first_rows(session, table).await?;
+    let initial_ids: Vec<i64> = watched.iter().map(|row| row.id).collect();
+    let mut is_backlog_moving = false;
+    while !watched.is_empty() && Instant::now() < deadline {
+        sleep(INTERVAL).await;
+        let mut current = first_rows(session, table).await?;
+        is_backlog_moving = current.iter().any(|row| row.id <= committed.last_id && !initial_ids.contains(&row.id));
+        current.retain(|row| watched.iter().any(|before| before.id == row.id && before.version == row.version));
+        watched = current;
+    }
+    if is_backlog_moving {
+        watched.retain(|row| row.xmax != 0);
+    }
+    let Some(row) = watched.iter().min_by_key(|row| row.id) else { return Ok(None) };
+    Ok(Some(StuckRow { id: row.id, locker: locker(session, table, row.xmax).await? }))
+}
+
+async fn first_rows(session: &Session, table: &PolledTable) -> Result<Vec<FirstRow>, Error> {
+    let sql @ Sql { version, columns: Columns { id, .. }, .. } = &table.sql;
     let query = format!(
         "SELECT first.* FROM {}, LATERAL (
              (SELECT {id}, {version}, xmax {} LIMIT 1) UNION ALL (SELECT {id}, {version}, xmax {} LIMIT 1)) AS first",
@@ -93,27 +118,20 @@ pub async fn stuck_row(session: &Session, table: &PolledTable, patience: Duratio
         sql.ready_rows(),
         sql.due_rows()
     );
-    let first_rows = async || -> Result<Vec<(i64, i64, i64)>, Error> {
-        session
-            .text_rows(&query)
-            .await?
-            .iter()
-            .map(|row| Ok((row.number(0)?, row.number(1)?, row.number(2)?)))
-            .collect()
-    };
-    let deadline = Instant::now() + patience;
-    let committed = Committed::now(session, table).await?;
-    let first = first_rows().await?;
-    let mut watched = first.clone();
-    let mut is_backlog_moving = false;
-    while !watched.is_empty() && Instant::now() < deadline {
-        sleep(INTERVAL).await;
-        let mut current = first_rows().await?;
-        is_backlog_moving =
-            current.iter().any(|(id, ..)| *id <= committed.last_id && first.iter().all(|row| row.0 != *id));
-        current.retain(|(id, version, _)| watched.iter().any(|row| row.0 == *id && row.1 == *version));
-        watched = current;
+    let mut rows = Vec::new();
+    for row in session.text_rows(&query).await? {
+        rows.push(FirstRow { id: row.number(0)?, version: row.number(1)?, xmax: row.number(2)? });
     }
-    watched.retain(|(.., locker)| *locker != 0 || !is_backlog_moving);
-    Ok(watched.into_iter().map(|(id, ..)| id).min())
+    Ok(rows)
+}
+
+/// Returns the process that runs this transaction. It must also use the table, because `xmax` may be a multixact ID.
+async fn locker(session: &Session, table: &PolledTable, xmax: i64) -> Result<Option<i32>, Error> {
+    let query = format!(
+        "SELECT pid FROM pg_locks
+         WHERE transactionid = '{xmax}'::xid AND mode = 'ExclusiveLock'
+           AND pid IN (SELECT pid FROM pg_locks WHERE relation IN ({}))",
+        with_partitions(&table.outbox.table)
+    );
+    session.text_rows(&query).await?.first().map(|row| row.number(0)).transpose()
 }
