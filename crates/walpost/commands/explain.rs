@@ -88,8 +88,9 @@ pub(crate) async fn explain(settings: Settings, options: Explain) -> Outcome {
 
 /// Opens each outbox that the role can read.
 async fn open_tables<'a>(sql: &sql::Session, settings: &'a Settings) -> Result<Vec<Table<'a>>, SetupError> {
-    let publications = selection::prepare(sql, settings).await?;
-    mark(sql).await?;
+    let (publications, marked) = tokio::join!(selection::prepare(sql, settings), mark(sql));
+    let publications = publications?;
+    marked?;
     let mut tables = Vec::new();
     let mut refusals = Vec::new();
     for outbox in settings.outboxes().iter() {
@@ -117,13 +118,19 @@ async fn progress(sql: &sql::Session, settings: &Settings) -> Result<Option<Conf
 }
 
 async fn check_setup(sql: &sql::Session, settings: &Settings) -> Result<(), SetupError> {
-    for finding in destination::changes(sql, settings).await? {
+    let (changes, dlq) = tokio::join!(destination::changes(sql, settings), check_dlq(sql, settings));
+    for finding in changes? {
         output::warning(&finding.into());
     }
-    if !settings.is_polling() {
-        orphaned_dlq::ensure_none(sql, settings).await?;
-    }
+    dlq?;
     require_setup(sql, settings).await
+}
+
+async fn check_dlq(sql: &sql::Session, settings: &Settings) -> Result<(), CommandError> {
+    if settings.is_polling() {
+        return Ok(());
+    }
+    orphaned_dlq::ensure_none(sql, settings).await
 }
 
 async fn run(settings: &Settings, options: &Explain) -> Result<(), SetupError> {
