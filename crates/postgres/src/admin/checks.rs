@@ -47,8 +47,7 @@ fn server(server: &Server, found: &mut Vec<Finding>) {
         ));
     }
     if server.in_recovery {
-        let message = "the server is a standby (pg_is_in_recovery() is true)";
-        found.push(Finding::error(codes::SERVER_IS_STANDBY, "source.url", message, "connect to the primary"));
+        found.push(crate::admin::sessions::standby_finding());
     }
     found.extend(no_logical_wal(server));
     if !server.is_direct {

@@ -60,9 +60,12 @@ pub async fn observer(session: &Session, slot: Option<&SlotName>) -> Result<Opti
 
 /// Returns the error for a session on a standby.
 pub async fn on_standby(session: &Session) -> Result<Option<Finding>, Error> {
-    let finding =
-        Finding::error(codes::SERVER_IS_STANDBY, "source.url", "the server is a standby", "connect to the primary");
-    Ok(session.is_in_recovery().await?.then_some(finding))
+    Ok(session.is_in_recovery().await?.then(standby_finding))
+}
+
+pub(crate) fn standby_finding() -> Finding {
+    let message = "the server is a standby (pg_is_in_recovery() is true)";
+    Finding::error(codes::SERVER_IS_STANDBY, "source.url", message, "connect to the primary")
 }
 
 /// Returns the lowest limit that applies to the session's role.
