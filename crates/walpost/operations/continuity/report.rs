@@ -158,7 +158,9 @@ pub(crate) fn still_open(table: &TableName, obstacle: Obstacle) -> Finding {
                 .also(accept("to give them up", table)),
         ),
         Obstacle::RowsRemoved => (
-            "rows were deleted or truncated, or are in another table, and they may have been in the gap".to_owned(),
+            "rows of the gap may be gone, because the table has had deletes, was replaced, or has a new file that may \
+             come from a TRUNCATE"
+                .to_owned(),
             accept("every row that is still there has been delivered; to give up the others", table),
         ),
     };
