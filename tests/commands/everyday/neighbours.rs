@@ -150,6 +150,7 @@ fn check_names_the_privilege_that_a_new_owner_needs_to_drop_partitions() {
     call(&shop, "run --drain").assert_success();
     let reassign = format!("CREATE ROLE heir; REASSIGN OWNED BY {} TO heir", Role::Owner.name());
     shop.sql(Role::Administrator, &reassign).unwrap();
+    shop.sql(Role::Administrator, "ALTER SCHEMA walpost OWNER TO CURRENT_USER").unwrap();
     call(&shop, "run --drain").assert_success();
     call(&shop, "prune --older-than 7d --yes").assert_said(0, &["[partitions_not_dropped]"]);
     follow_hint(&shop, "check", "partitions_not_dropped");
