@@ -4,6 +4,7 @@
 //! it found when it began.
 
 pub(crate) mod events;
+mod offsets;
 pub(crate) mod stable_offset;
 
 use std::collections::BTreeMap;
@@ -309,10 +310,7 @@ fn extract_cause(reason: &str) -> &str {
 /// Call [`partition_ids`] first. Without a connection, the client looks for the leader with backoff, which takes most
 /// of a second.
 pub(crate) fn end_offset(consumer: &Client, topic: &str, partition: i32) -> Result<i64, ReadError> {
-    consumer
-        .fetch_watermarks(topic, partition, RESPONSE_TIMEOUT)
-        .map(|(_, end)| end)
-        .map_err(|error| failed(topic, &error))
+    offsets::watermarks(consumer, topic, partition).map(|(_, end)| end)
 }
 
 /// Reads a partition from `start` up to the end offset `end`. Stops at the last record, or once [`EofCheck`] confirms

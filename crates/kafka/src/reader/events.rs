@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use rdkafka::Message as _;
-use rdkafka::consumer::Consumer as _;
 use rdkafka::message::{BorrowedMessage, Headers as _, Timestamp};
-use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
+use rdkafka::topic_partition_list::Offset;
 
-use super::{Client, RESPONSE_TIMEOUT, ReadError, connect, connect_uncommitted, end_offset, failed, partition_ids};
+use super::{Client, RESPONSE_TIMEOUT, ReadError, connect, connect_uncommitted, end_offset, offsets, partition_ids};
 use crate::client::topic_configs;
 use crate::settings::Settings;
 
@@ -70,7 +69,7 @@ impl TopicReader {
             let end = end_offset(&self.uncommitted, topic, partition)?;
             let start = match self.positions.get(&key) {
                 Some(position) => *position,
-                None => self.offset_at(topic, partition, since_ms)?.unwrap_or(end),
+                None => offsets::at_time(&self.uncommitted, topic, partition, since_ms)?.unwrap_or(end),
             };
             if start < end {
                 self.await_stable(topic, partition, end)?;
@@ -84,17 +83,6 @@ impl TopicReader {
             self.positions.insert(key, end.max(start));
         }
         Ok(())
-    }
-
-    fn offset_at(&self, topic: &str, partition: i32, since_ms: i64) -> Result<Option<i64>, ReadError> {
-        let mut query = TopicPartitionList::new();
-        let found = query
-            .add_partition_offset(topic, partition, Offset::Offset(since_ms.max(0)))
-            .and_then(|()| self.uncommitted.offsets_for_times(query, RESPONSE_TIMEOUT))
-            .map_err(|error| failed(topic, &error))?;
-        let Some(element) = found.find_partition(topic, partition) else { return Ok(None) };
-        element.error().map_err(|error| failed(topic, &error))?;
-        Ok(element.offset().to_raw().filter(|offset| *offset >= 0))
     }
 
     /// Waits until no record before `end` belongs to an open transaction.
@@ -161,8 +149,7 @@ pub async fn removals(reader: &TopicReader, settings: &Settings, topic: &str) ->
     let mut latest_start = None;
     let mut had_records = false;
     for partition in partitions {
-        let watermarks = client.fetch_watermarks(topic, partition, RESPONSE_TIMEOUT);
-        let (start, end) = watermarks.map_err(|error| failed(topic, &error))?;
+        let (start, end) = offsets::watermarks(client, topic, partition)?;
         had_records |= end > 0;
         let mut first = None;
         if start > 0 && start < end {

@@ -12,5 +12,6 @@ mod delivery;
 mod dlq;
 mod first_write;
 mod probe;
+mod reader;
 mod transactions;
 mod zero_copy;
