@@ -176,8 +176,16 @@ impl Client {
 
     /// Returns whether the port of an `http` server speaks only TLS. It sends a request only if the port speaks TLS.
     pub async fn needs_tls(&self, limits: Limits) -> bool {
-        let speaks_tls = async { tls::is_spoken_by(&self.server, self.connector.open(&self.server).await.ok()?).await };
-        if self.server.scheme_str() != Some("http") || timeout(TLS_TEST_LIMIT, speaks_tls).await != Ok(Some(true)) {
+        if self.server.scheme_str() != Some("http") {
+            return false;
+        }
+        // On a busy machine, loading the system's certificates could use up the server's time.
+        let Ok(connector) = tls::connector(&TlsFiles::default(), false) else { return false };
+        let speaks_tls = async {
+            let stream = self.connector.open(&self.server).await.ok()?;
+            tls::is_spoken_by(&connector, &self.server, stream).await
+        };
+        if timeout(TLS_TEST_LIMIT, speaks_tls).await != Ok(Some(true)) {
             return false;
         }
         !self.options(limits).await.is_ok_and(|response| response.status != StatusCode::BAD_REQUEST)

@@ -118,9 +118,8 @@ fn wrap(connector: &SslConnector, host: &str, stream: TcpStream) -> Result<SslSt
 }
 
 /// Returns whether the server presents any certificate.
-pub(crate) async fn is_spoken_by(server: &Uri, stream: TcpStream) -> Option<bool> {
+pub(crate) async fn is_spoken_by(connector: &SslConnector, server: &Uri, stream: TcpStream) -> Option<bool> {
     // After a reset, a server without TLS does not take the handshake for the end of a request.
     stream.set_zero_linger().ok()?;
-    let connector = connector(&TlsFiles::default(), false).ok()?;
-    Some(matches!(start(&connector, server.host()?, stream).await, Ok(_) | Err(Error::Untrusted { .. })))
+    Some(matches!(start(connector, server.host()?, stream).await, Ok(_) | Err(Error::Untrusted { .. })))
 }
