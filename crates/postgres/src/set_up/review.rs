@@ -47,7 +47,8 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
             codes::PUBLICATION_BY_PARTITION,
             format!("outbox {name}"),
             format!(
-                "the table is partitioned, and the publication \"{}\" publishes rows under the names of the partitions",
+                "the table is partitioned, but the publication \"{}\" lacks publish_via_partition_root, so it sends \
+                 rows under the names of the partitions",
                 publication.name
             ),
             PublicationChange::ViaRoot.hint(),
