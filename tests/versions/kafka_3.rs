@@ -31,7 +31,8 @@ fn events_arrive_in_order_through_a_crash_a_bad_row_and_a_missing_topic() {
 
     rig.sql("INSERT INTO outbox VALUES (gen_random_uuid(), 'refund', 'key', 'Changed', '{}', 0)");
     rig.sql("INSERT INTO outbox VALUES (gen_random_uuid(), 'order', 'big', 'E', to_jsonb(repeat('x', 2000000)), 0)");
-    let states = "SELECT string_agg(cause || ' ' || state, ', ' ORDER BY cause) FROM walpost.dead_letter";
+    let states =
+        "SELECT coalesce(string_agg(cause || ' ' || state, ', ' ORDER BY cause), 'none') FROM walpost.dead_letter";
     eventually("two entries", || rig.value(states) == "route waiting, row waiting");
     KAFKA.endpoint().create_topic(&rig.topic("0.refund"), 1).unwrap();
     eventually("the deferred event", || rig.value(states) == "route sent, row waiting");
