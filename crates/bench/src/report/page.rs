@@ -11,30 +11,6 @@ use super::{Contest, DIRECTORY, FIGURES, Metric, PAGE, Report, chart};
 use crate::contestant::Contestant;
 use crate::workload::{Task, Workload};
 
-const BEGIN_SUMMARY: &str = "<!-- Begin generated summary. Do not edit. -->";
-const END_SUMMARY: &str = "<!-- End generated summary. -->";
-const BEGIN: &str = "<!-- Begin generated results. Do not edit. -->";
-const END: &str = "<!-- End generated results. -->";
-const BEGIN_CLUSTER: &str = "<!-- Begin generated cluster results. Do not edit. -->";
-const END_CLUSTER: &str = "<!-- End generated cluster results. -->";
-const BEGIN_FURTHER: &str = "<!-- Begin generated further results. Do not edit. -->";
-const END_FURTHER: &str = "<!-- End generated further results. -->";
-const BEGIN_POLLING: &str = "<!-- Begin generated polling results. Do not edit. -->";
-const END_POLLING: &str = "<!-- End generated polling results. -->";
-const BEGIN_CONTRACTS: &str = "<!-- Begin generated contracts results. Do not edit. -->";
-const END_CONTRACTS: &str = "<!-- End generated contracts results. -->";
-const BEGIN_DATABASE: &str = "<!-- Begin generated database results. Do not edit. -->";
-const END_DATABASE: &str = "<!-- End generated database results. -->";
-const BEGIN_SOAK: &str = "<!-- Begin generated soak results. Do not edit. -->";
-const END_SOAK: &str = "<!-- End generated soak results. -->";
-const BEGIN_FILL: &str = "<!-- Begin generated fill results. Do not edit. -->";
-const END_FILL: &str = "<!-- End generated fill results. -->";
-const BEGIN_DEFERRAL: &str = "<!-- Begin generated deferral results. Do not edit. -->";
-const END_DEFERRAL: &str = "<!-- End generated deferral results. -->";
-const BEGIN_DESTINATIONS: &str = "<!-- Begin generated destinations results. Do not edit. -->";
-const END_DESTINATIONS: &str = "<!-- End generated destinations results. -->";
-const NO_RESULTS: &str = "There are no results yet.\n\n";
-
 /// The heading and description of the only column that is not a [`Metric`].
 const RATIO: (&str, &str) = (
     "ratio",
@@ -43,28 +19,37 @@ const RATIO: (&str, &str) = (
 
 /// Returns the page with the report between its markers.
 pub(super) fn fill(page: &str, report: &Report) -> Result<String> {
-    let polling = report.polling.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let contracts = report.contracts.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&replace(page, BEGIN, END, &report.to_string())?, BEGIN_POLLING, END_POLLING, &polling)?;
-    let page = replace(&page, BEGIN_SUMMARY, END_SUMMARY, &Summary(report).to_string())?;
-    let cluster = report.cluster.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_CLUSTER, END_CLUSTER, &cluster)?;
-    let further = report.further.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_FURTHER, END_FURTHER, &further)?;
-    let destinations = report.destinations.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_DESTINATIONS, END_DESTINATIONS, &destinations)?;
-    let database = report.database.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_DATABASE, END_DATABASE, &database)?;
-    let fill = report.fill.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_FILL, END_FILL, &fill)?;
-    let soak = report.soak.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_SOAK, END_SOAK, &soak)?;
-    let deferral = report.deferral.as_ref().map_or(NO_RESULTS.to_owned(), ToString::to_string);
-    let page = replace(&page, BEGIN_DEFERRAL, END_DEFERRAL, &deferral)?;
-    replace(&page, BEGIN_CONTRACTS, END_CONTRACTS, &contracts)
+    let sections = [
+        ("summary", Summary(report).to_string()),
+        ("results", report.to_string()),
+        ("cluster results", or_command(report.cluster.as_ref(), "--only cluster --peers")),
+        ("polling results", or_command(report.polling.as_ref(), "--only poll --peers")),
+        ("further results", or_command(report.further.as_ref(), "--only WORKLOAD --peers")),
+        ("destinations results", or_command(report.destinations.as_ref(), "--only destinations --peers")),
+        ("contracts results", or_command(report.contracts.as_ref(), "--only contracts")),
+        ("database results", or_command(report.database.as_ref(), "--only database")),
+        ("soak results", or_command(report.soak.as_ref(), "--only soak")),
+        ("fill results", or_command(report.fill.as_ref(), "--only fill")),
+        ("deferral results", or_command(report.deferral.as_ref(), "--only deferral")),
+    ];
+    let mut page = page.to_owned();
+    for (section, results) in sections {
+        page = replace(&page, section, &results)?;
+    }
+    Ok(page)
 }
 
-fn replace(page: &str, begin: &str, end: &str, results: &str) -> Result<String> {
+/// Returns a section's results, or else the command that measures them.
+fn or_command(results: Option<&impl fmt::Display>, options: &str) -> String {
+    match results {
+        Some(results) => results.to_string(),
+        None => format!("To measure this, run `cargo xtask bench {options}`.\n\n"),
+    }
+}
+
+fn replace(page: &str, section: &str, results: &str) -> Result<String> {
+    let begin = &format!("<!-- Begin generated {section}. Do not edit. -->");
+    let end = &format!("<!-- End generated {section}. -->");
     let prose = page.split_once(begin).and_then(|(before, rest)| Some((before, rest.split_once(end)?.1)));
     let (before, after) =
         prose.with_context(|| format!("{PAGE} has no markers for the results; add `{begin}` and `{end}`"))?;
@@ -160,23 +145,11 @@ mod tests {
 
     #[test]
     fn replaces_results_and_keeps_prose() {
-        let markers = [
-            (BEGIN_SUMMARY, END_SUMMARY),
-            (BEGIN, END),
-            (BEGIN_CLUSTER, END_CLUSTER),
-            (BEGIN_FURTHER, END_FURTHER),
-            (BEGIN_POLLING, END_POLLING),
-            (BEGIN_CONTRACTS, END_CONTRACTS),
-            (BEGIN_DATABASE, END_DATABASE),
-            (BEGIN_DEFERRAL, END_DEFERRAL),
-            (BEGIN_FILL, END_FILL),
-            (BEGIN_SOAK, END_SOAK),
-            (BEGIN_DESTINATIONS, END_DESTINATIONS),
-        ];
-        let page =
-            format!("before\n{}after\n", markers.map(|(begin, end)| format!("{begin}\nolder\n{end}\n")).concat());
+        let published = include_str!("../../../../docs/benchmarks.md");
+        let page = format!("before\n{}after\n", published.replace("Do not edit. -->", "Do not edit. -->\nSTALE"));
         let page = fill(&page, &Report::default()).unwrap();
-        assert!(page.starts_with("before\n") && page.ends_with("\nafter\n") && !page.contains("older"), "{page}");
-        assert!(fill(BEGIN, &Report::default()).is_err());
+        assert!(page.starts_with("before\n") && page.ends_with("\nafter\n") && !page.contains("STALE"), "{page}");
+        assert!(page.contains("run `cargo xtask bench --only soak`"), "{page}");
+        assert!(fill("<!-- Begin generated results. Do not edit. -->", &Report::default()).is_err());
     }
 }
