@@ -179,7 +179,7 @@ impl Client {
         if self.server.scheme_str() != Some("http") {
             return false;
         }
-        // On a busy machine, loading the system's certificates could use up the server's time.
+        // Loading the system's certificates is slow on a busy machine, so it must not count towards the timeout.
         let Ok(connector) = tls::connector(&TlsFiles::default(), false) else { return false };
         let speaks_tls = async {
             let stream = self.connector.open(&self.server).await.ok()?;

@@ -153,7 +153,7 @@ pub(crate) async fn table_findings(
         let message = "the role cannot run walpost.drop_watched_partition, so a prune deletes the rows of expired \
                        partitions and leaves them empty";
         let hint = match retention::owner_without_usage(sql).await? {
-            Some(owner) => Hint::new("its owner lacks a privilege, so run: ")
+            Some(owner) => Hint::new("the function's owner cannot use its schema, so run: ")
                 .sql(format!("GRANT USAGE ON SCHEMA walpost TO {owner}")),
             None => support::remedy(sql).await?,
         };

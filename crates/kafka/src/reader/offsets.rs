@@ -1,7 +1,7 @@
 //! Asks a partition's leader for offsets, also while the leadership moves.
 //!
-//! After such an error, librdkafka refreshes its metadata but does not repeat the request. See
-//! `rd_kafka_handle_ListOffsets`.
+//! If a broker answers that it is not the leader, librdkafka refreshes its metadata but does not repeat the request.
+//! See `rd_kafka_handle_ListOffsets`.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -158,8 +158,7 @@ pub(crate) fn still_open(table: &TableName, obstacle: Obstacle) -> Finding {
                 .also(accept("to give them up", table)),
         ),
         Obstacle::RowsRemoved => (
-            "rows of the gap may be gone, because the table has had deletes, was replaced, or has a new file that may \
-             come from a TRUNCATE"
+            "rows of the gap may be gone, because the table has had deletes, was replaced, or may have been truncated"
                 .to_owned(),
             accept("every row that is still there has been delivered; to give up the others", table),
         ),

@@ -117,9 +117,6 @@ pub async fn can_drop(session: &Session) -> Result<bool, Error> {
 
 /// Returns the quoted owner of the functions that drop a partition, if it may not use their schema. `REASSIGN OWNED`
 /// moves the functions, but not that privilege.
-///
-/// # Errors
-/// The session has ended.
 pub async fn owner_without_usage(session: &Session) -> Result<Option<String>, Error> {
     let query = "SELECT max(proowner::regrole::text) FROM pg_proc
                  WHERE pronamespace = to_regnamespace('walpost') AND proname IN ('watch_partition', 'drop_watched_partition')
