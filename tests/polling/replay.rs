@@ -53,6 +53,31 @@ fn replays_sent_rows_from_the_table_and_the_archive() {
 }
 
 #[test]
+fn commands_leave_no_lock_on_a_pooled_connection() {
+    const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON pg_database.oid = database \
+                         WHERE locktype = 'advisory' AND datname = current_database()";
+    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    let mut rig = Polling::ready("poll_pooled_locks");
+    let url = pooler.url(rig.database.name());
+    rig.set("source", "url", &toml_string(&url));
+    rig.write(1, 3, 1);
+    let lines = [
+        "init",
+        "check",
+        "run --drain",
+        "explain --key k0",
+        "tail --last 1 --no-follow",
+        "reconcile --since 1h",
+        "replay --since 1h --yes",
+        "prune --older-than published --yes",
+    ];
+    for line in lines {
+        rig.call(&line.split(' ').collect::<Vec<_>>()).assert_success();
+        eventually(&format!("the release of the locks of `{line}`"), || rig.value(LOCKS) == "0");
+    }
+}
+
+#[test]
 fn suspended_read_does_not_block_a_migration() {
     const READERS: &str = "SELECT count(*) FROM pg_stat_activity \
                            WHERE datname = current_database() AND query LIKE 'COPY%' AND backend_type = 'client backend'";

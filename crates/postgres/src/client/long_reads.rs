@@ -37,11 +37,17 @@ const CHECK_INTERVAL: &str = "250 ms";
 /// The SQLSTATE with which the server's loop returns the PID of the waiting process. A `DO` block has no result.
 const YIELDED: &str = "WP001";
 
-/// Marks a session until it ends or is [unmarked](unmark). The session must not go through a pooler.
+/// Marks a session until it ends or is [unmarked](unmark).
+///
+/// A stateless session gets no mark, and marks the transaction of each long read instead. Behind a pooler, the mark
+/// would stay on a server connection that other clients use next, and the server's loop could terminate one of them.
 ///
 /// # Errors
 /// The session has ended.
 pub async fn mark(session: &Session) -> Result<(), Error> {
+    if session.is_stateless() {
+        return Ok(());
+    }
     session.execute_batch(&format!("SELECT pg_advisory_lock_shared({CLASS}, {})", *PROCESS)).await
 }
 
@@ -50,6 +56,9 @@ pub async fn mark(session: &Session) -> Result<(), Error> {
 /// # Errors
 /// The session has ended.
 pub async fn unmark(session: &Session) -> Result<(), Error> {
+    if session.is_stateless() {
+        return Ok(());
+    }
     session.execute_batch(&format!("SELECT pg_advisory_unlock_shared({CLASS}, {})", *PROCESS)).await
 }
 

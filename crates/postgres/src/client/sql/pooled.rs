@@ -86,6 +86,10 @@ fn type_of(value: Parameter<'_>) -> Type {
 }
 
 impl Session {
+    pub(crate) fn is_stateless(&self) -> bool {
+        self.local_settings.is_some()
+    }
+
     /// Returns a statement to run at the start of a transaction. It is empty unless the session is stateless.
     pub(crate) fn local_settings(&self) -> &str {
         self.local_settings.as_deref().unwrap_or_default()
