@@ -210,6 +210,10 @@ impl Contest {
         self.turns.iter().map(|turn| turn.contestant).collect()
     }
 
+    fn has_baseline(&self) -> bool {
+        self.turns.iter().any(|turn| turn.contestant.is_baseline())
+    }
+
     /// Returns a contestant's value of a metric in each round that measured it.
     fn rounds(&self, contestant: Contestant, metric: Metric) -> impl Iterator<Item = (usize, f64)> {
         let turns = self.turns.iter().filter(move |turn| turn.contestant == contestant);

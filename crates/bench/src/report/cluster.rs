@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::page::{cell, table};
 use super::{Contest, Metric};
-use crate::contestant::Contestant::{Baseline, DebeziumTuned, Kafka};
+use crate::contestant::Contestant::{self, Baseline, DebeziumTuned, Kafka};
 use crate::workload::Task;
 
 const LATENCY: &[Metric] = &[Metric::P50Ms, Metric::P99Ms];
@@ -27,8 +27,13 @@ pub(super) struct Cluster {
 impl fmt::Display for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Measured with `{}`.\n", self.command)?;
-        let headings = ["`cluster` load", "partitions", "walpost's", "to a tuned Debezium's", "to the baseline's"];
-        table(f, &headings, self.contests.iter().flat_map(ratio_rows))?;
+        let mut headings = vec!["`cluster` load", "partitions", "walpost's", "to a tuned Debezium's"];
+        let mut others = vec![DebeziumTuned];
+        if self.contests.iter().any(Contest::has_baseline) {
+            headings.push("to the baseline's");
+            others.push(Baseline);
+        }
+        table(f, &headings, self.contests.iter().flat_map(|contest| ratio_rows(contest, &others)))?;
         for results in [LATENCY, RATE] {
             let mut headings = vec!["load", "partitions", "contestant"];
             headings.extend(results.iter().chain(COSTS).map(|metric| metric.heading()));
@@ -61,12 +66,12 @@ fn case_of(contest: &Contest) -> Vec<String> {
     }
 }
 
-fn ratio_rows(contest: &Contest) -> Vec<Vec<String>> {
+fn ratio_rows(contest: &Contest, others: &[Contestant]) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for &metric in results_of(contest) {
         let mut row = case_of(contest);
         row.push(metric.heading().to_owned());
-        row.extend([DebeziumTuned, Baseline].map(|other| cell(contest.ratio(Kafka, other, metric), 2)));
+        row.extend(others.iter().map(|other| cell(contest.ratio(Kafka, *other, metric), 2)));
         rows.push(row);
     }
     rows

@@ -67,7 +67,11 @@ pub(super) struct Database {
 /// Formats the results as Markdown.
 impl fmt::Display for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Measured with `{}`. The baseline's results are in brackets.\n", self.command)?;
+        write!(f, "Measured with `{}`.", self.command)?;
+        if self.contests.iter().any(Contest::has_baseline) {
+            write!(f, " The baseline's results are in brackets.")?;
+        }
+        writeln!(f, "\n")?;
         let growth = "growth of the buffers";
         let tables = [
             ("`database`", STEADY),
