@@ -105,3 +105,18 @@ fn the_warning_about_kept_rows_ends_soon_after_their_removal() {
     });
     eventually("the end of the warning", || !warns());
 }
+
+/// The entry is written out as version 0.5.0 stores it. Never adapt it to a later format.
+#[test]
+fn stored_entry_of_a_prune_counts_by_its_oid_and_without_its_dropped_rows() {
+    let rig = partitioned("deletes_stored");
+    rig.sql("DELETE FROM outbox WHERE aggregateid::int <= 8");
+    await_unexplained(&rig, 8);
+    rig.sql(
+        "INSERT INTO walpost.history
+             (format_version, relay, operation, subject, operator, pruned_before, finished_at, events, progress)
+         VALUES (1, 'walpost', 'prune', 'public.earlier_name, older than 7d', 'operator', '2019-01-01Z', now(), 15,
+                 jsonb_build_object('relation', 'outbox'::regclass::oid::int8, 'uncounted', 12))",
+    );
+    await_unexplained(&rig, 5);
+}
