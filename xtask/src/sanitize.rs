@@ -25,8 +25,9 @@ pub(crate) fn run(filters: &[&str]) -> Result<()> {
     cargo.args(["--config", "profile.dev.package.'*'.opt-level=0", "--"]).args(filters);
     cargo.env("RUSTFLAGS", "-Zsanitizer=address").env_remove("CARGO_ENCODED_RUSTFLAGS");
     // Suppressions match a leak's innermost callers, and librdkafka has no frame pointers, so use the slow unwinder.
+    // It needs seven frames to reach rdkafka from the allocations of an unoptimized librdkafka.
     // The path of the suppressions is relative to the crate, where tests run.
-    cargo.env("ASAN_OPTIONS", "fast_unwind_on_malloc=0:malloc_context_size=6");
+    cargo.env("ASAN_OPTIONS", "fast_unwind_on_malloc=0:malloc_context_size=7");
     cargo.env("LSAN_OPTIONS", "suppressions=tests/leaks.supp");
     let status = interrupt::run(cargo.env("CFLAGS", "-fsanitize=address").env("LDFLAGS", "-fsanitize=address"))?;
     ensure!(status.success(), "the tests failed under AddressSanitizer: {status}");
