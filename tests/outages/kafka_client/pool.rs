@@ -214,8 +214,12 @@ fn refused_extra_login_only_delays_the_growth() {
     let mut rig = rig_on(&kafka, "pool_refused");
     let mut user = log_in(&mut rig, &kafka);
     let relay = rig.start_streaming();
-    write_until(&rig, &relay, "key", "[kafka_client_added] … clients=4");
-    rig.call(&["wait"]).assert_success();
+    // A backlog of several bursts could fill the pool before the password changes.
+    eventually("a second client", || {
+        write(&rig, "key", 300);
+        rig.call(&["wait"]).assert_success();
+        relay.log().says("[kafka_client_added]")
+    });
     // Open connections stay logged in.
     user.set_password("pearl-two").unwrap();
     write_until(&rig, &relay, "key", "[kafka_client_not_added] … SASL … max.clients");
