@@ -1,5 +1,7 @@
 //! The heap stays level while connections and topics come and go.
 
+use std::ops::Range;
+
 use walpost_testkit::relay::Relay;
 
 use super::{MB, release_binary};
@@ -9,6 +11,9 @@ const ROUNDS: u32 = 1_000;
 
 /// The rounds in which the allocator and the buffers reach their size.
 const WARM_UP: u32 = 200;
+
+/// The number of rounds whose median is compared.
+const SAMPLES: usize = 21;
 
 /// Less than 4 kB for each later round. Each destroyed Kafka client leaves 192 bytes of a queue that librdkafka created,
 /// and a reconnect with exactly once destroys eight.
@@ -32,11 +37,21 @@ fn heap(relay: &Relay) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
 }
 
+/// Runs rounds, and returns the median of the heap after the last ones. A single sample varies by a megabyte.
+fn heap_after(relay: &Relay, rounds: Range<u32>, round: &mut impl FnMut(u32)) -> u64 {
+    let mut samples = Vec::new();
+    for number in rounds {
+        round(number);
+        samples.push(heap(relay));
+    }
+    let mut last = samples.split_off(samples.len() - SAMPLES);
+    last.sort_unstable();
+    last[SAMPLES / 2]
+}
+
 fn assert_level(relay: &Relay, mut round: impl FnMut(u32)) {
-    (0..WARM_UP).for_each(&mut round);
-    let before = heap(relay);
-    (WARM_UP..ROUNDS).for_each(&mut round);
-    let after = heap(relay);
+    let before = heap_after(relay, 0..WARM_UP, &mut round);
+    let after = heap_after(relay, WARM_UP..ROUNDS, &mut round);
     println!("the heap went from {before} to {after} bytes");
     assert!(after < before + GROWTH, "the heap grew from {before} to {after} bytes");
 }
