@@ -16,7 +16,7 @@ use crate::client::create_topic::{NewTopic, Refusal};
 use crate::client::release;
 use crate::oauth::Authenticated;
 use crate::producer::is_legal_topic;
-use crate::reader::{ReadError, check_partition};
+use crate::reader::{ReadError, broker_ids, check_partition};
 use crate::settings::Settings;
 
 /// The settings of an internal topic, and the words that messages use for its contents.
@@ -72,15 +72,27 @@ pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -
     let config = spec.config;
     let created = tokio::task::spawn_blocking(move || create_within_policy(&owned_settings, &name, config)).await;
     let created = created.unwrap_or_else(|error| Err(Refusal { code: Code::Unknown, reason: error.to_string() }));
-    let deadline = Instant::now() + ADMIN_TIMEOUT;
-    while matches!(created, Ok(true)) && describe(&admin, topic, deadline).await.is_none() && Instant::now() < deadline
-    {
-        // Kafka does not signal when the other brokers have learned of the topic, so poll.
-        tokio::time::sleep(POLL_INTERVAL).await;
+    if matches!(created, Ok(true)) {
+        await_all_brokers(settings, &admin, topic).await;
     }
     // Dropping the client joins its thread, which may be asleep for 100 ms.
     tokio::task::spawn_blocking(move || drop(admin));
     created.map_err(|Refusal { code, reason }| create_error(&bootstrap_argument(settings), topic, spec, code, &reason))
+}
+
+/// Waits until each broker knows a new topic, or until the timeout. The next client may ask any of them, and would
+/// report the topic as missing. Kafka does not signal when a broker has learned of it, so this polls.
+async fn await_all_brokers(settings: &Settings, admin: &AdminClient<DefaultClientContext>, topic: &str) {
+    let deadline = Instant::now() + ADMIN_TIMEOUT;
+    let settings = settings.clone();
+    let name = topic.to_owned();
+    // The topic's next reader reports brokers that do not respond.
+    let Ok(Ok(brokers)) = tokio::task::spawn_blocking(move || broker_ids(&settings, &name)).await else { return };
+    for broker in brokers {
+        while Instant::now() < deadline && describe(admin, Some(broker), topic, deadline).await.is_none() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Confluent Cloud and MSK Serverless refuse the settings that only make compaction run sooner.
@@ -242,7 +254,7 @@ pub(crate) async fn check(settings: &Settings, topic: &str, spec: &TopicSpec) ->
 
 async fn check_settings(settings: &Settings, topic: &str, spec: &TopicSpec, replicas: usize) -> Vec<Finding> {
     let Ok(admin) = admin(settings) else { return Vec::new() };
-    let found = describe(&admin, topic, Instant::now() + ADMIN_TIMEOUT).await;
+    let found = describe(&admin, None, topic, Instant::now() + ADMIN_TIMEOUT).await;
     tokio::task::spawn_blocking(move || drop(admin));
     let subject = format!("topic \"{topic}\"");
     let Some(config) = found else {
@@ -333,9 +345,15 @@ fn settings_findings(
 }
 
 /// Returns the topic's settings, or `None` if they cannot be read, for example because the topic does not exist.
-async fn describe(admin: &AdminClient<DefaultClientContext>, topic: &str, deadline: Instant) -> Option<ConfigResource> {
+/// Without a broker's ID, librdkafka chooses one.
+async fn describe(
+    admin: &AdminClient<DefaultClientContext>,
+    broker: Option<i32>,
+    topic: &str,
+    deadline: Instant,
+) -> Option<ConfigResource> {
     let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(100));
-    let options = AdminOptions::new().request_timeout(Some(left));
+    let options = AdminOptions::new().request_timeout(Some(left)).broker_id(broker);
     let results = admin.describe_configs([&ResourceSpecifier::Topic(topic)], &options).await.ok()?;
     // rdkafka discards the error for an individual resource and returns it with no entries.
     results.into_iter().flatten().find(|config| !config.entries.is_empty())

@@ -17,6 +17,7 @@ use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
+use rdkafka::metadata::MetadataBroker;
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use tracing::debug;
 
@@ -208,6 +209,14 @@ pub(crate) fn check_partition(settings: &Settings, topic: &str, partition: i32) 
     let consumer = connect(settings, None, topic)?;
     let (_, replicas) = first_partition(partitions_with_replicas(&consumer, topic, |id| id == partition)?, topic)?;
     end_offset(&consumer, topic, partition).map(|_| replicas)
+}
+
+/// Returns the IDs of the live brokers. The topic only keeps the response small, and need not exist.
+pub(crate) fn broker_ids(settings: &Settings, topic: &str) -> Result<Vec<i32>, ReadError> {
+    let consumer = connect(settings, None, topic)?;
+    let metadata =
+        consumer.fetch_metadata(Some(topic), FIRST_RESPONSE_TIMEOUT).map_err(|error| failed(topic, &error))?;
+    Ok(metadata.brokers().iter().map(MetadataBroker::id).collect())
 }
 
 fn first_partition<T>(partitions: Vec<T>, topic: &str) -> Result<T, ReadError> {
