@@ -1,8 +1,10 @@
 //! The main job against Kafka 3.5.2.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use walpost_testkit::checker::Repeats;
+use walpost_testkit::delay::Delay;
 use walpost_testkit::relay::Says as _;
 use walpost_testkit::servers::{Kafka, shared_postgres};
 
@@ -52,4 +54,24 @@ fn check_refuses_what_this_release_cannot_do() {
     drop(relay);
     rig.keep_all_in_kafka();
     rig.call(&["check"]).assert_said(5, &["error: [kafka_too_old]"]);
+}
+
+/// With a static quorum, one broker can reach the controller through a slow link.
+#[test]
+#[ignore = "slow: starts two more brokers"]
+fn init_waits_for_a_broker_that_learns_late_of_its_topics() {
+    let first = Kafka::builder().kafka_3().start().unwrap();
+    let link = Delay::start().unwrap();
+    link.set_upstream(first.controller_port());
+    let voters = format!("1@{}", link.address());
+    let second = Kafka::builder().kafka_3().beside(&first).property("controller.quorum.voters", &voters);
+    let _second = second.start().unwrap();
+    link.set_round_trip(Duration::from_secs(1));
+    // A client asks a random broker.
+    for _ in 0..5 {
+        let mut rig = Rig::with_tables_on(shared_postgres(), first.endpoint(), "kafka_3_late", &["public.outbox"]);
+        rig.keep_all_in_kafka();
+        rig.call(&["init"]).assert_success();
+        rig.call(&["dlq", "list"]).assert_success();
+    }
 }

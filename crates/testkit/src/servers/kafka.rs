@@ -162,6 +162,12 @@ impl Kafka {
         self.proxied_port
     }
 
+    /// Returns the port of the cluster's controller.
+    #[must_use]
+    pub fn controller_port(&self) -> u16 {
+        self.controller
+    }
+
     /// Returns the certificates, if the broker has a `SASL_SSL` listener.
     #[must_use]
     pub fn certificates(&self) -> Option<&Certificates> {
