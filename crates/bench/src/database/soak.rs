@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use walpost_testkit::cost::PAYLOAD;
 use walpost_testkit::ordinary::{Mode, Ordinary, ROUTE, Role};
 use walpost_testkit::relay::Relay;
+use walpost_testkit::servers::wait_until;
 use walpost_testkit::workload::connection::{block_on, connect};
 
 use crate::TIMEOUT;
@@ -31,6 +32,7 @@ struct Peaks {
 }
 
 pub(super) fn measure(shop: &mut Ordinary, mode: Mode, seconds: u32) -> Result<Measurements> {
+    enable_autovacuum(shop)?;
     shop.configure(|config| config.set("retention", "older_than", "'1m'").set("retention", "interval_ms", "10000"))?;
     shop.sql(Role::Owner, &format!("GRANT DELETE ON outbox TO {}", Role::Relay.name()))?;
     let relay = shop.start_instance()?;
@@ -49,6 +51,14 @@ pub(super) fn measure(shop: &mut Ordinary, mode: Mode, seconds: u32) -> Result<M
         .with(Metric::TableDrift, last.table / second.table)
         .with(Metric::SlotWalMb, last.wal)
         .with(Metric::SlotWalDrift, last.wal.zip(second.wal).map(|(last, second)| last / second)))
+}
+
+/// The server starts without autovacuum, which would disturb the counts of the other workloads.
+fn enable_autovacuum(shop: &Ordinary) -> Result<()> {
+    shop.sql(Role::Administrator, "ALTER SYSTEM SET autovacuum = on")?;
+    shop.sql(Role::Administrator, "SELECT pg_reload_conf()")?;
+    wait_until("autovacuum to be on", TIMEOUT, || shop.value("SHOW autovacuum").is_ok_and(|value| value == "on"))?;
+    Ok(())
 }
 
 /// Commits events at the fixed rate, and samples the sizes each second.
