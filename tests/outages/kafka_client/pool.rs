@@ -215,10 +215,10 @@ fn refused_extra_login_only_delays_the_growth() {
     let mut user = log_in(&mut rig, &kafka);
     let relay = rig.start_streaming();
     // A backlog of several bursts could fill the pool before the password changes.
-    eventually("a second client", || {
+    eventually("four clients", || {
         write(&rig, "key", 300);
         rig.call(&["wait"]).assert_success();
-        relay.log().says("[kafka_client_added]")
+        relay.log().says("[kafka_client_added] … clients=4")
     });
     // Open connections stay logged in.
     user.set_password("pearl-two").unwrap();
