@@ -213,7 +213,7 @@ impl Session {
     /// Runs a statement and returns all of its rows.
     pub(crate) async fn query(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<Vec<Row>, Error> {
         // Callers await many statements together, so these large futures are kept off the stack.
-        if self.local_settings.is_some() {
+        if self.is_stateless() {
             return Box::pin(self.query_unnamed(statement, parameters)).await;
         }
         Box::pin(self.with_timeout(self.client.query_typed(statement, &pooled::typed(parameters)))).await
@@ -227,7 +227,7 @@ impl Session {
         statement: &'static str,
         parameters: &[Parameter<'_>],
     ) -> Result<Vec<Row>, Error> {
-        if self.local_settings.is_some() {
+        if self.is_stateless() {
             return self.query(statement, parameters).await;
         }
         let cached = self.prepared().get(statement).cloned();
