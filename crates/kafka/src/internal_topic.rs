@@ -80,8 +80,8 @@ pub(crate) async fn create(settings: &Settings, topic: &str, spec: &TopicSpec) -
     created.map_err(|Refusal { code, reason }| create_error(&bootstrap_argument(settings), topic, spec, code, &reason))
 }
 
-/// Waits until each broker knows a new topic, or until the timeout. The next client may ask any of them, and would
-/// report the topic as missing. Kafka does not signal when a broker has learned of it, so this polls.
+/// Waits until each broker knows a new topic, or until the timeout. Otherwise the next client could ask a broker that
+/// lags, and report the topic as missing. Kafka does not signal when a broker has learned of a topic, so this polls.
 async fn await_all_brokers(settings: &Settings, admin: &AdminClient<DefaultClientContext>, topic: &str) {
     let deadline = Instant::now() + ADMIN_TIMEOUT;
     let settings = settings.clone();
