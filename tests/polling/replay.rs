@@ -56,7 +56,7 @@ fn replays_sent_rows_from_the_table_and_the_archive() {
 fn commands_leave_no_lock_on_a_pooled_connection() {
     const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON pg_database.oid = database \
                          WHERE locktype = 'advisory' AND datname = current_database()";
-    let pooler = PgBouncer::start(shared_postgres()).unwrap();
+    let pooler = PgBouncer::start_without_reset(shared_postgres()).unwrap();
     let mut rig = Polling::ready("poll_pooled_locks");
     let url = pooler.url(rig.database.name());
     rig.set("source", "url", &toml_string(&url));

@@ -32,6 +32,19 @@ impl PgBouncer {
     ///
     /// Fails if PgBouncer cannot be installed, or does not start.
     pub fn start(server: &PostgresEndpoint) -> Result<Self> {
+        Self::start_with_reset_query(server, "DISCARD ALL")
+    }
+
+    /// Like [`PgBouncer::start`], but session state stays on the server connections, as it does by default.
+    ///
+    /// # Errors
+    ///
+    /// Same as [`PgBouncer::start`].
+    pub fn start_without_reset(server: &PostgresEndpoint) -> Result<Self> {
+        Self::start_with_reset_query(server, "")
+    }
+
+    fn start_with_reset_query(server: &PostgresEndpoint, reset_query: &str) -> Result<Self> {
         install_dependencies(&[Need::PgBouncer])?;
         // Like PostgreSQL, PgBouncer refuses to run as root.
         let account = Account::for_server()?;
@@ -40,7 +53,7 @@ impl PgBouncer {
         write_file(&users, "\"postgres\" \"\"\n")?;
         let (daemon, port) = daemon::first_start(SERVER, "Address already in use", &log, |_| {
             let port = ports::free()?;
-            write_file(&file, &configuration(server, port, &users))?;
+            write_file(&file, &configuration(server, port, &users, reset_query))?;
             if let Some(account) = &account {
                 [dir.path(), &file, &users].into_iter().try_for_each(|path| account.make_owner_of(path))?;
             }
@@ -79,7 +92,7 @@ impl Drop for PgBouncer {
     }
 }
 
-fn configuration(server: &PostgresEndpoint, port: u16, users: &Path) -> String {
+fn configuration(server: &PostgresEndpoint, port: u16, users: &Path, reset_query: &str) -> String {
     let (server_host, server_port, users) = (server.host(), server.port(), users.display());
     format!(
         "[databases]
@@ -94,7 +107,7 @@ auth_file = {users}
 auth_user = postgres
 pool_mode = transaction
 default_pool_size = 2
-server_reset_query = DISCARD ALL
+server_reset_query = {reset_query}
 server_reset_query_always = 1
 ; By default, clients would be rejected for 15 seconds after the server was unreachable.
 server_login_retry = 1
