@@ -39,7 +39,7 @@ const WORKLOADS: &[(&str, usize, &[&str])] = &[
     ("deferral", 1, &["added_p99_ms", "backlog_ratio"]),
     ("database", 1, &["connections", "statements_per_second", "server_cpu_percent"]),
     ("fill", 1, &["automatic_fill_seconds", "manual_fill_seconds"]),
-    ("soak", 1, &["latency_drift", "memory_drift", "table_drift", "slot_wal_drift"]),
+    ("soak", 1, &["latency_drift", "tail_latency_drift", "memory_drift", "table_drift", "slot_wal_drift"]),
     ("destinations", 3, &["events_per_second"]),
     ("poll-drain", 3, POLL_METRICS),
     ("poll-10-keys", 2, POLL_METRICS),

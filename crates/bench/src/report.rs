@@ -113,7 +113,7 @@ impl Report {
         self.peer = testbed.peer.get().cloned();
         match &mut self.polling {
             Some(polling) if contest.workload.is_polling() => {
-                (polling.minutes, polling.peer) = (self.minutes, testbed.namastack.get().cloned());
+                polling.peer = testbed.namastack.get().cloned();
                 polling.contests.push(contest);
             }
             _ if contest.workload == Workload::Cluster => {

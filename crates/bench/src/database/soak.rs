@@ -31,6 +31,18 @@ struct Peaks {
     wal: Option<f64>,
 }
 
+/// The milliseconds from the insert to the broker's timestamp, in one third of the time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Latency {
+    median: f64,
+    p99: f64,
+}
+
+struct Delivery {
+    inserted_at_ms: f64,
+    latency_ms: f64,
+}
+
 pub(super) fn measure(shop: &mut Ordinary, mode: Mode, seconds: u32) -> Result<Measurements> {
     enable_autovacuum(shop)?;
     shop.configure(|config| config.set("retention", "older_than", "'1m'").set("retention", "interval_ms", "10000"))?;
@@ -41,10 +53,12 @@ pub(super) fn measure(shop: &mut Ordinary, mode: Mode, seconds: u32) -> Result<M
     let second = block_on(write(shop, &relay, mode, events))?;
     let last = block_on(write(shop, &relay, mode, events))?;
 
-    let [_, second_latency, last_latency] = median_latencies(shop, events as usize)?;
+    let [_, second_latency, last_latency] = latencies(shop, events as usize)?;
     Ok(Measurements::default()
-        .with(Metric::P50Ms, last_latency)
-        .with(Metric::LatencyDrift, last_latency / second_latency)
+        .with(Metric::P50Ms, last_latency.median)
+        .with(Metric::LatencyDrift, last_latency.median / second_latency.median)
+        .with(Metric::P99Ms, last_latency.p99)
+        .with(Metric::TailLatencyDrift, last_latency.p99 / second_latency.p99)
         .with(Metric::PeakMb, last.memory)
         .with(Metric::MemoryDrift, last.memory / second.memory)
         .with(Metric::TableMb, last.table)
@@ -82,22 +96,23 @@ async fn write(shop: &Ordinary, relay: &Relay, mode: Mode, events: u32) -> Resul
     Ok(peaks)
 }
 
-/// Returns the median milliseconds from the insert to the broker's timestamp, for each third. Fails unless all arrive.
-fn median_latencies(shop: &Ordinary, events: usize) -> Result<[f64; 3]> {
+/// Returns the latency of each third, which has this many events. Fails unless all arrive.
+fn latencies(shop: &Ordinary, events: usize) -> Result<[Latency; 3]> {
     let mut consumer = shop.consumer(ROUTE)?;
-    let mut times = Vec::new();
+    let mut deliveries = Vec::new();
     for record in consumer.read_count(3 * events, TIMEOUT)? {
         let payload: serde_json::Value = serde_json::from_str(&record.value_text())?;
-        let inserted = payload["at"].as_f64().context("a payload has no time")?;
+        let inserted_at_ms = payload["at"].as_f64().context("a payload has no time")?;
         // The broker rounds down to a millisecond.
-        let appended = record.timestamp_ms.context("a record has no time")? as f64 + 0.5;
-        times.push((inserted, appended - inserted));
+        let appended_at_ms = record.timestamp_ms.context("a record has no time")? as f64 + 0.5;
+        deliveries.push(Delivery { inserted_at_ms, latency_ms: appended_at_ms - inserted_at_ms });
     }
-    times.sort_by(|one, other| one.0.total_cmp(&other.0));
-    let mut medians = [0.0; 3];
-    for (median, third) in medians.iter_mut().zip(times.chunks_mut(events)) {
-        third.sort_by(|one, other| one.1.total_cmp(&other.1));
-        *median = third[events / 2].1;
+    deliveries.sort_by(|one, other| one.inserted_at_ms.total_cmp(&other.inserted_at_ms));
+    let mut latencies = [Latency::default(); 3];
+    for (latency, third) in latencies.iter_mut().zip(deliveries.chunks_mut(events)) {
+        third.sort_by(|one, other| one.latency_ms.total_cmp(&other.latency_ms));
+        latency.median = third[events / 2].latency_ms;
+        latency.p99 = third[events * 99 / 100].latency_ms;
     }
-    Ok(medians)
+    Ok(latencies)
 }

@@ -29,6 +29,8 @@ const ROUND_TRIPS: &[Metric] = &[
 const SOAK: &[Metric] = &[
     Metric::P50Ms,
     Metric::LatencyDrift,
+    Metric::P99Ms,
+    Metric::TailLatencyDrift,
     Metric::PeakMb,
     Metric::MemoryDrift,
     Metric::TableMb,

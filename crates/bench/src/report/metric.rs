@@ -64,6 +64,7 @@ pub(crate) enum Metric {
     TableMb,
     SlotWalMb,
     LatencyDrift,
+    TailLatencyDrift,
     MemoryDrift,
     TableDrift,
     SlotWalDrift,
@@ -163,7 +164,7 @@ impl Metric {
             | Self::StartRoundTrips => "round trips to the database, one after another",
             Self::TableMb => "largest size of the outbox with its indexes",
             Self::SlotWalMb => "most WAL that the slot retained",
-            Self::LatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => {
+            Self::LatencyDrift | Self::TailLatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => {
                 "the last third of the time, divided by the second"
             }
             Self::MostLogins => "new connections of the job that opens most",
@@ -238,7 +239,9 @@ impl Metric {
             Self::StartRoundTrips => ("start to first event", 0),
             Self::TableMb => ("table MB", 1),
             Self::SlotWalMb => ("retained WAL MB", 1),
-            Self::LatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => ("drift", 2),
+            Self::LatencyDrift | Self::TailLatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => {
+                ("drift", 2)
+            }
             Self::MostLogins => ("most logins", 0),
             Self::StartGrowth => ("start", 1),
             Self::CheckGrowth => ("check", 1),

@@ -25,7 +25,6 @@ const COMPARISONS: &[(&str, Workload, Workload, Contestant)] = &[
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Polling {
     pub(super) command: String,
-    pub(super) minutes: u64,
     pub(super) facts: Vec<(String, String)>,
     /// namastack's versions and settings, if it ran.
     pub(super) peer: Option<String>,
@@ -49,7 +48,7 @@ impl Polling {
 /// Formats the results as Markdown.
 impl fmt::Display for Polling {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Measured with `{}` in {} minutes.\n", self.command, self.minutes)?;
+        writeln!(f, "Measured with `{}`.\n", self.command)?;
         let facts = self.facts.iter().cloned().chain(self.peer.clone().map(|peer| ("namastack".to_owned(), peer)));
         table(f, &["environment", "details"], facts.map(|(name, fact)| vec![name, fact]))?;
         let metrics = [Metric::EventsPerSecond, Metric::SecondHalfPerSecond];
