@@ -131,9 +131,13 @@ impl Concern {
                     .cause(format!("its `where` excludes {} of the gap, which would overtake older rows", rows(count)))
                     .hint("widen `where` under [outbox.backfill]")
             }
-            Self::Pruned => Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows").cause(
-                format!("those of {name} were pruned or accepted, but guard.rows_are_kept does not rule out others"),
-            ),
+            Self::Pruned => {
+                let cause = format!(
+                    "walpost's history explains the deletes from {name}, but the statistics can miss other removals, \
+                     and guard.rows_are_kept is not set"
+                );
+                Diagnostic::new(codes::FILL_ROWS_DELETED, "the statistics show deleted rows").cause(cause)
+            }
             Self::MessagesLost => may_lose(codes::FILL_MESSAGES_LOST).cause("logical messages exist only in the WAL"),
             Self::TablesRemoved(ref tables) => may_lose(codes::FILL_ROWS_MAYBE_DELETED).cause(format!(
                 "{tables} was truncated, dropped, detached, rewritten or removed from the configuration in the gap or \
