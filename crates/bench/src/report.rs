@@ -13,6 +13,8 @@ mod metric;
 mod network;
 mod page;
 mod polling;
+#[cfg(test)]
+mod readme;
 mod spread;
 mod summary;
 
