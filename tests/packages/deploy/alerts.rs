@@ -1,5 +1,7 @@
 //! The Prometheus alert rules.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 use walpost_testkit::servers::Tool;
 
@@ -39,6 +41,17 @@ fn alerts_link_to_runbook_entries() {
         let link = &rule["annotations"]["runbook_url"];
         assert!(entries.iter().any(|entry| link == entry), "{}: {link}", rule["alert"]);
     }
+}
+
+#[test]
+fn production_page_lists_exactly_the_critical_alerts() {
+    let page = read("docs/production.md");
+    let (_, rest) = page.split_once("| Critical alert |").unwrap();
+    let rows = rest.lines().skip(2).take_while(|line| line.starts_with('|'));
+    let listed: BTreeSet<&str> = rows.map(|row| row.split('`').nth(1).unwrap()).collect();
+    let rules = rules();
+    let critical = rules.iter().filter(|rule| rule["labels"]["severity"] == "critical");
+    assert_eq!(listed, critical.map(|rule| rule["alert"].as_str().unwrap()).collect());
 }
 
 #[test]
