@@ -117,8 +117,9 @@ impl Site {
         self.write("walpost.toml", &config);
     }
 
+    /// Runs all SQL blocks of a step.
     fn run_sql(&self, server: &Postgres, heading: &str) {
-        self.write("step.sql", &block(heading, "sql"));
+        self.write("step.sql", &blocks(&step(heading), "sql").join("\n"));
         self.shell.run(&format!("psql '{}' -v ON_ERROR_STOP=1 -f step.sql", server.url("shop")));
     }
 
