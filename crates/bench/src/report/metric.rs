@@ -239,9 +239,8 @@ impl Metric {
             Self::StartRoundTrips => ("start to first event", 0),
             Self::TableMb => ("table MB", 1),
             Self::SlotWalMb => ("retained WAL MB", 1),
-            Self::LatencyDrift | Self::TailLatencyDrift | Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => {
-                ("drift", 2)
-            }
+            Self::LatencyDrift | Self::TailLatencyDrift => ("latency drift", 2),
+            Self::MemoryDrift | Self::TableDrift | Self::SlotWalDrift => ("size drift", 2),
             Self::MostLogins => ("most logins", 0),
             Self::StartGrowth => ("start", 1),
             Self::CheckGrowth => ("check", 1),
