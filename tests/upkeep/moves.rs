@@ -34,6 +34,22 @@ fn copied_progress_neither_shortens_a_fill_nor_lets_a_prune_delete() {
 }
 
 #[test]
+fn a_dump_in_the_same_cluster_gets_no_promise_for_older_rows() {
+    let (rig, _) = events_rig("moves_same_cluster");
+    rig.init();
+    insert(&rig, "published", 1, "0");
+    rig.catch_up();
+    rig.drop_slot();
+    insert(&rig, "backdated", 1, "1 day");
+    let fill = "repair --fill --by created_at --since 0s";
+    call(&rig, fill).assert_said(0, &["loses no row"]);
+    // Loading a dump gives the record a new xmin, and leaves the checkpoint in the cluster's history.
+    rig.sql("UPDATE walpost.origin SET settled_xid = settled_xid");
+    call(&rig, fill).assert_said(0, &["LOSES any unpublished rows among the 1 row"]);
+    call(&rig, "repair --fill --by created_at --since 2d --yes").assert_said(0, &["loses no row", "2 rows published"]);
+}
+
+#[test]
 fn a_sequence_that_is_behind_is_advanced_before_a_row_is_parked() {
     let (mut rig, _) = events_rig("moves_sequence");
     rig.configure(|config| config.outbox_key("headers_column", r#""headers""#));

@@ -197,11 +197,25 @@ impl GapAnalysis {
         chosen.filter(|gap| !self.deferred.contains(&gap.table.name)).collect()
     }
 
-    /// Counts the rows before the gap that no checkpoint shows to have been published.
+    /// Counts the rows before the gap that nothing shows to have been published.
+    ///
+    /// The checkpoint's time alone proves nothing for a time column, because a row can commit long after its time. That
+    /// matters after a dump was loaded into the same cluster, where the checkpoint is valid but the horizon is not.
     pub(crate) fn unverified_older_rows(&self, diagnosis: &Diagnosis) -> i64 {
-        let older = self.outboxes.iter().filter_map(OutboxAnalysis::tally).map(|tally| tally.older);
-        let is_covered = diagnosis.checkpoint_in_this_history().is_some_and(|stored| stored.commit_time.is_some());
-        if is_covered || diagnosis.horizon_before_upgrade.is_some() { 0 } else { older.sum() }
+        if diagnosis.horizon_before_upgrade.is_some() {
+            return 0;
+        }
+        let has_checkpoint = diagnosis.checkpoint_in_this_history().is_some_and(|stored| stored.commit_time.is_some());
+        let mut unverified = 0;
+        for outbox in &self.outboxes {
+            let Some(tally) = outbox.tally() else { continue };
+            let has_commit_times = outbox.choice.is_some_and(|choice| choice.source == Source::Commit);
+            let is_covered = has_checkpoint && (diagnosis.horizon.is_some() || has_commit_times);
+            if !is_covered {
+                unverified += tally.older;
+            }
+        }
+        unverified
     }
 
     async fn check_setup(
