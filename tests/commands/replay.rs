@@ -49,7 +49,13 @@ fn resends_only_published_rows() {
     assert_eq!(reconciled, "dead_lettered=2 erased=1 in_flight=1 matching=3 missing=1");
     rig.catch_up();
     rig.sql("UPDATE walpost.origin SET created_at = now() + '7 days', written_by = pg_current_xact_id()::text::int8");
-    call(&rig, "replay --since 9d --until 1h --key a")
+    let of_old_rows = "replay --since 9d --until 1h --key a";
+    let on_new_setup = call(&rig, of_old_rows);
+    on_new_setup.assert_said(0, &["1 event to resend"]);
+    assert!(!on_new_setup.log.contains("_unknown]"), "{on_new_setup:?}");
+    // After an upgrade, this table is from a later transaction than the DLQ.
+    rig.sql("UPDATE pg_attribute SET attnum = -1 WHERE attrelid = 'walpost.origin'::regclass AND attnum = -1");
+    call(&rig, of_old_rows)
         .assert_said(0, &["1 event to resend", "[replay_drops_unknown]", "[replay_erasures_unknown]"]);
     call(&rig, "replay --since 1h --include-unproven").assert_said(0, &["5 events to resend"]);
     assert_eq!(ids(&call(&rig, "tail --last 9 --no-follow --key erased --key open").records().unwrap()), ["-1"]);

@@ -80,9 +80,11 @@ pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Tim
     if !is_usable(session).await? {
         return Ok(None);
     }
-    // A new setup creates these tables in one transaction. So can a restore, but in the order of their names.
+    // A new setup creates the relay's tables in one transaction. So can a restore, but in the order of their names,
+    // which puts `origin` after `dropped` and `erased`. Each release's setup creates it before at least one of them.
     let query = "
-        SELECT CASE WHEN to_regclass('walpost.origin') < to_regclass('walpost.dropped') AND (
+        SELECT CASE WHEN to_regclass('walpost.origin')
+                         < greatest(to_regclass('walpost.dropped'), to_regclass('walpost.erased')) AND (
                         SELECT count(*) = 2 AND count(DISTINCT xmin::text) = 1 FROM pg_attribute
                         WHERE attnum = -1 AND attrelid IN (to_regclass('walpost.origin'), to_regclass('walpost.dead_letter')))
                     THEN '2000-01-01Z' ELSE min(created_at) END
