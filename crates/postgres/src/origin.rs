@@ -81,7 +81,7 @@ pub async fn first_recorded(session: &Session, relay: &str) -> Result<Option<Tim
         return Ok(None);
     }
     // A new setup creates the relay's tables in one transaction. So can a restore, but in the order of their names,
-    // which puts `origin` after `dropped` and `erased`. Each release's setup creates it before at least one of them.
+    // which puts `origin` after `dropped` and `erased`. `init` creates `origin` before `erased`.
     let query = "
         SELECT CASE WHEN to_regclass('walpost.origin')
                          < greatest(to_regclass('walpost.dropped'), to_regclass('walpost.erased')) AND (
