@@ -34,12 +34,22 @@ pub fn signer() -> Option<Signer> {
     None
 }
 
+/// Returns whether a token can be signed for this name. The endpoint of an Aurora global database has `global` in place
+/// of a region, and the SDKs accept `aws-global` as one.
+#[must_use]
+pub fn is_region(name: &str) -> bool {
+    let is_well_formed = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_well_formed && !name.to_ascii_lowercase().ends_with("global")
+}
+
 /// Returns the region in one of RDS's own host names.
 #[must_use]
 pub fn region_of(host: &str) -> Option<&str> {
     let labels: Vec<&str> = host.trim_end_matches('.').split('.').collect();
     match labels[..] {
-        [.., region, "rds", "amazonaws", "com"] | [.., "rds", region, "amazonaws", "com", "cn"] => Some(region),
+        [.., region, "rds", "amazonaws", "com"] | [.., "rds", region, "amazonaws", "com", "cn"] => {
+            is_region(region).then_some(region)
+        }
         _ => None,
     }
 }
@@ -53,5 +63,6 @@ mod tests {
         assert_eq!(region_of("shop.cluster-abc.eu-west-1.rds.amazonaws.com"), Some("eu-west-1"));
         assert_eq!(region_of("shop.abc.rds.cn-north-1.amazonaws.com.cn"), Some("cn-north-1"));
         assert_eq!(region_of("db.eu-west-1.example.com"), None);
+        assert_eq!(region_of("shop.global-abc.global.rds.amazonaws.com"), None);
     }
 }

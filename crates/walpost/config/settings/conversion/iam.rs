@@ -51,9 +51,7 @@ struct Regions {
 impl Regions {
     fn of<'a>(&'a self, host: &'a str) -> Option<&'a str> {
         let region = self.configured.as_deref().or_else(|| rds::region_of(host)).or(self.fallback.as_deref());
-        region.filter(|region| {
-            !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        })
+        region.filter(|region| rds::is_region(region))
     }
 }
 
@@ -81,4 +79,24 @@ fn obstacle(source: &raw::Source, connection: &ConnectionSettings, regions: &Reg
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_token_is_signed_for_the_region_global() {
+        const GLOBAL: &str = "shop.global-abc.global.rds.amazonaws.com";
+        for (configured, fallback, expected) in [
+            (None, Some("eu-west-1"), Some("eu-west-1")),
+            (Some("us-east-2"), Some("eu-west-1"), Some("us-east-2")),
+            (None, None, None),
+            (None, Some("aws-global"), None),
+            (Some("global"), None, None),
+        ] {
+            let regions = Regions { configured: configured.map(str::to_owned), fallback: fallback.map(str::to_owned) };
+            assert_eq!(regions.of(GLOBAL), expected, "{regions:?}");
+        }
+    }
 }
