@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use client::Client;
-pub(crate) use client::{FetchError, Server};
+pub(crate) use client::{FetchError, PLACEHOLDER_SUBJECT, Server};
 pub(crate) use login::Authorization;
 use walpost_core::diagnostics::row_error::RowError;
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
@@ -71,9 +71,12 @@ impl Registry {
         Self { shared: Arc::new(shared) }
     }
 
-    /// Fetches a subject's schema, without using or filling the cache.
+    /// Fetches a subject's schema over a new connection, without using or filling the cache. It uses the token with
+    /// which this instance would publish.
     pub(crate) async fn probe(&self, subject: &str) -> Result<(), FetchError> {
-        Client::default().fetch(&self.shared.server, subject, self.shared.version).await.map(drop)
+        let mut client = self.shared.client.lock().await;
+        client.disconnect();
+        client.fetch(&self.shared.server, subject, self.shared.version).await.map(drop)
     }
 
     fn start_fetch(&self, name: &str, subject: &mut Subject) {

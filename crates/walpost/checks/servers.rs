@@ -14,7 +14,7 @@ use crate::config::settings::SinkSettings;
 use crate::config::settings::Store;
 use crate::operations::endpoint::{self, Readiness};
 use crate::operations::{observed, sink_check, trial};
-use crate::registry::FetchError;
+use crate::registry::{FetchError, PLACEHOLDER_SUBJECT};
 
 /// The SQLSTATE `too_many_connections`.
 const TOO_MANY_CONNECTIONS: &str = "53300";
@@ -169,7 +169,7 @@ pub(super) async fn registries(context: &Context) -> Checked {
     for (outbox, pipeline) in context.configured.pipelines() {
         let Some(encoding) = &pipeline.encoding else { continue };
         let subject = encoding.only_subject(outbox.router.only_topic());
-        match encoding.schemas().probe(subject.as_deref().unwrap_or("walpost-check")).await {
+        match encoding.schemas().probe(subject.as_deref().unwrap_or(PLACEHOLDER_SUBJECT)).await {
             Ok(()) => {}
             Err(FetchError::Missing(_) | FetchError::Forbidden(_)) if subject.is_none() => {}
             Err(error) => {

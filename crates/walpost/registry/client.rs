@@ -16,6 +16,9 @@ use super::login::{Authorization, Login};
 
 const LIMITS: Limits = Limits { timeout: Duration::from_secs(10), max_bytes: 4 << 20 };
 
+/// The subject that a check requests if the real ones depend on the rows.
+pub(crate) const PLACEHOLDER_SUBJECT: &str = "walpost-check";
+
 /// The most schemas that one schema may refer to, directly or not.
 const MAX_REFERENCES: usize = 200;
 
@@ -107,6 +110,11 @@ pub(super) struct Client {
 }
 
 impl Client {
+    /// Makes the next request open a new connection. The token stays.
+    pub(super) fn disconnect(&mut self) {
+        self.http = None;
+    }
+
     /// Fetches and compiles a version of a subject, or its latest version.
     pub(super) async fn fetch(
         &mut self,
@@ -161,8 +169,9 @@ impl Client {
         }
         let response = self.send(server, headers, subject, version).await;
         let Response { status, body, .. } = response.map_err(|error| unavailable(&chain(&error)))?;
-        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            self.login.forget();
+        // A new token may have a permission that was granted since. No account needs one for the placeholder.
+        if status == StatusCode::UNAUTHORIZED || (status == StatusCode::FORBIDDEN && subject != PLACEHOLDER_SUBJECT) {
+            self.login.reject();
         }
         let is_missing = || {
             let error = serde_json::from_slice::<ErrorBody>(body.as_deref().unwrap_or_default());

@@ -6,7 +6,7 @@ use walpost_testkit::token_endpoint::TokenEndpoint;
 
 use crate::support::events::stop;
 use crate::support::registry::{BY_TYPE, Events, Mode, numbered, wait_until_held};
-use crate::support::rig::LIMIT;
+use crate::support::rig::{LIMIT, eventually};
 
 const SECRET: &str = "hunter2-of-the-registry";
 
@@ -122,4 +122,34 @@ fn oauth_outlasts_an_outage_and_sends_the_headers_of_confluent_cloud() {
     let sent = ["authorization", "target-sr-cluster", "confluent-identity-pool-id"]
         .map(|name| registry.last_header(name).unwrap());
     assert_eq!(sent, [format!("Bearer {token}").as_str(), "lsrc-1", "pool-2"]);
+}
+
+#[test]
+#[ignore = "slow: waits for several takeover checks"]
+fn standby_keeps_its_token_and_replaces_a_rejected_one_once() {
+    let mut events = Events::new("registry_tokens", Mode::Wal);
+    let registry = StubRegistry::start().unwrap();
+    let certificates = Certificates::make(events.walpost.folder()).unwrap();
+    let endpoint = TokenEndpoint::start(&certificates, "relay", SECRET, LIMIT * 30).unwrap();
+    let active = events.start_streaming();
+    let keys = format!(
+        "{BY_TYPE}, token_url = {:?}, client_id = 'relay', client_secret = {SECRET:?}, ca_file = {:?}",
+        endpoint.url(),
+        certificates.authority
+    );
+    events.use_registry(&registry.url(), &keys);
+    events.configure(|config| config.set("http", "stalled_after_ms", "1000"));
+    let standby = events.start();
+    let wait_for_checks = |count: usize| {
+        let before = registry.requests();
+        eventually("takeover checks", || registry.requests() >= before + count);
+    };
+    wait_for_checks(3);
+    assert_eq!(endpoint.state().issued.len(), 1);
+    registry.require("something else");
+    standby.wait_for_log("[takeover_check_failed]", LIMIT).unwrap();
+    wait_for_checks(4);
+    assert_eq!(endpoint.state().issued.len(), 2);
+    stop(standby);
+    stop(active);
 }
