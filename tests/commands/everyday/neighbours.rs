@@ -30,11 +30,12 @@ fn the_manuals_role_for_on_call_sees_health_but_no_payload() {
         call(&shop, "wait").assert_success();
         call_on_call(&shop, "status").assert_said(10, &["status: … unknown", "[status_limited]"]);
 
+        administer("CREATE TABLE IF NOT EXISTS walpost.sequence (aggregate_id text)").unwrap();
         administer(grants).unwrap();
         let status = call_on_call(&shop, "status");
         status.assert_said(0, &["healthy, no problems found", "[status_limited]"]);
         assert_eq!(call_on_call(&shop, "check").code(), Some(5));
-        for secret in ["payload FROM outbox", "insert_message FROM walpost.dead_letter"] {
+        for secret in ["payload FROM outbox", "insert_message FROM walpost.dead_letter", "1 FROM walpost.sequence"] {
             administer(&format!("SET ROLE oncall; SELECT {secret}")).unwrap_err();
         }
 
