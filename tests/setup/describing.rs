@@ -14,6 +14,7 @@ use walpost_testkit::checker::{Repeats, Truth};
 use walpost_testkit::relay::Says;
 use walpost_testkit::servers::shared_postgres;
 
+use crate::support::polling::Polling;
 use crate::support::rig::{LIMIT, Rig, eventually, sleep_for};
 
 /// Logged each time the relay reads a table's description.
@@ -37,6 +38,54 @@ fn use_ordinary_role(rig: &mut Rig) -> String {
 fn catalog_sessions(rig: &Rig, role: &str) -> Vec<String> {
     let query = format!("SELECT pid FROM pg_stat_activity WHERE usename = '{role}' AND query LIKE '%pg_enum%'");
     rig.sql(&query).into_iter().flatten().collect()
+}
+
+/// Waits for the relay's catalog session while it has not queried the catalog yet, and returns its pid. Its last
+/// statement is then the one with which each session starts.
+fn unused_catalog_session(rig: &Rig, role: &str) -> String {
+    let query = format!(
+        "SELECT pid FROM pg_stat_activity WHERE usename = '{role}' AND state = 'idle' \
+         AND query LIKE '%default_transaction_read_only%' AND state_change < now() - interval '1 s'"
+    );
+    let mut pids = Vec::new();
+    eventually("an unused catalog session", || {
+        pids = rig.sql(&query).concat();
+        pids.len() == 1
+    });
+    pids.remove(0)
+}
+
+#[test]
+fn first_event_needs_no_new_login() {
+    let mut rig = Rig::ready("no_login", &["public.outbox"]);
+    let role = use_ordinary_role(&mut rig);
+    let relay = rig.start_streaming();
+    // The relay also replaces a session that has ended, without waiting for an event.
+    let first = unused_catalog_session(&rig, &role);
+    rig.sql(&format!("SELECT pg_terminate_backend({first})"));
+    eventually("a new catalog session", || unused_catalog_session(&rig, &role) != first);
+    rig.sql(&format!("ALTER ROLE {role} NOLOGIN"));
+    rig.insert("key", 0, 10);
+    rig.assert_delivered(Repeats::Forbidden);
+    assert!(!relay.log().says(DESCRIBE_FAILED), "{}", relay.log());
+}
+
+#[test]
+fn first_polled_event_needs_no_new_login() {
+    let mut rig = Polling::ready("no_poll_login");
+    let role = format!("{}_role", rig.database.name());
+    rig.sql(&format!("CREATE ROLE {role} LOGIN"));
+    rig.call(&["init", "--grant-to", &role]).assert_success();
+    let url = shared_postgres().url_for(&role, None, rig.database.name());
+    rig.set("source", "url", &format!("{url:?}"));
+    let _relay = rig.start_polling();
+    let lasting = format!(
+        "SELECT count(*) >= 4 FROM pg_stat_activity WHERE usename = '{role}' AND backend_start < now() - interval '2 s'"
+    );
+    eventually("the sessions for leases, reads, writes and metrics", || rig.value(&lasting) == "t");
+    rig.sql(&format!("ALTER ROLE {role} NOLOGIN"));
+    rig.write(1, 10, 2);
+    rig.wait_until_all_sent();
 }
 
 #[test]
@@ -88,8 +137,10 @@ fn stream_stays_connected_and_resumes_after_failed_queries() {
     rig.configure(|config| config.set("source", "wal_sender_timeout_ms", "3000"));
     let relay = rig.start_streaming();
     let walsender = rig.walsender();
+    let catalog_session = unused_catalog_session(&rig, &role);
     // The limit does not affect open sessions.
     rig.sql(&format!("ALTER ROLE {role} CONNECTION LIMIT 0"));
+    rig.sql(&format!("SELECT pg_terminate_backend({catalog_session}, 60000)"));
     let running = rig.workload().writers(2).pause(Duration::from_millis(20)).start();
     let refused = relay.wait_for_log(DESCRIBE_FAILED, LIMIT).unwrap();
     for part in ["public.outbox", "too many connections", "[SQLSTATE 53300]"] {

@@ -34,7 +34,7 @@ use walpost_core::wal::internal::{NameLookup, NameRequest};
 
 use crate::client::connection::{ConnectionSettings, Endpoint};
 use crate::client::error::Error;
-use crate::client::sql::{Session, field};
+use crate::client::sql::{Session, Watcher, field};
 
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -90,6 +90,15 @@ impl CatalogReader {
     #[must_use]
     pub fn new(connection: ConnectionSettings, endpoint: Endpoint) -> Self {
         Self { connection, endpoint, session: None }
+    }
+
+    /// Unstable. Opens the session before its first use, unless it is open. The watcher reports when it ends.
+    ///
+    /// # Errors
+    /// The server is unreachable, or rejected the connection.
+    #[doc(hidden)]
+    pub async fn connect(&mut self) -> Result<Watcher, Error> {
+        Ok(self.session().await?.watcher())
     }
 
     /// Returns the open session, or connects if there is none.

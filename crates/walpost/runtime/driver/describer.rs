@@ -25,6 +25,9 @@ use crate::telemetry::events;
 /// this limits the load on the server and adds at most this much latency.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The pause before an idle describer replaces a session that has ended or could not be opened.
+const RECONNECT_PAUSE: Duration = Duration::from_secs(5);
+
 /// A handle to the task that reads table descriptions.
 #[derive(Debug)]
 pub struct Describer {
@@ -94,13 +97,22 @@ impl Describer {
     /// Starts the task for this catalog.
     ///
     /// Must be called within a `LocalSet`. Dropping the describer cancels the task, even during a query.
-    pub fn start<D: Describe + 'static>(mut catalog: D, mut timeouts: DescribeTimeouts<D::Error>) -> Self {
+    pub fn start<D: Describe + 'static>(catalog: D, timeouts: DescribeTimeouts<D::Error>) -> Self {
+        Self::start_with(catalog, timeouts, async |_, incoming| incoming.recv().await)
+    }
+
+    /// Like [`start`](Self::start). `next_request` waits for a request, and can use the catalog meanwhile.
+    fn start_with<D: Describe + 'static>(
+        mut catalog: D,
+        mut timeouts: DescribeTimeouts<D::Error>,
+        next_request: impl AsyncFn(&mut D, &mut mpsc::Receiver<Request>) -> Option<Request> + 'static,
+    ) -> Self {
         let (requests, mut incoming) = mpsc::channel(1);
         let (outgoing, responses) = mpsc::channel(1);
         tokio::task::spawn_local(async move {
             let work = async {
                 let mut next_recheck_at = Instant::now();
-                while let Some(request) = incoming.recv().await {
+                while let Some(request) = next_request(&mut catalog, &mut incoming).await {
                     if matches!(&request, Request::Name(request) if request.is_recheck) {
                         if Instant::now() < next_recheck_at {
                             sleep_until(next_recheck_at).await;
@@ -195,5 +207,28 @@ pub fn describer_for(settings: &Settings, endpoint: &Endpoint, seed: u64) -> Des
     let catalog = CatalogReader::new(source.connection().clone(), endpoint.clone());
     let backoff = Backoff::new(retry.initial(), retry.max(), seed);
     let is_silence = |error: &PostgresError| !matches!(error, PostgresError::Server { .. });
-    Describer::start(catalog, DescribeTimeouts { backoff, silence: source.wal_sender_timeout(), is_silence })
+    let timeouts = DescribeTimeouts { backoff, silence: source.wal_sender_timeout(), is_silence };
+    Describer::start_with(catalog, timeouts, stay_connected_until_request)
+}
+
+/// Keeps the catalog's session open, so that an event needs no new login. A server refuses logins during a smart
+/// shutdown or when it is full, while the application's open sessions still write events.
+async fn stay_connected_until_request(
+    catalog: &mut CatalogReader,
+    incoming: &mut mpsc::Receiver<Request>,
+) -> Option<Request> {
+    loop {
+        // The error is reported if it still occurs for a request.
+        let watcher = catalog.connect().await.ok();
+        let reconnect_is_due = async {
+            if let Some(mut watcher) = watcher {
+                watcher.ended().await;
+            }
+            sleep(RECONNECT_PAUSE).await;
+        };
+        tokio::select! {
+            request = incoming.recv() => return request,
+            () = reconnect_is_due => {}
+        }
+    }
 }
