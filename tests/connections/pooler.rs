@@ -1,8 +1,16 @@
-//! WAL mode cannot work through a connection pooler.
+//! WAL mode cannot work through a connection pooler, and poll mode sends it one transaction at a time.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
 use walpost_testkit::relay::toml_string;
-use walpost_testkit::servers::{PgBouncer, shared_postgres};
+use walpost_testkit::servers::{PgBouncer, shared_kafka, shared_postgres};
 
+use crate::support::events::{call, stop};
+use crate::support::polling::Polling;
 use crate::support::rig::Rig;
 
 #[test]
@@ -12,4 +20,119 @@ fn wal_mode_names_a_pooler() {
     let url = toml_string(&pooler.url(rig.database.name()));
     rig.configure(|config| config.stdout().outbox("public.outbox", &[]).set("source", "url", &url));
     rig.call(&["init", "--with-outbox"]).assert_said(4, &["pooler"]);
+}
+
+/// Reads the part of a message that starts with its length.
+fn read_sized(stream: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut message = length.to_vec();
+    message.resize(u32::from_be_bytes(length) as usize, 0);
+    stream.read_exact(&mut message[4..])?;
+    Ok(message)
+}
+
+fn read_tagged(stream: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut tag = [0];
+    stream.read_exact(&mut tag)?;
+    Ok([tag.to_vec(), read_sized(stream)?].concat())
+}
+
+/// Forwards requests, and counts those that the server answers with `ReadyForQuery`.
+fn forward_requests(client: &mut TcpStream, server: &mut TcpStream, unanswered: &AtomicUsize) -> io::Result<()> {
+    let mut startup = read_sized(client)?;
+    // Like Supavisor, hide the client's application_name.
+    let key = b"application_name\0";
+    if let Some(start) = startup.windows(key.len()).position(|window| window == key) {
+        startup[start + key.len()] = b'_';
+    }
+    server.write_all(&startup)?;
+    loop {
+        let request = read_tagged(client)?;
+        if matches!(request[0], b'Q' | b'S') {
+            unanswered.fetch_add(1, Ordering::SeqCst);
+        }
+        server.write_all(&request)?;
+    }
+}
+
+/// Forwards responses, and counts the transactions that end while a later request is under way.
+fn forward_responses(
+    server: &mut TcpStream,
+    client: &mut TcpStream,
+    unanswered: &AtomicUsize,
+    overlaps: &AtomicUsize,
+) -> io::Result<()> {
+    loop {
+        let mut response = read_tagged(server)?;
+        match response[0] {
+            // A pooler invents the process ID.
+            b'K' => response[5..9].fill(0),
+            b'Z' if unanswered.fetch_sub(1, Ordering::SeqCst) > 1 && response[5] == b'I' => {
+                overlaps.fetch_add(1, Ordering::SeqCst);
+            }
+            _ => {}
+        }
+        client.write_all(&response)?;
+    }
+}
+
+/// Starts a proxy that looks like a pooler. Returns its port, and how often Supavisor could have lost a response.
+fn watching_pooler(upstream: u16) -> (u16, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let overlaps = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&overlaps);
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let server = TcpStream::connect(("127.0.0.1", upstream)).unwrap();
+            let overlaps = Arc::clone(&counted);
+            thread::spawn(move || serve(&client, &server, &overlaps));
+        }
+    });
+    (port, overlaps)
+}
+
+fn serve(client: &TcpStream, server: &TcpStream, overlaps: &AtomicUsize) {
+    let clone = |socket: &TcpStream| {
+        socket.set_nodelay(true).unwrap();
+        socket.try_clone().unwrap()
+    };
+    // The login ends with `ReadyForQuery` too.
+    let unanswered = AtomicUsize::new(1);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            let _ = forward_requests(&mut clone(client), &mut clone(server), &unanswered);
+            let _ = server.shutdown(Shutdown::Both);
+        });
+        let _ = forward_responses(&mut clone(server), &mut clone(client), &unanswered, overlaps);
+        let _ = client.shutdown(Shutdown::Both);
+    });
+}
+
+#[test]
+fn poll_mode_sends_a_pooler_one_transaction_at_a_time() {
+    let mut rig = Polling::empty_on(shared_postgres(), shared_kafka(), "one_at_a_time", &[]);
+    let (port, overlaps) = watching_pooler(rig.database.endpoint().port());
+    let url = format!("postgres://postgres@127.0.0.1:{port}/{}?sslmode=disable", rig.database.name());
+    rig.set("source", "url", &toml_string(&url));
+    let succeed = |line: &str| {
+        call(&rig, line).assert_success();
+        assert_eq!(overlaps.load(Ordering::SeqCst), 0, "{line}");
+    };
+    succeed("init --with-outbox");
+    // `init` builds the index again, which it cannot do in a transaction.
+    rig.sql("DROP INDEX outbox_walpost_ready");
+    succeed("init");
+    rig.write(1, 500, 20);
+    succeed("check");
+    succeed("run --drain");
+    let relay = rig.start_polling();
+    rig.write(501, 1000, 20);
+    for line in ["wait", "status", "dlq list", "reconcile --since 1h", "prune --older-than published --yes"] {
+        succeed(line);
+    }
+    stop(relay);
+    assert_eq!(overlaps.load(Ordering::SeqCst), 0);
+    assert_eq!(rig.assert_in_order(1..=1000), 0);
 }

@@ -7,6 +7,7 @@
 //! a frozen or unreachable server cannot enforce its own.
 //!
 //! A statement takes one round trip. Statements that are awaited together share it, and the server runs them in order.
+//! Behind a pooler, they are sent one transaction at a time instead.
 //! Cast a result column whose type is not built in, because the client would have to ask for that type in mid-result.
 //!
 //! A session can hang while the server is healthy, and its watcher then reports nothing. A caller that detects this
@@ -15,6 +16,7 @@
 //! A session never reconnects. Its owner opens a new one.
 
 mod facts;
+mod gate;
 mod plans;
 mod pooled;
 mod transport;
@@ -64,6 +66,7 @@ pub struct Session {
     statement_timeout: Duration,
     /// For a stateless session, the statement that applies its settings to one transaction.
     local_settings: Option<String>,
+    peer: pooled::Peer,
     /// The prepared statements of [`Session::query_prepared`].
     prepared: Mutex<HashMap<&'static str, Statement>>,
     plans: Mutex<plans::Plans>,
@@ -131,7 +134,8 @@ impl Session {
         let settings = &settings.with_current_login();
         let config = config(settings, statement_timeout);
         let log_in = |attempt| transport::log_in(settings, endpoint, config.clone(), attempt);
-        let (client, connection, endpoint) = attempt::connect(settings, endpoint, log_in).await?;
+        let transport::LoggedIn { client, connection, endpoint, gate } =
+            attempt::connect(settings, endpoint, log_in).await?;
         let end = watch::Sender::new(None);
         let notify = end.clone();
         tokio::spawn(async move {
@@ -142,19 +146,24 @@ impl Session {
             notify.send_replace(Some(Arc::new(error)));
         });
         let local_settings = settings.is_stateless.then(|| pooled::local_settings(statement_timeout));
-        let session = Self {
+        let mut session = Self {
             client,
             endpoint,
             end,
             statement_timeout,
             local_settings,
+            peer: pooled::Peer::Server,
             prepared: Mutex::default(),
             plans: Mutex::default(),
             facts: Mutex::default(),
             answered_at: Mutex::new(Instant::now()),
             is_observer: false,
         };
-        if !settings.is_stateless {
+        if let Some(gate) = gate {
+            gate.set(true);
+            session.peer = session.identify_peer(settings.application_name()).await?;
+            gate.set(session.peer != pooled::Peer::Server);
+        } else {
             tokio::try_join!(biased; session.undo_defaults(), session.reject_fenced(settings))?;
         }
         Ok(session)

@@ -8,18 +8,17 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{MutexGuard, PoisonError};
 
-use super::{Session, field, pooled, transport};
+use super::pooled::{self, INSUFFICIENT_PRIVILEGE, Peer};
+use super::{Session, field};
 use crate::client::error::Error;
 use crate::client::identifier::{do_block, quote_literal};
 
 /// Part of each statement's name.
 static GENERATION: AtomicU64 = AtomicU64::new(0);
 
-const INSUFFICIENT_PRIVILEGE: &str = "42501";
-
 // It fails on a hardened server that denies what kept plans need.
 const BACKEND: &str = "
-SELECT pg_backend_pid() AS pid, EXISTS (SELECT FROM pg_prepared_statements),
+SELECT EXISTS (SELECT FROM pg_prepared_statements),
        EXISTS (SELECT FROM pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE')) AS may_run_blocks";
 
 /// How a session keeps plans.
@@ -48,6 +47,9 @@ impl Session {
     /// The session has ended.
     #[doc(hidden)]
     pub async fn keep_plans(&self) -> Result<(), Error> {
+        if self.peer != Peer::Server {
+            return Ok(());
+        }
         let backend = match self.query_one(BACKEND, &[]).await {
             Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => return Ok(()),
             result => result?,
@@ -55,11 +57,8 @@ impl Session {
         if !field::<bool>(&backend, "may_run_blocks")? {
             return Ok(());
         }
-        // A pooler announces an invented process, because it must route cancel requests itself.
-        if transport::announced_pid(&self.client).await == Some(field(&backend, "pid")?) {
-            self.execute_batch(&pooled::lasting_settings(self.statement_timeout)).await?;
-            *self.plans() = Plans::Direct(BTreeMap::new());
-        }
+        self.execute_batch(&pooled::lasting_settings(self.statement_timeout)).await?;
+        *self.plans() = Plans::Direct(BTreeMap::new());
         Ok(())
     }
 

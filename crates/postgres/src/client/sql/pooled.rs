@@ -13,9 +13,9 @@ use futures_core::Stream as _;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, SimpleQueryMessage, SimpleQueryRow};
 
-use super::Parameter;
-use super::Session;
+use super::gate::MORE_FOLLOWS;
 use super::plans::Plans;
+use super::{Parameter, Session, transport};
 use crate::client::connection::TEXT_FORMS;
 use crate::client::error::{Error, Phase};
 
@@ -24,6 +24,20 @@ const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
 /// The planner's settings for [`Session::visit`].
 const PLANNER: &str = "enable_seqscan=off enable_bitmapscan=off plan_cache_mode=force_generic_plan";
+
+pub(super) const INSUFFICIENT_PRIVILEGE: &str = "42501";
+
+/// What a session is connected to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Peer {
+    /// PostgreSQL itself.
+    Server,
+    /// A pooler that passes `application_name` on, as PgBouncer does. PgBouncer keeps its server connection until every
+    /// request that it has forwarded is answered.
+    PgBouncerLike,
+    /// Any other pooler, such as Supavisor. It may take its server connection back whenever a transaction ends.
+    OtherPooler,
+}
 
 /// Returns a statement that applies a session's usual settings until the end of the transaction.
 pub(super) fn local_settings(statement_timeout: Duration) -> String {
@@ -86,6 +100,39 @@ fn type_of(value: Parameter<'_>) -> Type {
 }
 
 impl Session {
+    /// Finds out whether a pooler is in the way. A pooler announces an invented process at the login, because it must
+    /// route cancel requests itself.
+    pub(super) async fn identify_peer(&self, application_name: &str) -> Result<Peer, Error> {
+        const BACKEND: &str =
+            "SELECT pg_catalog.pg_backend_pid() AS pid, pg_catalog.current_setting('application_name') AS name";
+        let messages = match self.with_timeout(self.client.simple_query(BACKEND)).await {
+            // A hardened server can deny these functions. What works for any pooler works for a server too.
+            Err(error) if error.sqlstate() == Some(INSUFFICIENT_PRIVILEGE) => return Ok(Peer::OtherPooler),
+            result => result?,
+        };
+        let announced_pid = transport::announced_pid(&self.client).await;
+        for message in messages {
+            let SimpleQueryMessage::Row(row) = message else { continue };
+            let backend = TextRow(row);
+            if backend.string("pid")?.parse().ok() == announced_pid {
+                return Ok(Peer::Server);
+            }
+            // PgBouncer can append the client's address.
+            if !application_name.is_empty() && backend.string("name")?.starts_with(application_name) {
+                return Ok(Peer::PgBouncerLike);
+            }
+        }
+        Ok(Peer::OtherPooler)
+    }
+
+    /// Like [`execute_batch`](Self::execute_batch), but the next request is sent at once even to a pooler.
+    async fn execute_with_next(&self, statements: &str) -> Result<(), Error> {
+        if self.peer == Peer::Server {
+            return self.execute_batch(statements).await;
+        }
+        self.execute_batch(&format!("{statements}\n{MORE_FOLLOWS}")).await
+    }
+
     pub(crate) fn is_stateless(&self) -> bool {
         self.local_settings.is_some()
     }
@@ -97,7 +144,7 @@ impl Session {
 
     /// Begins a transaction with the session's settings.
     pub(crate) async fn begin(&self) -> Result<(), Error> {
-        self.execute_batch(&format!("BEGIN; {READ_COMMITTED}; {}", self.local_settings())).await
+        self.execute_with_next(&format!("BEGIN; {READ_COMMITTED}; {}", self.local_settings())).await
     }
 
     /// Runs a query in its own transaction, as an unnamed statement.
@@ -148,9 +195,13 @@ impl Session {
     /// Runs a statement that cannot be part of a transaction, without the timeouts of the database or role. The server
     /// abandons it if the client goes away.
     ///
-    /// This needs session settings. They are sent and reset together with the statement, because a pooler keeps its
-    /// server connection until every request that it has forwarded is answered.
+    /// This needs session settings. They are sent and reset together with the statement, so that PgBouncer keeps its
+    /// server connection meanwhile. Another pooler could pass the settings on to other clients, so it gets only the
+    /// statement, and the timeouts apply.
     pub(crate) async fn execute_without_timeouts(&self, statement: &str) -> Result<(), Error> {
+        if self.peer == Peer::OtherPooler {
+            return self.execute_batch(statement).await;
+        }
         let inherited = "SELECT name FROM pg_settings \
                          WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout') AND reset_val <> '0'";
         let inherited = self.text_rows(inherited).await?;
@@ -163,9 +214,9 @@ impl Session {
         // A server on Windows rejects the check, and then only finishes the statement.
         let (set, _check, result, reset) = tokio::join!(
             biased;
-            self.execute_batch(&set),
-            self.execute_batch("SET client_connection_check_interval = 500"),
-            self.execute_batch(statement),
+            self.execute_with_next(&set),
+            self.execute_with_next("SET client_connection_check_interval = 500"),
+            self.execute_with_next(statement),
             self.execute_batch(&reset),
         );
         set.and(result).and(reset)

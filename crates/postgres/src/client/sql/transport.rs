@@ -11,6 +11,7 @@ use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use tokio_postgres::{Client, Config, Connection};
 
+use super::gate::{Gate, Switch};
 use crate::client::connection::attempt::Attempt;
 use crate::client::connection::require_auth::RequireAuth;
 use crate::client::connection::{ConnectionSettings, Endpoint};
@@ -21,13 +22,22 @@ use crate::client::tls::CertificateHash;
 /// The tag, the length and the method code of an authentication request.
 const REQUEST_HEAD_BYTES: usize = 9;
 
-/// Logs in. The returned endpoint records what the library engine needs to make the same kind of connection.
+/// A connection whose login has succeeded.
+pub(super) struct LoggedIn {
+    pub(super) client: Client,
+    pub(super) connection: Connection<Transport, Transport>,
+    /// It records what the library engine needs to make the same kind of connection.
+    pub(super) endpoint: Endpoint,
+    /// Only a stateless session has a gate. It is off.
+    pub(super) gate: Option<Switch>,
+}
+
 pub(super) async fn log_in(
     settings: &ConnectionSettings,
     endpoint: &Endpoint,
     mut config: Config,
     attempt: Attempt,
-) -> Result<(Client, Connection<Transport, Transport>, Endpoint), Error> {
+) -> Result<LoggedIn, Error> {
     let Connected { socket, certificate_hash, certificate_name, is_encrypted, .. } =
         socket::connect(settings, endpoint, &attempt, None).await?;
     if let Some(password) = attempt.password() {
@@ -35,12 +45,15 @@ pub(super) async fn log_in(
     }
     // In this mode tokio-postgres sends no SSLRequest and passes the socket straight to `Negotiated`.
     config.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
+    let gate = settings.is_stateless.then(Gate::default);
+    let switch = gate.as_ref().map(Gate::switch);
     let transport =
-        Transport { socket, certificate_hash, require_auth: settings.require_auth.clone(), head: Vec::new() };
+        Transport { socket, certificate_hash, require_auth: settings.require_auth.clone(), head: Vec::new(), gate };
     let (client, connection) =
         config.connect_raw(transport, Negotiated).await.map_err(|error| Error::from_sql(error, Phase::Connecting))?;
     let skips_tls = !is_encrypted && settings.tls().mode == crate::client::connection::TlsMode::Prefer;
-    Ok((client, connection, Endpoint { certificate_name, skips_tls, ..endpoint.clone() }))
+    let endpoint = Endpoint { certificate_name, skips_tls, ..endpoint.clone() };
+    Ok(LoggedIn { client, connection, endpoint, gate: switch })
 }
 
 /// Returns the process ID that the server sent at the login. tokio-postgres reveals it only in a cancel request, so one
@@ -52,6 +65,7 @@ pub(super) async fn announced_pid(client: &Client) -> Option<i32> {
         certificate_hash: None,
         require_auth: RequireAuth::default(),
         head: Vec::new(),
+        gate: None,
     };
     client.cancel_token().cancel_query_raw(memory, Negotiated).await.ok()?;
     let _length_and_code = request.read_u64().await.ok()?;
@@ -65,6 +79,7 @@ pub(super) struct Transport {
     require_auth: RequireAuth,
     /// The first bytes from the server. tokio-postgres accepts only an authentication request or an error there.
     head: Vec<u8>,
+    gate: Option<Gate>,
 }
 
 /// A TLS connector for a socket whose TLS negotiation is already finished.
@@ -99,13 +114,21 @@ impl AsyncRead for Transport {
             into.set_filled(start);
             return Poll::Ready(Err(io::Error::other(error)));
         }
+        if let Some(gate) = &mut self.gate {
+            gate.received(&into.filled()[start..]);
+        }
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsyncWrite for Transport {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        let Self { socket, gate, .. } = &mut *self;
+        let Some(gate) = gate else { return Pin::new(socket).poll_write(context, bytes) };
+        let admitted = std::task::ready!(gate.poll_admit(context, bytes));
+        let written = std::task::ready!(Pin::new(socket).poll_write(context, admitted))?;
+        gate.wrote(written);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -135,6 +135,10 @@ fn explain(batch: &Batch, error: PostgresError) -> SetupError {
     let remedy = match error.sqlstate() {
         Some("42501") => "run this command with the owner's URL in the environment variable WALPOST_SOURCE__URL",
         Some(LOCK_NOT_AVAILABLE) => "an open transaction is using the table, so run this command again",
+        Some(QUERY_CANCELED) if batch.is_concurrent() => {
+            "if source.url leads to a pooler, run this command with a direct URL in WALPOST_SOURCE__URL, so that it can \
+             turn statement_timeout off"
+        }
         Some("23505" | "23502" | "23514") if batch.changes_existing_table() => {
             "set id under [poll.columns] to a unique or new column"
         }
