@@ -24,7 +24,7 @@ use std::time::Duration;
 pub(crate) use context::{Context, Position};
 use futures_util::future::join_all;
 pub(crate) use rows::shared_ids;
-pub(crate) use setup::exposed_dead_letters;
+pub(crate) use setup::{exposed_dead_letters, marker_indexes};
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_postgres::Error as PostgresError;
@@ -167,6 +167,7 @@ list! {
     records::tables: Database, Role, [Check, Status, Relay];
     setup::exposed_dead_letters: Wal, Setup, [Check, Status, Start];
     setup::foreign_code: Database, Role, [Check, Status, Start];
+    setup::marker_indexes: Database, Setup, [Check, Status, Relay];
     records::changes: Database, Setup, [Check, Status];
     records::active_instance: Wal, Setup, [Check, Status, Wait];
     neighbours::different_standbys: Wal, Setup, [Check, Status, Relay];

@@ -28,6 +28,7 @@ pub(crate) mod error;
 pub(crate) mod gap;
 pub(crate) mod history;
 pub(crate) mod long_reads;
+pub(crate) mod marker_indexes;
 pub(crate) mod observed;
 pub(crate) mod orphaned_dlq;
 pub(crate) mod patterns;

@@ -9,6 +9,7 @@ mod destination;
 mod dry_run;
 mod generated;
 mod input;
+mod marker_indexes;
 mod migrations;
 mod missing;
 mod ownership;

@@ -9,7 +9,8 @@ use walpost_postgres::Error as PostgresError;
 use walpost_postgres::internal::objects::Object;
 use walpost_postgres::internal::setup::{self, Action, Caller, Facts, Step};
 
-use super::{Checked, Context};
+use super::{Checked, Context, User};
+use crate::operations::marker_indexes;
 use crate::operations::wanted::{self, Extras};
 
 /// Warns about the roles that can read the dead letters of an outbox, but not the outbox.
@@ -25,6 +26,12 @@ pub(crate) async fn exposed_dead_letters(context: &Context) -> Checked {
 /// Warns a relay that connects as an administrator, for which `init` would refuse.
 pub(super) async fn foreign_code(context: &Context) -> Checked {
     Ok(Vec::from_iter(setup::foreign_code(context.sql().await?, Severity::Warning).await?))
+}
+
+/// Reports the indexes that reject the application's inserts. The relay can still publish, so it only warns.
+pub(crate) async fn marker_indexes(context: &Context) -> Checked {
+    let severity = if matches!(context.user, User::Check | User::Status) { Severity::Error } else { Severity::Warning };
+    marker_indexes::findings(context.sql().await?, context.expanded().await?, severity, |_| true).await
 }
 
 /// Before the first `init` of WAL mode, all missing objects have one cause. This keeps the finding about the object

@@ -13,6 +13,7 @@ mod existing_rows;
 mod facts;
 mod file;
 mod guess;
+mod indexes;
 mod library;
 mod mapping;
 mod poll;
@@ -105,7 +106,8 @@ async fn generate(options: &NewConfig) -> Result<(), SetupError> {
         return Err(usage(format!("[outbox_not_publishable] {name} {refusal}")).into());
     }
     let facts = Facts::read(&sql, &connection, name, table).await?;
-    let outbox = Outbox::new(&facts, library, request.is_polling);
+    let mut outbox = Outbox::new(&facts, library, request.is_polling);
+    indexes::review(&sql, &mut outbox, &request).await?;
     let question = existing_rows::question(&sql, &outbox, &request).await?;
     let mut draft = file::write(&request, &outbox, question.as_deref());
     let without_sink = draft.decided_text();

@@ -129,6 +129,7 @@ async fn finish(settings: &Settings) -> Result<(), SetupError> {
     }
     let mut warnings = checks::exposed_dead_letters(&context).await?;
     warnings.extend(checks::shared_ids(&context).await?);
+    warnings.extend(checks::marker_indexes(&context).await?);
     for finding in warnings.iter().chain(&context.trial().await.findings) {
         match finding.severity {
             Severity::Note if finding.code == codes::ROWS_NOT_TRIED => {}

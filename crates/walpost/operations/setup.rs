@@ -32,7 +32,9 @@ use crate::operations::error::{SetupError, start_error};
 use crate::operations::rows::coverage;
 use crate::operations::rows::{discarded, origin};
 use crate::operations::wanted::{self, Extras};
-use crate::operations::{added_outboxes, backfill, destination, patterns, schema_check, support, switch};
+use crate::operations::{
+    added_outboxes, backfill, destination, marker_indexes, patterns, schema_check, support, switch,
+};
 use crate::telemetry::events;
 
 /// The timeout for each statement, except the one that creates the slot.
@@ -181,8 +183,22 @@ impl Preparation {
         if self.facts.outboxes.iter().all(|table| table.found.is_some()) {
             findings.extend(backfill::pending(&self.sql, settings, true).await?.into_iter().filter_map(Result::err));
         }
+        findings.extend(self.marker_indexes(settings).await?);
         self.plan.findings.extend(findings);
         Ok(())
+    }
+
+    /// Returns an error for each index that would reject the application's inserts. For an outbox of a relay that has
+    /// already published, the checks report that instead.
+    async fn marker_indexes(&self, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+        let has_published = match &self.facts.checkpoint {
+            Some(checkpoint) if self.store.keeps_a_checkpoint() => checkpoint.commit_time.is_some(),
+            // Without a checkpoint, only the slot shows that a relay may have run.
+            _ => self.facts.slot.is_some() && !self.store.keeps_a_checkpoint(),
+        };
+        let expanded = settings.clone().with_matching(&patterns::matching_tables(&self.sql, settings).await?);
+        let is_new = |table: &TableName| !has_published || self.plan.added_tables.contains(table);
+        marker_indexes::findings(&self.sql, &expanded, Severity::Error, is_new).await
     }
 
     /// Warns about the tables that the role could neither create nor use.

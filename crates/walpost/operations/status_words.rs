@@ -20,6 +20,39 @@ pub(crate) fn is_mark_name(column: &str) -> bool {
     SENT.split(' ').any(|word| name.trim_start_matches("is").starts_with(word))
 }
 
+/// Returns whether a column's name suggests that a row may be meant for later, or not to be sent at all.
+pub(crate) fn may_delay_or_cancel(column: &str) -> bool {
+    const PARTS: &[&str] = &[
+        "schedule",
+        "notbefore",
+        "delay",
+        "defer",
+        "cancel",
+        "expir",
+        "ttl",
+        "validuntil",
+        "visible",
+        "available",
+        "dueat",
+        "duedate",
+        "deliverat",
+        "deliverafter",
+        "sendat",
+        "sendafter",
+        "publishat",
+        "publishafter",
+        "processafter",
+        "runat",
+        "skip",
+        "draft",
+        "hold",
+        "disabled",
+        "deleted",
+    ];
+    let name = plain(column);
+    PARTS.iter().any(|part| name.contains(part))
+}
+
 fn plain(text: &str) -> String {
     text.replace(['_', '-', ' '], "").to_lowercase()
 }

@@ -62,6 +62,9 @@ section! {
     BACKFILL_PRUNING_AND_COMPARISON_SECTION: "Backfill, pruning and comparison",
     "See [Backfill](backfill.md), [From another relay](adopting.md) and [Pruning and reconciliation](retention.md).";
 
+    INDEX_NEEDS_MARKER = "index_needs_marker" (Lasting):
+        "A unique index rejects new events until a relay marks the earlier ones, which walpost does not do. [Drop the \
+         index, or use poll mode](adopting.md#indexes-that-need-a-marker).";
     BACKFILLING = "backfilling": "A backfill is running, or has not finished. Wait for it.",
         Advice::reason(Severity::Note, "Backfilling", "no-relay-is-ready",
             "Wait. Streaming begins when the backfill is complete.");

@@ -11,6 +11,8 @@ mod locks;
 mod publication;
 mod server;
 pub(crate) mod table;
+#[doc(hidden)]
+pub mod unique_indexes;
 
 pub use crate::wal::slot::slot_state;
 use futures_util::future::try_join_all;

@@ -13,6 +13,7 @@ use super::state::{self, State};
 use super::{NewSink, backfill, guess, poll, topic};
 use crate::config::time_zone;
 use crate::operations::rows::tables::usual_time_column;
+use crate::operations::status_words::may_delay_or_cancel;
 
 /// What the command line and the server ask of the file.
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
@@ -34,7 +35,7 @@ pub(super) struct Outbox<'a> {
     pub(super) library: Option<&'a Library>,
     pub(super) mapping: Mapping,
     pub(super) state: Option<State>,
-    remarks: Remarks,
+    pub(super) remarks: Remarks,
 }
 
 impl<'a> Outbox<'a> {
@@ -71,7 +72,7 @@ impl<'a> Outbox<'a> {
     /// Names the columns that seem to delay or cancel a row. Poll mode asks about them with the existing rows.
     pub(super) fn ignored_meaning(&self, request: &Request<'_>) -> Option<String> {
         let mut columns = self.unused_columns(request);
-        columns.retain(|column| guess::may_delay_or_cancel(column));
+        columns.retain(|column| may_delay_or_cancel(column));
         let message = format!(
             "WAL mode publishes each row at its commit, even if {} would delay or cancel it",
             listed(columns.clone())

@@ -52,39 +52,6 @@ pub(super) fn is_payload_name(column: &str) -> bool {
     PAYLOADS.contains(&normalized(column).as_str())
 }
 
-/// Returns whether a column's name suggests that a row may be meant for later, or not to be sent at all.
-pub(super) fn may_delay_or_cancel(column: &str) -> bool {
-    const PARTS: &[&str] = &[
-        "schedule",
-        "notbefore",
-        "delay",
-        "defer",
-        "cancel",
-        "expir",
-        "ttl",
-        "validuntil",
-        "visible",
-        "available",
-        "dueat",
-        "duedate",
-        "deliverat",
-        "deliverafter",
-        "sendat",
-        "sendafter",
-        "publishat",
-        "publishafter",
-        "processafter",
-        "runat",
-        "skip",
-        "draft",
-        "hold",
-        "disabled",
-        "deleted",
-    ];
-    let name = normalized(column);
-    PARTS.iter().any(|part| name.contains(part))
-}
-
 pub(super) fn mapping(facts: &Facts, remarks: &mut Remarks) -> Mapping {
     let is_name = |column: &str| is_scalar(facts, column) && !facts.is_unused(column);
     let mut mapping = Mapping {

@@ -7,6 +7,7 @@ use super::facts::Facts;
 use super::file::Outbox;
 use super::state::{self, Marking, State};
 use super::status::{Meaning, Statuses};
+use crate::operations::marker_indexes;
 use crate::operations::rows::tables::is_timestamp;
 
 /// The relay's columns that a table may already have.
@@ -40,8 +41,7 @@ pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&st
         };
         draft.decide("status", &format!("{question} {remedy}"));
     }
-    draft
-        .key("status", &outbox.state.as_ref().map_or_else(|| free_name(facts, "status"), |state| state.column.clone()));
+    draft.key("status", &status_column(outbox));
     match sent_at(outbox) {
         Some(column) => draft.key("sent_at", column),
         None if facts.kind("sent_at").is_some() => draft.key("sent_at", "walpost_sent_at"),
@@ -55,6 +55,25 @@ pub(super) fn write(draft: &mut Draft, outbox: &Outbox<'_>, question: Option<&st
     if let Some(State { column, marking: Marking::Values(statuses) }) = &outbox.state {
         write_statuses(draft, facts, column, statuses);
     }
+}
+
+fn status_column(outbox: &Outbox<'_>) -> String {
+    outbox.state.as_ref().map_or_else(|| free_name(outbox.facts, "status"), |state| state.column.clone())
+}
+
+/// Returns what a relay with this file does to a published row.
+pub(super) fn marking(outbox: &Outbox<'_>) -> marker_indexes::Marking {
+    if outbox.library.is_some_and(|library| library.deletes) {
+        return marker_indexes::Marking::Deletes;
+    }
+    let sent = match &outbox.state {
+        Some(State { column, marking: Marking::Values(statuses) }) => {
+            StatusValues::of(outbox.facts, column, statuses).sent
+        }
+        _ => "sent".to_owned(),
+    };
+    let sent_at = sent_at(outbox).map_or_else(|| free_name(outbox.facts, "sent_at"), str::to_owned);
+    marker_indexes::Marking::Sets { status: status_column(outbox), sent, sent_at }
 }
 
 /// Returns the existing column for the time of publication. Beside a new status column, it would make published rows

@@ -5,8 +5,10 @@ mod steps;
 use walpost_core::internal::codes::POLL_SETTINGS_DIFFER;
 use walpost_core::internal::codes::POLL_STATUS_UNLISTED;
 use walpost_core::internal::{Finding, Severity};
+use walpost_postgres::admin::inspect::unique_indexes::was_polled;
 use walpost_postgres::client::sql;
-use walpost_postgres::internal::setup::{Caller, script};
+use walpost_postgres::internal::objects::{Object, RelayTable};
+use walpost_postgres::internal::setup::{Caller, Plan, script};
 
 use crate::checks::{self, Context, Server, User};
 use crate::operations::error::SetupError;
@@ -15,7 +17,7 @@ use crate::operations::rows::origin;
 use crate::operations::setup::refuse_foreign_code;
 use crate::operations::trial::statuses;
 use crate::operations::wanted::Extras;
-use crate::operations::{destination, switch};
+use crate::operations::{destination, marker_indexes, switch};
 
 pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: bool) -> Result<(), SetupError> {
     if extras.is_partitioned {
@@ -27,6 +29,7 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     refuse_errors(&plan.findings)?;
     if let Some(shape) = &table {
         refuse_errors(statuses::refusal(&sql, polled, shape).await?.as_slice())?;
+        refuse_marker_indexes(polled, &sql, &plan).await?;
     }
     if is_dry_run {
         say!("{}", script::dry_run(&plan).trim_end());
@@ -51,6 +54,19 @@ pub(super) async fn prepare(polled: Polled<'_>, extras: &Extras, is_dry_run: boo
     }
     report_remaining(polled, &sql, plan.findings).await?;
     Ok(())
+}
+
+/// Fails for an index that would reject the application's inserts, unless a relay has already polled the table.
+async fn refuse_marker_indexes(polled: Polled<'_>, sql: &sql::Session, plan: &Plan) -> Result<(), SetupError> {
+    let findings = marker_indexes::findings(sql, polled.settings, Severity::Error, |_| true).await?;
+    if findings.is_empty() {
+        return Ok(());
+    }
+    let has_leases = !plan.creates(&Object::Table(RelayTable::Leases));
+    if has_leases && was_polled(sql, &polled.outbox.table).await? {
+        return Ok(());
+    }
+    Ok(refuse_errors(&findings)?)
 }
 
 /// Prints the problems that the setup has left, and fails for those that stop the relay.
