@@ -1,8 +1,10 @@
 //! An alarm about lost events is true, and its hint ends it.
 
+mod adoption;
 mod changes;
 mod closing;
 mod debezium;
+mod harmless;
 
 use walpost_testkit::relay::{Ended, Says as _};
 

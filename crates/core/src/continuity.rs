@@ -12,6 +12,8 @@
 //! Ranges and gaps have different safe defaults. Any doubt closes a range, because that only keeps rows. A gap needs
 //! evidence, because it calls for an operator.
 
+mod adoption;
+mod backlog;
 mod catalog;
 mod closing;
 mod event;
@@ -28,6 +30,7 @@ mod records;
 mod tests;
 mod writes;
 
+pub use backlog::{Backlog, LateEntry, needs_backlog};
 pub use catalog::{Bypass, Catalog, Details, FormerTable, Leaf, Moment, OutboxFacts, Setup};
 pub use closing::{Obstacle, Reading};
 pub use event::Event;

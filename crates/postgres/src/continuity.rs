@@ -2,14 +2,17 @@
 //! writes. Nothing here decides what a change means.
 
 mod apply;
+mod backlog;
 mod catalog;
 mod gap_rows;
 mod listing;
 mod records;
 
 pub use apply::Applied;
+pub use backlog::backlog;
 pub use catalog::{
-    details, entries_of_patterns, entries_of_table, moment, names_of_tables, table_facts, written_unlogged_tables,
+    details, entries_of_patterns, entries_of_table, is_view_of, moment, names_of_tables, table_facts,
+    written_unlogged_tables,
 };
 pub use gap_rows::{GapRows, may_be_truncated};
 pub use listing::{Lister, UnprovenRows, await_writers};

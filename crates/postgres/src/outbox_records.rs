@@ -112,6 +112,24 @@ impl OutboxRecords<'_> {
         Ok(())
     }
 
+    /// Returns those of these outboxes that the file of the relay's last instance lacked. There are none before the first
+    /// start.
+    pub async fn lacked_by_last_instance(self, outboxes: &[&TableName]) -> Result<Vec<TableName>, Error> {
+        if outboxes.is_empty() || !RelayTable::Publisher.is_usable(self.session).await? {
+            return Ok(Vec::new());
+        }
+        let names: Vec<String> = outboxes.iter().map(ToString::to_string).collect();
+        let schemas: Vec<&str> = outboxes.iter().map(|outbox| outbox.schema.as_str()).collect();
+        let tables: Vec<&str> = outboxes.iter().map(|outbox| outbox.table.as_str()).collect();
+        let query = format!(
+            "SELECT schema_name, table_name
+             FROM walpost.publisher, unnest($2::text[], $3::text[], $4::text[]) AS outbox (name, schema_name, table_name)
+             WHERE source = 'slot ' || $1::text AND {PROFILE_LACKS_TABLE}"
+        );
+        let rows = self.session.query(&query, &[&self.slot.as_str(), &names, &schemas, &tables]).await?;
+        rows.iter().map(|row| table_name(row, "schema_name", "table_name")).collect()
+    }
+
     /// Returns whether a table, or one of a pattern, may ever have had a row.
     pub async fn was_written(self, table: &TableName) -> Result<bool, Error> {
         let query =
@@ -174,6 +192,7 @@ impl OutboxRecords<'_> {
 
 /// Returns the statement that records these outboxes, unless they have a record. It must follow their addition to the
 /// publication, in the same transaction. If the relay has streamed without a table, the rows in it count as skipped.
+/// A migration runs without walpost, so this SQL repeats that rule of the plan.
 #[must_use]
 pub fn record_sql(relay: &str, slot: &SlotName, outboxes: &[Outbox]) -> String {
     let rows: Vec<String> = outboxes.iter().filter(|outbox| outbox.input() != Input::Messages).map(values_of).collect();

@@ -1,6 +1,6 @@
 //! Reports the rows that may have missed the stream, and a slot that cannot be read past a dropped publication.
 
-use walpost_core::internal::continuity::{Event, OpenGap};
+use walpost_core::internal::continuity::{Event, Notice, OpenGap};
 use walpost_core::internal::{Finding, Hint, codes};
 use walpost_core::wal::startup::StartState;
 use walpost_postgres::Error as PostgresError;
@@ -8,6 +8,7 @@ use walpost_postgres::admin::repair::{self, TracksCommits};
 use walpost_postgres::internal::checks::precedes_publication;
 
 use super::{Checked, Context, User};
+use crate::config::Settings;
 use crate::operations::continuity::report::{self, Circumstances, SlotCondition};
 use crate::operations::continuity::{self, Continuity, closing};
 use crate::operations::rows::tables::time_column;
@@ -41,7 +42,24 @@ pub(crate) async fn skipped_rows(context: &Context) -> Checked {
         };
         findings.push(report::finding(open, &circumstances));
     }
+    let mut foreseen = planned.plan.notices.clone();
+    foreseen.retain(|notice| {
+        matches!(notice, Notice::Adopted { table, .. } if planned.plan.gaps.iter().all(|open| open.table != *table))
+    });
+    // Only the checkpoint shows whether the relay has taken over already.
+    if !foreseen.is_empty() && context.position().await?.stored.is_ok() {
+        findings.extend(report::adoptions(&foreseen, is_watched));
+    }
     Ok(findings)
+}
+
+/// Completes the warnings of a command that is about to take over a slot. Before PostgreSQL 18, the relay does not skip the
+/// rows that are older than their publication, but fails at them.
+pub(crate) async fn with_unreadable_slot(settings: &Settings, mut warnings: Vec<Finding>) -> Checked {
+    if !warnings.is_empty() {
+        warnings.extend(unreadable_slot(&Context::new(settings, User::Init)).await?);
+    }
+    Ok(warnings)
 }
 
 /// Returns whether another finding, or a backfill, takes the place of a gap's report.

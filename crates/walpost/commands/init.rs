@@ -66,8 +66,13 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
     let mut preparation = Preparation::inspect(settings, Caller::Operator, extras, needs_repair).await?;
     preparation.review(settings).await?;
     preparation.check_obstacles()?;
+    let adoptions =
+        checks::gaps::with_unreadable_slot(settings, preparation.adoption_warnings(settings).await?).await?;
     if is_dry_run {
         say!("{}", script::dry_run(&preparation.plan).trim_end());
+        for finding in &adoptions {
+            say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
+        }
         if preparation.plan.is_empty() {
             for finding in preparation.missing_support(settings).await? {
                 say!("{}", script::comment(&format!("warning: {finding}")).trim_end());
@@ -78,6 +83,9 @@ async fn prepare(settings: &Settings, extras: &Extras, is_dry_run: bool) -> Outc
         return Ok(Exit::Success);
     }
     preparation.check_privileges()?;
+    for finding in &adoptions {
+        output::report_finding("warning", finding);
+    }
     announce(&preparation.plan);
     if let Some(created) = create_dlq_topic(settings).await? {
         report!("{created}");

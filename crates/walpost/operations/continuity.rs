@@ -9,7 +9,8 @@ mod listing;
 mod progress;
 pub(crate) mod report;
 
-pub(crate) use progress::{claim, end_periods};
+pub(crate) use progress::{claim, take_over};
+use walpost_core::internal::Finding;
 use walpost_core::internal::continuity::{Catalog, Entries, Event, OpenGap, Plan, Write, plan};
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect;
@@ -124,6 +125,13 @@ pub(crate) async fn open_gaps(sql: &sql::Session, settings: &Settings) -> Result
 /// Like [`open_gaps`], and records them.
 pub(crate) async fn record_gaps(sql: &sql::Session, settings: &Settings) -> Result<Planned, PostgresError> {
     apply(sql, settings, Event::Inspection { is_watched: is_watched(sql, settings).await? }).await
+}
+
+/// Warns of the rows that the relay would miss if it took over the slot now. It writes nothing.
+pub(crate) async fn foresee_adoption(sql: &sql::Session, settings: &Settings) -> Result<Vec<Finding>, PostgresError> {
+    let is_watched = is_watched(sql, settings).await?;
+    let planned = Continuity::new(sql, settings).preview(Event::Inspection { is_watched }).await?;
+    Ok(report::adoptions(&planned.plan.notices, is_watched))
 }
 
 fn keeps_changing() -> PostgresError {

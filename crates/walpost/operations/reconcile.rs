@@ -13,6 +13,7 @@
 mod buckets;
 pub(crate) mod collect;
 pub(crate) mod matching;
+mod rewrites;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use collect::{Collector, Table};
 use matching::Matcher;
+use rewrites::Rewrites;
 use topics::Topics;
 use walpost_core::internal::Finding;
 use walpost_core::router::Input;
@@ -243,7 +245,10 @@ async fn open_tables(
         let readable = tables::open(sql, settings, outbox, &publications, options.by.as_deref()).await?;
         let mut table = Table::new(sql, settings, states, outbox, &readable).await?;
         match gap {
-            Some(rows) if options.gaps == Gaps::Selected => rows.restrict(&mut table.query),
+            Some(rows) if options.gaps == Gaps::Selected => {
+                rows.restrict(&mut table.query);
+                table.rewrites = Some(Rewrites::read(sql, settings, &outbox.table, rows.first_xid()).await?);
+            }
             _ => readable.require_time().map(drop)?,
         }
         opened.push(table);

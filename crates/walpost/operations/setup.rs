@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use walpost_core::diagnostics::failure::chain;
 use walpost_core::internal::continuity::Event;
+use walpost_core::internal::lasting::log_finding;
 use walpost_core::internal::{Finding, Hint, Severity};
 use walpost_core::port::Checkpoints;
 use walpost_core::position::Checkpoint;
@@ -52,16 +53,21 @@ pub async fn create(settings: &Settings) -> Result<(), SetupError> {
     if !preparation.plan.steps.is_empty() {
         preparation.review(settings).await?;
     }
+    // Without a plan, the start takes over the slot, and logs the same.
+    if !preparation.plan.is_empty() {
+        for warning in preparation.adoption_warnings(settings).await? {
+            log_finding!(&warning);
+        }
+    }
     create_prepared(settings, preparation).await
 }
 
 /// Like [`create`], for a caller that is about to replace the checkpoint. The current checkpoint need not match the
-/// slot.
+/// slot. The caller has [refused foreign code](refuse_foreign_code).
 ///
 /// # Errors
 /// Fails if a server is unreachable or the plan cannot be applied.
 pub(crate) async fn create_for_another_checkpoint(settings: &Settings) -> Result<(), SetupError> {
-    refuse_foreign_code(&settings.connect(STATEMENT_TIMEOUT).await?, settings).await?;
     create_prepared(settings, Preparation::inspect(settings, Caller::Relay, &Extras::default(), |_| false).await?).await
 }
 
@@ -199,6 +205,14 @@ impl Preparation {
         let expanded = settings.clone().with_matching(&patterns::matching_tables(&self.sql, settings).await?);
         let is_new = |table: &TableName| !has_published || self.plan.added_tables.contains(table);
         marker_indexes::findings(&self.sql, &expanded, Severity::Error, is_new).await
+    }
+
+    /// Warns of the rows that the relay will miss because it takes over an existing slot, or an outbox that it has skipped.
+    pub(crate) async fn adoption_warnings(&self, settings: &Settings) -> Result<Vec<Finding>, SetupError> {
+        if self.plan.creates_slot() {
+            return Ok(Vec::new());
+        }
+        Ok(continuity::foresee_adoption(&self.sql, settings).await?)
     }
 
     /// Warns about the tables that the role could neither create nor use.
@@ -345,20 +359,22 @@ impl Preparation {
         if self.has_checkpoint() && settings.dead_letter().is_used() && self.wanted.caller != Caller::Relay {
             discarded::record_earlier_drops(&self.sql, settings).await?;
         }
+        if is_new_slot && !self.has_checkpoint() {
+            continuity::apply(&self.sql, settings, Event::NewSlot).await?;
+        }
+        // A relay that is reading the slot keeps the periods itself, and another program moves it past the checkpoint.
+        let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
         if self.has_checkpoint() || !self.store.keeps_a_checkpoint() {
-            // A relay that is reading the slot keeps the periods itself.
-            let is_idle = self.facts.slot.as_ref().is_none_or(|slot| slot.active_pid.is_none());
             match &self.facts.checkpoint {
                 Some(checkpoint) if is_idle => self.record_setup(settings, checkpoint.position, false).await?,
                 _ => drop(continuity::record_gaps(&self.sql, settings).await?),
             }
             return Ok((applied, None));
         }
-        if is_new_slot {
-            continuity::apply(&self.sql, settings, Event::NewSlot).await?;
-        }
         let first = at_slot(&server, &applied.slot, &factory::wanted(settings))?;
-        self.record_setup(settings, first.position, true).await?;
+        if is_idle {
+            self.record_setup(settings, first.position, true).await?;
+        }
         if is_new_slot {
             origin::store_horizon(&self.sql, settings, &server, &before_slot, false).await?;
         }

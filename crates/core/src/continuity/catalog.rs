@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Period, PublicationEntry};
+use super::{Backlog, Period, PublicationEntry};
 use crate::table::TableName;
 use crate::time::Timestamp;
 
@@ -15,6 +15,8 @@ pub struct Catalog {
     pub outboxes: Vec<OutboxFacts>,
     /// The names of the configured publications.
     pub publications: Vec<String>,
+    /// The slot's backlog, if the slot has one and an outbox [needs it](super::needs_backlog).
+    pub backlog: Option<Backlog>,
     /// The tables that have a range, but belong to no configured outbox. A dropped one has no name.
     pub other_leaves: BTreeMap<u32, Option<String>>,
     /// The outboxes that an instance of version 0.2.0 or older lacks, and that may have had a row.
@@ -47,6 +49,8 @@ pub struct OutboxFacts {
     pub entries: Vec<PublicationEntry>,
     /// What keeps its rows out of the stream, apart from the publications.
     pub bypass: Option<Bypass>,
+    /// Whether it has no record, and the file of the relay's last instance lacked it.
+    pub was_unlisted: bool,
     /// The tables that store its rows.
     pub leaves: Vec<Leaf>,
     /// The last transaction that moved it to another schema, unless a publication lists it by name.
@@ -81,6 +85,8 @@ pub struct Details {
     pub leaves_with_changed_column: BTreeSet<u32>,
     /// What became of the table of the stored entries, if it has lost the outbox's name.
     pub former_table: Option<FormerTable>,
+    /// Its present entries in the stored publications that the file no longer names.
+    pub entries_of_former_publications: Vec<PublicationEntry>,
 }
 
 /// The state of a table that no longer has the outbox's name, from worst to best.
@@ -134,6 +140,7 @@ impl OutboxFacts {
             relation: None,
             entries: Vec::new(),
             bypass: None,
+            was_unlisted: false,
             leaves: Vec::new(),
             moved_xid: None,
             deletes: 0,
@@ -207,8 +214,15 @@ impl Leaf {
     }
 
     /// Returns the last transaction that may have ended an unlogged period.
-    pub(super) fn relogged_xid(&self) -> Option<i64> {
+    fn relogged_xid(&self) -> Option<i64> {
         if self.is_listed { None } else { self.rewritten_xid }
+    }
+
+    /// Returns whether an unlogged period may have ended in this transaction or a later one. Before its attachment, a
+    /// table's rows were not the outbox's.
+    pub(super) fn may_have_been_unlogged_since(&self, xid: i64) -> bool {
+        let relogged_xid = self.relogged_xid();
+        relogged_xid >= Some(xid) && relogged_xid > self.attached_xid
     }
 
     /// Returns whether rows may have bypassed the stream in this transaction or a later one.

@@ -70,11 +70,11 @@ pub enum Event<'a> {
         /// The commit time of the first row.
         since: Timestamp,
     },
-    /// An instance is about to replace the stored profile, which shows what version 0.2.0 has skipped.
+    /// An instance is about to replace the stored profile, which shows what the last instance has skipped.
     Takeover,
-    /// An operator starts over with a new slot. Only the recorded gaps stay.
+    /// walpost starts over with a new slot, whose backlog begins with the present entries. Only the recorded gaps stay.
     NewSlot,
-    /// Like `NewSlot`, because the records came from another server.
+    /// The records came from another server. Only the recorded gaps stay.
     OtherServer,
 }
 
@@ -82,7 +82,12 @@ impl Event<'_> {
     /// Returns whether the plan needs the facts about the configured outboxes.
     #[must_use]
     pub fn needs_outboxes(self) -> bool {
-        !matches!(self, Self::Unlisted { .. } | Self::Takeover | Self::NewSlot | Self::OtherServer)
+        !matches!(self, Self::Unlisted { .. } | Self::OtherServer)
+    }
+
+    /// Returns whether the plan compares those facts with the records, which must then be this server's.
+    pub(super) fn compares_outboxes(self) -> bool {
+        self.needs_outboxes() && !matches!(self, Self::Takeover | Self::NewSlot)
     }
 
     /// Returns whether a running relay has seen the stored state a few seconds ago.

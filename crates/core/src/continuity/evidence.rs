@@ -5,6 +5,7 @@
 //! so a harmless one can hide an earlier one that skipped rows. A harmless cause therefore counts only if a running relay
 //! has seen the old state a few seconds before.
 
+use super::adoption::change_in_backlog;
 use super::{
     Bypass, Catalog, Certainty, Change, FormerTable, Leaf, OutboxFacts, Period, PublicationEntry, Range, Records,
 };
@@ -47,10 +48,11 @@ pub(super) fn worst(all: impl IntoIterator<Item = Evidence>, is_watched: bool) -
 
 /// Returns whether the plan depends on an outbox's [`Details`](super::Details) and on the checkpoint.
 #[must_use]
-pub fn needs_details(records: &Records, outbox: &OutboxFacts) -> bool {
+pub fn needs_details(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> bool {
     let stored = records.entries_of(outbox);
     let has_changed = !stored.is_empty() && (stored != outbox.entries || outbox.bypass.is_some());
-    has_changed || !in_period(records, outbox).is_empty()
+    let is_adopted = outbox.was_unlisted || change_in_backlog(records, catalog, outbox).is_some();
+    has_changed || is_adopted || !in_period(records, outbox).is_empty()
 }
 
 /// Returns the leaves that were rewritten or attached again, and whose change has not been judged yet.
@@ -88,7 +90,12 @@ pub(super) fn in_entries(
     let mut changes = Vec::new();
     for then in stored {
         for now in &outbox.entries {
-            changes.push(worst(differences(then, now, outbox), is_watched)?);
+            if then.publication == now.publication {
+                changes.push(worst(differences(then, now, outbox), is_watched)?);
+            } else {
+                let switch = Switch { records, catalog, outbox, is_watched };
+                changes.push(Evidence::unexplained(switch.change(then, now)?));
+            }
         }
     }
     changes.into_iter().min_by_key(|evidence| evidence.assess(is_watched))
@@ -110,10 +117,31 @@ fn absence(catalog: &Catalog, outbox: &OutboxFacts, stored: &[PublicationEntry])
     has_left.then_some(Change::Unpublished)
 }
 
-fn differences(then: &PublicationEntry, now: &PublicationEntry, outbox: &OutboxFacts) -> Vec<Evidence> {
-    if then.publication != now.publication {
-        return vec![Evidence::unexplained(Change::PublicationReplaced)];
+/// The facts that decide whether an outbox loses rows when another publication takes over.
+struct Switch<'a> {
+    records: &'a Records,
+    catalog: &'a Catalog,
+    outbox: &'a OutboxFacts,
+    is_watched: bool,
+}
+
+impl Switch<'_> {
+    /// No row is lost if the former entry has lasted until now, and the new one applies to the whole backlog.
+    fn change(&self, then: &PublicationEntry, now: &PublicationEntry) -> Option<Change> {
+        let has_lasted = self.outbox.details.entries_of_former_publications.contains(then);
+        let has_same_rows = then.relation == now.relation && then.restriction == now.restriction;
+        let Some(backlog) = self.catalog.backlog.as_ref().filter(|_| has_lasted && has_same_rows) else {
+            return Some(Change::PublicationReplaced);
+        };
+        backlog.change_since(now, backlog.xid)?;
+        // Once the relay has passed the new entry, only a transaction that was open at that time can have older rows.
+        let is_passed = self.records.horizon.is_some_and(|horizon| backlog.change_since(now, horizon).is_none());
+        if is_passed || self.is_watched { Some(Change::NewerThanBacklog) } else { Some(Change::PublicationReplaced) }
     }
+}
+
+/// Compares two entries of the same publication.
+fn differences(then: &PublicationEntry, now: &PublicationEntry, outbox: &OutboxFacts) -> Vec<Evidence> {
     let mut found = Vec::new();
     if then.writer != now.writer || then.settings != now.settings {
         found.push(Evidence { change: Change::PublicationAltered, has_harmless_cause: then.settings != now.settings });
@@ -163,10 +191,7 @@ fn change_of_leaf(records: &Records, period: &Period, leaf: &Leaf) -> Option<Cha
         return None;
     }
     if ranges.is_empty() {
-        // Before its attachment, a table's rows were not the outbox's.
-        let relogged_xid = leaf.relogged_xid();
-        let is_in_period = relogged_xid >= Some(period.since_xid) && relogged_xid > leaf.attached_xid;
-        return is_in_period.then_some(Change::Rewritten);
+        return leaf.may_have_been_unlogged_since(period.since_xid).then_some(Change::Rewritten);
     }
     if ranges.iter().all(|range| range.links != leaf.links) {
         return Some(Change::Reattached);

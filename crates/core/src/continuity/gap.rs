@@ -42,6 +42,8 @@ pub enum Change {
     PublicationReplaced,
     /// The publication's row has a new version.
     PublicationAltered,
+    /// Its entry may be newer than the slot's position, and the relay has not read the slot with that entry before.
+    NewerThanBacklog,
     /// It is published through its schema, and has been in another.
     Moved,
     /// ALTER TABLE has rewritten a leaf that can be made unlogged.
@@ -55,9 +57,13 @@ pub enum Change {
 }
 
 impl Change {
-    pub(super) fn certainty(self) -> Certainty {
+    /// Returns how much it says about missing rows.
+    #[must_use]
+    pub fn certainty(self) -> Certainty {
         match self {
-            Self::PublicationAltered | Self::Moved | Self::Rewritten | Self::Reattached => Certainty::Possible,
+            Self::PublicationAltered | Self::NewerThanBacklog | Self::Moved | Self::Rewritten | Self::Reattached => {
+                Certainty::Possible
+            }
             _ => Certainty::Probable,
         }
     }

@@ -35,6 +35,8 @@ pub(super) enum Step {
     /// Another program deletes all rows.
     Delete,
     Accept,
+    /// Another program reads the slot to its end, unless the relay has taken it over.
+    OtherReader,
 }
 
 #[derive(Debug, Clone)]
@@ -47,6 +49,12 @@ struct Row {
     is_judged: bool,
     /// Whether a change with a harmless cause may have hidden that between two checks, as the manual says it can.
     may_be_masked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OldInstance {
+    Running,
+    Stopped,
 }
 
 #[derive(Debug, Clone)]
@@ -63,6 +71,10 @@ pub(super) struct World {
     lists: BTreeMap<i64, Vec<usize>>,
     /// The last check of the relay, if it runs.
     last_check: Option<Moment>,
+    /// The slot's `catalog_xmin`.
+    backlog_xid: i64,
+    /// The state of the relay's last instance, if its file lacked the outbox.
+    old_instance: Option<OldInstance>,
     has_harmless_change: bool,
     replay: Option<Reading>,
 }
@@ -75,19 +87,37 @@ fn settings(owner: i64) -> String {
     format!(r#"{{"pubname": "walpost", "pubowner": {owner}}}"#)
 }
 
+fn record() -> OutboxRecord {
+    OutboxRecord {
+        columns: UnlistedTable { table: table(), id_column: None, route_column: None, key_column: None },
+        gap: None,
+        ignored_since: None,
+        is_unlisted: false,
+        is_being_skipped: false,
+        was_added: false,
+        was_empty: false,
+        recorded_at: Timestamp::default(),
+    }
+}
+
 impl World {
     /// Returns a world whose relay runs, and has published a row.
     pub(super) fn new() -> Self {
-        let record = OutboxRecord {
-            columns: UnlistedTable { table: table(), id_column: None, route_column: None, key_column: None },
-            gap: None,
-            ignored_since: None,
-            is_unlisted: false,
-            is_being_skipped: false,
-            was_added: false,
-            was_empty: false,
-            recorded_at: Timestamp::default(),
-        };
+        let mut world = Self::without_records();
+        world.records.outboxes.push(record());
+        world.after(&[Step::Relay, Step::Relay])
+    }
+
+    /// Returns a world whose relay runs with a file that lacks the outbox, and has skipped a row.
+    pub(super) fn with_old_instance() -> Self {
+        let mut world = Self::without_records();
+        world.records.entries = Some(Entries::from([("public.other".to_owned(), Vec::new())]));
+        world.old_instance = Some(OldInstance::Running);
+        world.after(&[Step::OtherReader])
+    }
+
+    /// Returns a world in which the slot is another program's, and walpost has stored nothing.
+    pub(super) fn without_records() -> Self {
         let entry = PublicationEntry {
             publication: 1,
             writer: 1,
@@ -96,7 +126,7 @@ impl World {
             members: vec![1],
             restriction: None,
         };
-        let world = Self {
+        Self {
             xid: 10,
             entry,
             is_member: true,
@@ -104,25 +134,21 @@ impl World {
             is_logged: true,
             rewrite: None,
             rows: Vec::new(),
-            records: Records {
-                periods: Some(Vec::new()),
-                ranges: Some(Vec::new()),
-                outboxes: vec![record],
-                ..Records::default()
-            },
+            records: Records { periods: Some(Vec::new()), ranges: Some(Vec::new()), ..Records::default() },
             lists: BTreeMap::new(),
             last_check: None,
+            backlog_xid: 10,
+            old_instance: None,
             has_harmless_change: false,
             replay: None,
-        };
-        world.after(&[Step::Relay, Step::Relay])
+        }
     }
 
     pub(super) fn after(mut self, steps: &[Step]) -> Self {
         for step in steps {
             self.take(*step);
             let xid = self.next_xid();
-            let is_sent = self.is_streamed();
+            let is_sent = self.is_streamed() && self.old_instance != Some(OldInstance::Running);
             self.rows.push(Row {
                 xid,
                 is_sent,
@@ -175,11 +201,12 @@ impl World {
             }
             Step::OwnSql => self.replace_publication(xid),
             Step::Relay | Step::RelayCrashes => self.run_relay(step == Step::RelayCrashes),
-            Step::Kill => self.last_check = None,
+            Step::Kill => self.kill(),
+            Step::OtherReader => self.read_with_other_program(xid),
             Step::Replay => self.run_replay(),
             Step::Delete => self.rows.iter_mut().for_each(|row| row.is_deleted = true),
             Step::Accept => {
-                let plan = self.commit(Event::Acceptance { table: &table(), is_watched: self.last_check.is_some() });
+                let plan = self.commit(Event::Acceptance { table: &table(), is_watched: self.is_watched() });
                 self.list(&plan);
                 if plan.notices.contains(&Notice::Closed(table())) {
                     self.rows.iter_mut().for_each(|row| row.is_given_up = true);
@@ -188,13 +215,37 @@ impl World {
         }
     }
 
+    fn is_watched(&self) -> bool {
+        self.last_check.is_some() || self.old_instance == Some(OldInstance::Running)
+    }
+
+    fn kill(&mut self) {
+        self.last_check = None;
+        if self.old_instance.is_some() {
+            self.old_instance = Some(OldInstance::Stopped);
+            self.records.outboxes.iter_mut().for_each(|record| record.is_being_skipped = false);
+        }
+    }
+
+    /// The rows before the slot's position are that program's concern.
+    fn read_with_other_program(&mut self, xid: i64) {
+        if self.records.entries.is_none() {
+            self.backlog_xid = xid;
+            self.rows.iter_mut().for_each(|row| row.is_given_up = true);
+        }
+    }
+
     fn replace_publication(&mut self, xid: i64) {
-        let stored = self.records.entries.as_mut().unwrap().get_mut("public.outbox").unwrap();
+        let replaced = PublicationEntry { publication: xid.try_into().unwrap(), writer: xid, ..self.entry.clone() };
+        let Some(stored) = self.records.entries.as_mut().and_then(|stored| stored.get_mut("public.outbox")) else {
+            self.entry = replaced;
+            return;
+        };
         if stored[0] != self.entry {
             return;
         }
         let old = self.entry.fingerprint();
-        self.entry = PublicationEntry { publication: xid.try_into().unwrap(), writer: xid, ..self.entry.clone() };
+        self.entry = replaced;
         stored[0] = self.entry.clone();
         for period in self.records.periods.iter_mut().flatten() {
             period.setup = period.setup.replace(&old, &self.entry.fingerprint());
@@ -202,6 +253,13 @@ impl World {
     }
 
     fn run_relay(&mut self, crashes: bool) {
+        if self.old_instance.is_some() {
+            self.kill();
+            if self.is_streamed() {
+                self.commit(Event::Takeover);
+                self.old_instance = None;
+            }
+        }
         let now = self.now();
         let dormant = &BTreeSet::new();
         let event = match self.last_check {
@@ -215,10 +273,13 @@ impl World {
         }
         self.has_harmless_change = false;
         self.last_check = (self.is_streamed() && !crashes).then_some(now);
+        if self.last_check.is_some() {
+            self.backlog_xid = now.xid;
+        }
     }
 
     fn run_replay(&mut self) {
-        let is_watched = self.last_check.is_some();
+        let is_watched = self.is_watched();
         if let Some(mut reading) = self.replay.take() {
             reading.shows_removal = self.deletes() != reading.before.gap.details.deletes;
             let plan = self.commit(Event::Delivery { readings: &[reading], is_watched });
@@ -250,24 +311,35 @@ impl World {
             storage: rewritten_xid.unwrap_or(1).try_into().unwrap(),
             rewritten_xid,
         };
-        let mut outbox = OutboxFacts {
+        let outbox = OutboxFacts {
             relation: Some(OUTBOX),
             entries: Vec::from_iter((self.is_member && self.has_inserts).then(|| self.entry.clone())),
             bypass: (!self.is_logged).then_some(Bypass::Unstreamed),
+            was_unlisted: self.old_instance.is_some() && self.records.outboxes.is_empty(),
             leaves: vec![leaf],
             deletes: self.deletes(),
             ..OutboxFacts::missing(table())
         };
-        if matches!(self.rewrite, Some((_, Step::NewColumnType))) && needs_details(&self.records, &outbox) {
-            outbox.details.leaves_with_changed_column.insert(PARTITION);
-        }
-        Catalog {
+        let member = self.entry.members[0];
+        let backlog = Backlog {
+            xid: self.backlog_xid,
+            time: None,
+            publications: BTreeMap::from([(self.entry.publication, self.entry.writer)]),
+            members: BTreeMap::from([(member, i64::from(member))]),
+        };
+        let mut catalog = Catalog {
             read_at: self.now(),
+            backlog: needs_backlog(&self.records, &outbox).then_some(backlog),
             outboxes: vec![outbox],
             publications: vec!["walpost".to_owned()],
             has_checkpoint_store: true,
             ..Catalog::default()
+        };
+        let has_new_type = matches!(self.rewrite, Some((_, Step::NewColumnType)));
+        if has_new_type && needs_details(&self.records, &catalog, &catalog.outboxes[0]) {
+            catalog.outboxes[0].details.leaves_with_changed_column.insert(PARTITION);
         }
+        catalog
     }
 
     fn commit(&mut self, event: Event<'_>) -> Plan {
@@ -288,9 +360,14 @@ impl World {
     fn apply(&mut self, write: Write) {
         let xid = self.next_xid();
         let now = self.now().time;
+        if matches!(write, Write::AddRecord(_) | Write::StoreGap { .. }) && self.records.outboxes.is_empty() {
+            let is_being_skipped = self.old_instance == Some(OldInstance::Running);
+            self.records.outboxes.push(OutboxRecord { is_being_skipped, ..record() });
+        }
         let periods = self.records.periods.as_mut().unwrap();
         let ranges = self.records.ranges.as_mut().unwrap();
         match write {
+            Write::AddRecord(_) => {}
             Write::StoreEntries(entries) => self.records.entries = Some(entries),
             Write::StoreDeletes(deletes) => self.records.deletes = deletes,
             Write::StoreGap { gap: Gap { since, details }, .. } => {
@@ -362,6 +439,16 @@ impl World {
         plan(&self.records, &self.catalog(), Event::Inspection { is_watched: false }).gaps.pop()
     }
 
+    /// Returns whether `check` says that rows may be missing. Before the relay has followed the outbox, that is also a
+    /// notice, or the error that the table is not published.
+    fn has_alarm(&self) -> bool {
+        let catalog = self.catalog();
+        let plan = plan(&self.records, &catalog, Event::Inspection { is_watched: false });
+        let is_foreseen = plan.notices.iter().any(|notice| matches!(notice, Notice::Adopted { .. }));
+        let is_refused = !self.is_streamed() && self.records.entries_of(&catalog.outboxes[0]).is_empty();
+        !plan.gaps.is_empty() || is_foreseen || is_refused
+    }
+
     /// Returns the promise that is broken after this step, if there is one.
     pub(super) fn violation(&self, last_step: Step) -> Option<&'static str> {
         let proven = self.proven_rows();
@@ -372,6 +459,6 @@ impl World {
             return Some("a running relay does not prove a new row");
         }
         let has_missing_row = self.rows.iter().any(|row| !(row.is_sent || row.is_given_up || row.may_be_masked));
-        (has_missing_row && self.gap().is_none()).then_some("a row is missing, and no gap is open")
+        (has_missing_row && !self.has_alarm()).then_some("a row is missing, and no gap is open")
     }
 }

@@ -1,4 +1,5 @@
-//! Plans the writes for an event. This module decides the entries and the gaps, and its siblings the periods and ranges.
+//! Plans the writes for an event. This module decides the entries and the gaps of an outbox that has records. Its siblings
+//! decide the first gaps of one that has none, the periods and the ranges.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,9 +31,11 @@ pub fn plan(records: &Records, catalog: &Catalog, event: Event<'_>) -> Plan {
     for record in &records.outboxes {
         planner.complete_record(record);
     }
-    if event.needs_outboxes() {
+    if event.compares_outboxes() {
         for outbox in &catalog.outboxes {
             planner.inherit_gaps(outbox);
+            planner.record_addition(outbox);
+            planner.judge_backlog(outbox);
             planner.follow(outbox);
         }
     }
@@ -141,13 +144,14 @@ impl<'a> Planner<'a> {
                 self.open_gap(&outbox.table, change, self.last_intact(outbox));
             }
         }
+        self.note_late_entry(outbox, worst.map(|evidence| evidence.change));
         self.locate_gap(outbox, assessment > Some(Assessment::Harmless));
         // Only the relay knows when it last saw the old state, so a command leaves the evidence to it.
         let is_left_to_relay = assessment == Some(Assessment::Harmless) && !self.event.owns_the_slot();
         if is_left_to_relay || matches!(self.event, Event::Skip) {
             return;
         }
-        if outbox.is_streamed() {
+        if outbox.is_streamed() && self.stores_state() {
             self.store_state(outbox);
         }
         self.keep_period(outbox);
@@ -183,7 +187,7 @@ impl<'a> Planner<'a> {
         Moment { time, xid: xid.unwrap_or(0) }
     }
 
-    fn open_gap(&mut self, table: &TableName, change: Change, last_intact: Moment) {
+    pub(super) fn open_gap(&mut self, table: &TableName, change: Change, last_intact: Moment) {
         let details = GapDetails {
             certainty: change.certainty(),
             change,
@@ -223,11 +227,18 @@ impl<'a> Planner<'a> {
         gap.details.has_rows_elsewhere |= has_lost_leaf || is_replaced || was_former_table_outside;
     }
 
-    fn store_state(&mut self, outbox: &OutboxFacts) {
-        // Without stored entries, the relay's next start looks at the slot's WAL instead.
-        if self.entries.is_none() && !self.event.owns_the_slot() {
-            return;
+    /// Returns whether the plan stores the state of the streamed outboxes. Until one does, they are judged by the backlog.
+    pub(super) fn stores_state(&self) -> bool {
+        match &self.records.entries {
+            _ if self.event.owns_the_slot() => true,
+            _ if matches!(self.event, Event::Skip) => false,
+            None => false,
+            // A relay stores entries when it starts, so the slot's reader is another program.
+            Some(entries) => !(entries.is_empty() && self.event.is_watched()),
         }
+    }
+
+    fn store_state(&mut self, outbox: &OutboxFacts) {
         let name = outbox.table.to_string();
         self.entries.get_or_insert_default().insert(name.clone(), outbox.entries.clone());
         if outbox.deletes == 0 {
@@ -257,7 +268,17 @@ impl<'a> Planner<'a> {
     fn apply_event(&mut self) {
         match self.event {
             Event::Skip => self.end_all_periods(),
-            Event::NewSlot => self.start_over(),
+            Event::NewSlot => {
+                self.start_over();
+                for outbox in self.catalog.outboxes.iter().filter(|outbox| outbox.is_streamed()) {
+                    self.store_state(outbox);
+                }
+            }
+            Event::Takeover => {
+                for outbox in &self.catalog.outboxes {
+                    self.record_addition(outbox);
+                }
+            }
             Event::OtherServer => {
                 self.start_over();
                 self.gaps.values_mut().for_each(Gap::forget_place);
@@ -280,8 +301,7 @@ impl<'a> Planner<'a> {
             | Event::Start { .. }
             | Event::Check { .. }
             | Event::Inspection { .. }
-            | Event::Fill
-            | Event::Takeover => {}
+            | Event::Fill => {}
         }
     }
 
@@ -313,7 +333,10 @@ impl<'a> Planner<'a> {
     fn describe(&self, table: &TableName) -> Option<OpenGap> {
         let record = self.records.outbox(table);
         let outbox = self.configured(table);
-        let is_being_skipped = record.is_some_and(|record| record.is_being_skipped);
+        let is_being_skipped = match record {
+            Some(record) => record.is_being_skipped,
+            None => self.event.is_watched() && outbox.is_some_and(|outbox| outbox.was_unlisted),
+        };
         Some(OpenGap {
             table: table.clone(),
             gap: self.gaps.get(table)?.clone(),

@@ -63,7 +63,9 @@ impl PublicationEntry {
         format!("{publication}/{writer}/{relation}/{members}/{restriction}")
     }
 
-    pub(super) fn publication_name(&self) -> Option<String> {
+    /// Returns the name that the publication had when the entry was read.
+    #[must_use]
+    pub fn publication_name(&self) -> Option<String> {
         let columns: serde_json::Value = serde_json::from_str(&self.settings).ok()?;
         columns.get("pubname")?.as_str().map(str::to_owned)
     }
@@ -128,6 +130,16 @@ impl Records {
     #[must_use]
     pub fn outbox(&self, table: &TableName) -> Option<&OutboxRecord> {
         self.outboxes.iter().find(|record| record.columns.table == *table)
+    }
+
+    /// Returns whether setup has added an outbox to a publication, and has recorded whether it had rows then.
+    pub(super) fn was_added(&self, table: &TableName) -> bool {
+        self.outbox(table).is_some_and(|record| record.was_added)
+    }
+
+    /// Returns whether the checkpoint shows that the relay has published an event.
+    pub(super) fn has_published(&self) -> bool {
+        self.last_commit.is_some()
     }
 
     /// Returns the stored entries of an outbox. Those of a renamed table are stored under its former name.

@@ -1,6 +1,7 @@
 use super::model::Step::{self, *};
 use super::model::{World, table};
 use super::*;
+use crate::protocol::lsn::Lsn;
 
 const STEPS: [Step; 12] =
     [Membership, Inserts, Logging, NewOwner, NewColumnType, OwnSql, Relay, RelayCrashes, Kill, Replay, Delete, Accept];
@@ -31,6 +32,110 @@ fn no_four_steps_during_a_replay_close_a_gap_without_its_rows() {
         let mut steps = vec![change, change, Relay, Replay];
         explore(&World::new().after(&steps), &mut steps, 4);
     }
+}
+
+#[test]
+fn no_sequence_of_five_steps_hides_a_gap_from_before_the_first_records() {
+    explore(&World::without_records(), &mut Vec::new(), 5);
+    explore(&World::with_old_instance(), &mut Vec::new(), 5);
+}
+
+#[test]
+fn no_four_steps_hide_a_gap_after_another_reader_has_passed_a_change() {
+    for change in [Membership, Inserts, Logging] {
+        let mut steps = vec![change, change, OtherReader];
+        explore(&World::without_records().after(&steps), &mut steps, 4);
+    }
+}
+
+#[test]
+fn an_adopted_backlog_has_a_gap_only_if_it_may_be_older_than_its_entry() {
+    let cases: &[(&[Step], Option<Change>)] = &[
+        (&[Relay], None),
+        (&[OwnSql, OtherReader, Relay], None),
+        (&[Membership, Membership, Logging, Logging, OtherReader, Relay], None),
+        (&[OwnSql, Relay], Some(Change::NewerThanBacklog)),
+        (&[OtherReader, Membership, Membership, Relay], Some(Change::NewerThanBacklog)),
+        (&[Logging, Logging, Relay], Some(Change::Rewritten)),
+        (&[OwnSql, Relay, Replay, Replay, Kill, Relay], None),
+        (&[OwnSql, RelayCrashes, Accept, Relay], None),
+    ];
+    for (steps, expected) in cases {
+        let details = World::without_records().after(steps).gap().map(|open| open.gap.details);
+        assert_eq!(details.as_ref().map(|details| details.change), *expected, "{steps:?}");
+        assert!(details.is_none_or(|details| details.certainty == Certainty::Possible), "{steps:?}");
+    }
+}
+
+#[test]
+fn the_gap_of_an_adopted_backlog_begins_with_that_backlog() {
+    let world = World::without_records().after(&[Kill, Kill, OtherReader, OwnSql]);
+    let backlog_xid = world.catalog().backlog.unwrap().xid;
+    assert_eq!(world.after(&[Relay]).gap().unwrap().gap.details.from_xid, backlog_xid);
+}
+
+#[test]
+fn a_command_only_gives_notice_while_another_program_reads_the_slot() {
+    let mut world = World::without_records().after(&[OwnSql]);
+    world.records.entries = Some(Entries::new());
+    let planned = plan(&world.records, &world.catalog(), Event::Inspection { is_watched: true });
+    assert_eq!(planned.notices, [Notice::Adopted { table: table(), change: Change::NewerThanBacklog }]);
+    assert_eq!(planned.writes, []);
+}
+
+#[test]
+fn an_upgrade_only_warns_of_a_late_entry() {
+    let mut world = World::without_records().after(&[Membership, Membership]);
+    world.records.last_commit = Some(world.catalog().read_at.time);
+    let start = Event::Start { position: Lsn::new(1), has_checkpoint: true };
+    let planned = plan(&world.records, &world.catalog(), start);
+    assert_eq!(planned.notices, [Notice::Late { table: table(), entry: LateEntry::Joined, has_gap: false }]);
+    assert_eq!(planned.gaps, []);
+}
+
+#[test]
+fn a_new_slot_has_no_backlog_to_lose() {
+    let world = World::without_records().after(&[OwnSql]);
+    let planned = plan(&world.records, &world.catalog(), Event::NewSlot);
+    let entries = Entries::from([(table().to_string(), world.catalog().outboxes[0].entries.clone())]);
+    assert_eq!(planned.writes, [Write::StoreEntries(entries)]);
+}
+
+#[test]
+fn an_outbox_that_the_last_instance_lacked_has_a_gap_unless_it_is_empty_or_renamed() {
+    let world = World::with_old_instance();
+    let details = world.clone().after(&[Relay]).gap().unwrap().gap.details;
+    assert_eq!((details.change, details.certainty), (Change::Unlisted, Certainty::Probable));
+
+    let mut empty = world.catalog();
+    empty.outboxes[0].details.never_had_rows = true;
+    assert_eq!(plan(&world.records, &empty, Event::Takeover).writes, [Write::AddRecord(table())]);
+
+    let mut renamed = world.records.clone();
+    renamed.entries = Some(Entries::from([("public.old".to_owned(), empty.outboxes[0].entries.clone())]));
+    assert_eq!(plan(&renamed, &world.catalog(), Event::Takeover).writes, [Write::AddRecord(table())]);
+}
+
+#[test]
+fn another_publication_takes_over_without_a_gap_only_if_it_is_older_than_the_backlog() {
+    let world = World::new();
+    let change_with = |created_xid: i64, has_old_publication: bool| {
+        let mut records = world.records.clone();
+        records.horizon = Some(200);
+        let mut catalog = world.catalog();
+        let outbox = &mut catalog.outboxes[0];
+        if has_old_publication {
+            outbox.details.entries_of_former_publications = outbox.entries.clone();
+        }
+        outbox.entries[0].publication = 2;
+        let publications = [(2, created_xid)].into();
+        catalog.backlog = Some(Backlog { xid: 100, time: None, publications, members: [(1, created_xid)].into() });
+        plan(&records, &catalog, INSPECTION).gaps.pop().map(|open| open.gap.details.change)
+    };
+    assert_eq!(change_with(99, true), None);
+    assert_eq!(change_with(100, true), Some(Change::NewerThanBacklog));
+    assert_eq!(change_with(200, true), Some(Change::PublicationReplaced));
+    assert_eq!(change_with(99, false), Some(Change::PublicationReplaced));
 }
 
 fn certainty_after(steps: &[Step]) -> Option<Certainty> {

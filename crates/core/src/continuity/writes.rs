@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Assessment, Change, Entries, Gap, Obstacle, OpenGap, Range};
+use super::{Assessment, Change, Entries, Gap, LateEntry, Obstacle, OpenGap, Range};
 use crate::protocol::lsn::Lsn;
 use crate::table::TableName;
 
@@ -27,6 +27,8 @@ pub enum Write {
     StoreEntries(Entries),
     /// Replaces their counts of deletes.
     StoreDeletes(BTreeMap<String, i64>),
+    /// Adds an outbox's record if it has none.
+    AddRecord(TableName),
     /// Stores a gap, and adds the outbox's record if it has none.
     StoreGap { table: TableName, gap: Gap },
     /// Removes a gap.
@@ -85,6 +87,23 @@ pub enum Notice {
         change: Change,
         /// That result.
         assessment: Assessment,
+    },
+    /// Rows of an outbox may miss the stream, for a reason from before the relay had records of it. The gap opens when the
+    /// relay takes over, so the plan may not have it yet.
+    Adopted {
+        /// The outbox.
+        table: TableName,
+        /// The reason.
+        change: Change,
+    },
+    /// An outbox's entry may be newer than the position at which the relay resumes.
+    Late {
+        /// The outbox.
+        table: TableName,
+        /// What is new about the entry.
+        entry: LateEntry,
+        /// Whether a gap records that. Without stored entries, as after an upgrade, none does.
+        has_gap: bool,
     },
     /// The partition with this name has left its outbox.
     Detached(String),

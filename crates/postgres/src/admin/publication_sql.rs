@@ -72,3 +72,11 @@ pub(crate) fn table_list(tables: &[&TableName]) -> String {
 /// The warning about a publication FOR ALL TABLES.
 pub(crate) const ALL_TABLES_COST: &str = "the publication is FOR ALL TABLES, so the server decodes and sends the \
                                           changes of every table, which costs CPU time and bandwidth";
+
+/// Puts a caution before a hint that turns `publish_via_partition_root` on for a slot that exists.
+pub(crate) fn with_backlog_caution(hint: Hint) -> Hint {
+    let caution = "if another program still reads the slot, give the relay a publication of its own, as \
+                   docs/handover.md shows. Otherwise the rows that wait in the slot keep the names of their partitions, \
+                   and must be sent again as a gap. To go on, ";
+    Hint::new(caution).append(hint)
+}

@@ -45,12 +45,12 @@ impl RecordStore<'_> {
             statements.push(format!("SELECT current_setting('{CONFLICT}') WHERE NOT ({})", stored.is_unchanged));
         }
         for write in writes {
-            if let Write::StoreGap { table, .. } = write
+            if let Write::AddRecord(table) | Write::StoreGap { table, .. } = write
                 && let Some(outbox) = outboxes.iter().find(|outbox| outbox.table == *table)
             {
                 statements.push(self.outboxes().add_sql(outbox));
             }
-            statements.push(self.statement(write));
+            statements.extend(self.statement(write));
         }
         match self.session.execute_batch(&statements.join(";\n")).await {
             Err(error) if error.sqlstate() == Some(UNDEFINED_OBJECT) => Ok(Applied::Outdated),
@@ -58,8 +58,10 @@ impl RecordStore<'_> {
         }
     }
 
-    fn statement(self, write: &Write) -> String {
-        match write {
+    /// Returns the statement for a write, apart from the one that adds an outbox's record.
+    fn statement(self, write: &Write) -> Option<String> {
+        let statement = match write {
+            Write::AddRecord(_) => return None,
             Write::StoreEntries(entries) => self.observe(ENTRIES, entries),
             Write::StoreDeletes(deletes) => self.observe(DELETES, deletes),
             Write::StoreGap { table, gap } => self.outboxes().store_gap_sql(table, gap),
@@ -100,7 +102,8 @@ impl RecordStore<'_> {
                 has_id(ids)
             ),
             Write::DeleteRanges(ids) => format!("DELETE FROM walpost.coverage_range WHERE {}", has_id(ids)),
-        }
+        };
+        Some(statement)
     }
 
     fn observe(self, name: &str, value: &impl Serialize) -> String {
@@ -139,14 +142,22 @@ pub(super) fn has_id(ids: &[i64]) -> String {
 }
 
 fn is_in_publisher(write: &Write) -> bool {
-    matches!(write, Write::StoreEntries(_) | Write::StoreDeletes(_) | Write::StoreGap { .. } | Write::CloseGap(_))
+    matches!(
+        write,
+        Write::StoreEntries(_)
+            | Write::StoreDeletes(_)
+            | Write::AddRecord(_)
+            | Write::StoreGap { .. }
+            | Write::CloseGap(_)
+    )
 }
 
 /// Such a write waits for the synchronous standbys, because the catalog may not show its reason again.
 fn must_survive_failover(write: &Write) -> bool {
     matches!(
         write,
-        Write::StoreGap { .. }
+        Write::AddRecord(_)
+            | Write::StoreGap { .. }
             | Write::CloseGap(_)
             | Write::BeginPeriod { .. }
             | Write::ConfirmPeriod(_)

@@ -115,6 +115,20 @@ pub async fn written_unlogged_tables(session: &Session) -> Result<Vec<TableName>
     session.query_prepared(UNLOGGED, &[]).await?.iter().map(|row| table_name(row, "schema", "name")).collect()
 }
 
+/// Returns whether a relation is a view that passes each insert on to this table, or else rejects it. Only a further
+/// rule or a trigger can take the rows elsewhere.
+pub async fn is_view_of(session: &Session, view: u32, table: u32) -> Result<bool, Error> {
+    const IS_VIEW_OF: &str = "
+        SELECT EXISTS (SELECT FROM pg_class WHERE oid = $1::oid AND relkind = 'v')
+           AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1::oid)
+           AND NOT EXISTS (SELECT FROM pg_rewrite WHERE ev_class = $1::oid AND rulename <> '_RETURN')
+           AND ARRAY[$2::oid] = ARRAY(
+               SELECT DISTINCT refobjid FROM pg_rewrite AS rule JOIN pg_depend ON objid = rule.oid
+               WHERE ev_class = $1::oid AND classid = 'pg_rewrite'::regclass AND refclassid = 'pg_class'::regclass
+                 AND refobjid <> ev_class)";
+    session.query_value(IS_VIEW_OF, &[&view, &table]).await
+}
+
 /// Returns the name of each table with one of these OIDs, or `None` for a dropped one.
 pub async fn names_of_tables(session: &Session, ids: &[u32]) -> Result<BTreeMap<u32, Option<String>>, Error> {
     const NAMES: &str =

@@ -19,7 +19,7 @@ use crate::xid;
 #[derive(Debug, Clone)]
 pub struct GapRows {
     table: Table,
-    is_recent: String,
+    first_xid: i64,
     is_unproven: String,
 }
 
@@ -27,7 +27,13 @@ impl GapRows {
     /// Describes them.
     #[must_use]
     pub fn new(table: Table, gap: &Gap, proof: &Proof) -> Self {
-        Self { table, is_recent: xid::is_row_since(gap.details.from_xid), is_unproven: proof.lacks_row() }
+        Self { table, first_xid: gap.details.from_xid, is_unproven: proof.lacks_row() }
+    }
+
+    /// Returns the oldest transaction that can have written one.
+    #[must_use]
+    pub fn first_xid(&self) -> i64 {
+        self.first_xid
     }
 
     /// Passes the event ID of each row to `visit`.
@@ -58,13 +64,13 @@ impl GapRows {
     pub fn restrict_to_keys(&self, query: &mut RowQuery, key_path: &str) {
         let key = format!("format('%s', {})", expression("o.", key_path));
         let source = self.table.source_where([self.condition()]);
-        query.conditions.push(self.is_recent.clone());
+        query.conditions.push(xid::is_row_since(self.first_xid));
         // Outside an OR, the server can run this as a join, however many keys there are.
         query.conditions.push(format!("{key} IN (SELECT {key} {source})"));
     }
 
     fn condition(&self) -> String {
-        format!("{} AND {}", self.is_recent, self.is_unproven)
+        format!("{} AND {}", xid::is_row_since(self.first_xid), self.is_unproven)
     }
 }
 

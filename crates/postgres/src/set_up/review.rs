@@ -4,9 +4,9 @@ use walpost_core::internal::{Finding, codes};
 use walpost_core::table::description::{ColumnDescription, Description};
 
 use super::Facts;
-use crate::admin::inspect::{InspectedTable, Publication, Subject, Table, TableColumn};
+use crate::admin::inspect::{InspectedTable, Subject, Table, TableColumn};
 use crate::admin::publication_change::PublicationChange;
-use crate::admin::{checks, inspect};
+use crate::admin::{checks, inspect, publication_sql};
 use crate::client::error::Error;
 use crate::client::sql::Session;
 
@@ -24,7 +24,7 @@ pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Resu
     findings.extend(bypasses.filter(|bypass| bypass.code != codes::OUTBOX_INHERITANCE_CHILD));
     findings.extend(checks::filters(&facts.publications, subject));
     for table in &facts.outboxes {
-        findings.extend(published_by_partition(table, subject, &facts.publications));
+        findings.extend(published_by_partition(table, subject, facts));
         if subject.with_references {
             findings.extend(checks::unreferable(table, &facts.publications));
         }
@@ -33,7 +33,8 @@ pub async fn review(session: &Session, subject: &Subject, facts: &Facts) -> Resu
 }
 
 /// Reports a partitioned outbox whose rows are, or would be, published under the names of its partitions.
-fn published_by_partition(table: &InspectedTable, subject: &Subject, publications: &[Publication]) -> Option<Finding> {
+fn published_by_partition(table: &InspectedTable, subject: &Subject, facts: &Facts) -> Option<Finding> {
+    let publications = &facts.publications;
     let name = &table.subject.table;
     let is_partitioned = table.found.as_ref()?.kind == 'p';
     if !is_partitioned || publications.iter().any(|publication| publication.via_root && publication.has(name)) {
@@ -42,6 +43,10 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
     // `init` adds an unpublished outbox to the first configured publication.
     let first = || publications.iter().find(|publication| subject.publications.first() == Some(&publication.name));
     let publication = publications.iter().find(|publication| publication.has(name)).or_else(first)?;
+    let mut hint = PublicationChange::ViaRoot.hint();
+    if facts.slot.is_some() && publication.has(name) {
+        hint = publication_sql::with_backlog_caution(hint);
+    }
     (!publication.via_root).then(|| {
         Finding::error(
             codes::PUBLICATION_BY_PARTITION,
@@ -51,7 +56,7 @@ fn published_by_partition(table: &InspectedTable, subject: &Subject, publication
                  rows under the names of the partitions",
                 publication.name
             ),
-            PublicationChange::ViaRoot.hint(),
+            hint,
         )
     })
 }

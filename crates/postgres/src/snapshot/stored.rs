@@ -28,6 +28,8 @@ pub struct StoredRow {
     pub time: Option<Timestamp>,
     /// `None` if the column that gives the order is NULL.
     pub sort_key: Option<SortKey>,
+    /// The transaction that inserted it, or that last updated or rewrote it. It is 0 for a row of an archive.
+    pub transaction: i64,
     /// Its event ID, as a dead letter stores it.
     pub event_id: String,
     /// Its `Insert` message.
@@ -297,5 +299,6 @@ pub(super) fn parse<'a>(relation: u32, mut fields: impl Iterator<Item = Option<&
     let sort_key = keys[0].map(|_| keys.map(Option::unwrap_or_default));
     let cells = fields.map(|text| text.map_or(Cell::Null, Cell::Text)).collect();
     let insert = encoded(&Message::Insert(Insert { relation, new: Tuple { cells } }));
-    Ok(StoredRow { in_table, time, sort_key, event_id, insert })
+    let [.., transaction, _] = keys;
+    Ok(StoredRow { in_table, time, sort_key, transaction: transaction.unwrap_or(0), event_id, insert })
 }

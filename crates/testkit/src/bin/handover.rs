@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use walpost_testkit::handover::{Act, End, Error, Stage, Way};
+use walpost_testkit::handover::{Act, Case, End, Error, Layout, Stage, Way};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -32,15 +32,25 @@ fn run(walpost: &Path, ways: &[Way]) -> Result<Vec<Act>, Error> {
     print_line("Starting PostgreSQL and Kafka");
     let stage = Stage::set()?;
     let mut acts = Vec::new();
-    for &way in ways {
-        for end in [End::Stopped, End::Killed] {
-            print_line(&format!("==> Debezium will be {end:?}, and walpost resumes from {way:?}"));
-            let act = stage.play(walpost, end, way, |event| print_line(&format!("    {event}")))?;
-            print_line(&act.to_string());
-            acts.push(act);
-        }
+    for case in cases(ways) {
+        let Case { layout, end, way } = case;
+        print_line(&format!("==> {layout:?} outbox: Debezium will be {end:?}, and walpost resumes from {way:?}"));
+        let act = stage.play(walpost, case, |event| print_line(&format!("    {event}")))?;
+        print_line(&act.to_string());
+        acts.push(act);
     }
     Ok(acts)
+}
+
+fn cases(ways: &[Way]) -> Vec<Case> {
+    let mut cases = Vec::new();
+    for &way in ways {
+        cases.push(Case { layout: Layout::Plain, end: End::Stopped, way });
+        cases.push(Case { layout: Layout::Plain, end: End::Killed, way });
+        cases.push(Case { layout: Layout::Partitioned, end: End::Stopped, way });
+        cases.push(Case { layout: Layout::SharedPublication, end: End::Stopped, way });
+    }
+    cases
 }
 
 fn print_line(text: &str) {

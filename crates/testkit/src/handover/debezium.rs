@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use super::{End, Error, LIMIT, Scenario, Stage};
+use super::{End, Error, LIMIT, Layout, Scenario, Stage};
 use crate::consumer::Consumer;
+use crate::relay::{Ended, Walpost};
 use crate::servers::{Debezium, Scratch, Task, tail};
 
 /// The offset flush interval: short enough that some records are confirmed, and long enough that some are not.
@@ -57,17 +58,23 @@ impl Predecessor {
     }
 
     /// Runs `walpost import debezium` on Debezium's files, and returns the configuration that it prints.
-    pub(super) fn imported(&self, program: &Path, more: &[&str]) -> Result<String, Error> {
+    pub(super) fn imported(&self, program: &Path) -> Result<String, Error> {
         let mut import = Command::new(program);
-        import.args(["import", "debezium"]).arg(self.connector()).arg(self.debezium.properties()).args(more);
+        import.args(["import", "debezium"]).arg(self.connector()).arg(self.debezium.properties());
         let output = import.current_dir(self.directory.path()).stdin(Stdio::null()).output();
         let output = output.map_err(Error::io("run walpost import debezium"))?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
-        let command = format!("import debezium … {}", more.join(" "));
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-        Err(Error::Undone(format!("`walpost {command}` failed ({}):\n{stderr}", output.status)))
+        Err(Error::Undone(format!("`walpost import debezium` failed ({}):\n{stderr}", output.status)))
+    }
+
+    /// Runs that command with the relay's file, and with these options for the position.
+    pub(super) fn import_position(&self, walpost: &Walpost, options: &[&str]) -> Result<Ended, Error> {
+        let connector = self.connector().display().to_string();
+        let worker = self.debezium.properties().display().to_string();
+        Ok(walpost.call(&[&["import", "debezium", &connector, &worker], options].concat())?)
     }
 
     fn connector(&self) -> PathBuf {
@@ -90,6 +97,8 @@ fn debezium_failed(reason: impl Display) -> Error {
 fn options(stage: &Stage, scenario: &Scenario) -> Vec<(String, String)> {
     let endpoint = stage.postgres.endpoint();
     let (port, route) = (endpoint.port().to_string(), scenario.outbox.route());
+    let publication_mode = if scenario.layout == Layout::Plain { "filtered" } else { "all_tables" };
+    let tables = if scenario.layout == Layout::Partitioned { "public.outbox_.*" } else { scenario.outbox.table() };
     let options = [
         ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
         ("tasks.max", "1"),
@@ -102,8 +111,8 @@ fn options(stage: &Stage, scenario: &Scenario) -> Vec<(String, String)> {
         ("plugin.name", "pgoutput"),
         ("slot.name", scenario.name()),
         ("publication.name", scenario.name()),
-        ("publication.autocreate.mode", "filtered"),
-        ("table.include.list", scenario.outbox.table()),
+        ("publication.autocreate.mode", publication_mode),
+        ("table.include.list", tables),
         ("snapshot.mode", "no_data"),
         ("tombstones.on.delete", "false"),
         ("extended.headers.enabled", "false"),

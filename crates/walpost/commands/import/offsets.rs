@@ -32,12 +32,14 @@ use walpost_postgres::checkpoint;
 
 use crate::backends::database::STATEMENT_TIMEOUT;
 use crate::backends::factory;
+use crate::checks;
 use crate::commands::checkpoint::server_and_slot;
 use crate::config::Settings;
 use crate::exit::{CommandError, Exit};
 use crate::operations::continuity;
 use crate::operations::error::SetupError;
-use crate::operations::setup::create_for_another_checkpoint;
+use crate::operations::setup::{create_for_another_checkpoint, refuse_foreign_code};
+use crate::output::{self, Problem};
 
 /// A generous limit: a real offsets file is a few kilobytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -98,9 +100,8 @@ const OPEN_TRANSACTION_TIMEOUT: std::time::Duration = std::time::Duration::from_
 /// The slot is in use or missing, or the checkpoint cannot be written.
 pub(super) async fn import_slot_position(settings: &Settings) -> Result<(), CommandError> {
     let (server, slot) = server_and_idle_slot(settings).await?;
-    // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
-    create_for_another_checkpoint(settings).await?;
-    continuity::end_periods(settings).await?;
+    prepare(settings).await?;
+    continuity::take_over(settings).await?;
     let mut store = factory::store(settings);
     let adopted = store.adopt_slot(&server, &slot, &factory::wanted(settings)).await?;
     let place = store.place();
@@ -124,8 +125,7 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
     let offset = read(settings, from, owner)?;
     let resume = offset.resume().map_err(|reason| refused(format!("{reason}; use --checkpoint instead")))?;
     let (server, slot) = server_and_idle_slot(settings).await?;
-    // Create the checkpoint table, which the connector did not need. The slot and the publication are left unchanged.
-    create_for_another_checkpoint(settings).await?;
+    prepare(settings).await?;
     let base = checkpoint::at_slot(&server, &slot, &factory::wanted(settings)).map_err(SetupError::from)?;
     if base.position > resume.commit() {
         return Err(CommandError::with_message(
@@ -163,12 +163,23 @@ pub(super) async fn import_offset(settings: &Settings, from: &Offsets, owner: Ow
         epoch: Epoch(0),
         ..base
     };
-    continuity::end_periods(settings).await?;
+    continuity::take_over(settings).await?;
     let mut store = factory::store(settings);
     store.replace(&checkpoint).await?;
     let (place, Checkpoint { relay, position, .. }) = (store.place(), &checkpoint);
     complain!("the checkpoint of relay {relay:?} is now at {position}, in {place}: {}", resumed.message);
     Ok(())
+}
+
+/// Warns of a backlog that the relay may not deliver, and creates the tables that the connector did not need.
+async fn prepare(settings: &Settings) -> Result<(), CommandError> {
+    let sql = settings.connect(STATEMENT_TIMEOUT).await?;
+    refuse_foreign_code(&sql, settings).await?;
+    let warnings = continuity::foresee_adoption(&sql, settings).await?;
+    for warning in checks::gaps::with_unreadable_slot(settings, warnings).await? {
+        output::error_problem(&Problem::new("warning", warning));
+    }
+    Ok(create_for_another_checkpoint(settings).await?)
 }
 
 /// Reads the state of the server and the slot. Fails if the slot is missing or in use.

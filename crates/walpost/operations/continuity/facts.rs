@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use walpost_core::internal::codes::{self, Code};
-use walpost_core::internal::continuity::{Bypass, Catalog, Event, OutboxFacts, Records, needs_details};
+use walpost_core::internal::continuity::{Backlog, Bypass, Catalog, Event, OutboxFacts, PublicationEntry, Records};
+use walpost_core::internal::continuity::{needs_backlog, needs_details};
 use walpost_core::router::Input;
+use walpost_core::table::TableName;
 use walpost_postgres::Error as PostgresError;
 use walpost_postgres::admin::inspect::{self, InsertPath, Publication};
-use walpost_postgres::internal::continuity::written_unlogged_tables;
+use walpost_postgres::internal::continuity::{backlog, entries_of_table, is_view_of, written_unlogged_tables};
 use walpost_postgres::internal::continuity::{details, entries_of_patterns, moment, names_of_tables};
 use walpost_postgres::internal::outbox_records::OutboxRecords;
 use walpost_postgres::internal::preflight;
@@ -42,11 +44,22 @@ impl Continuity<'_> {
         }
         catalog.outboxes = self.read_outboxes().await?;
         self.mark_omitted_partitions(&mut catalog.outboxes).await?;
+        self.see_through_views(records, &mut catalog.outboxes).await?;
+        // A running relay is the last instance itself.
+        if !matches!(event, Event::Check { .. }) {
+            self.mark_unlisted(records, &mut catalog.outboxes).await?;
+        }
+        catalog.backlog = self.read_backlog(records, &catalog.outboxes).await?;
         catalog.other_leaves = names_of_tables(sql, &other_leaves(records, &catalog)).await?;
         let mut has_changed = false;
-        for outbox in catalog.outboxes.iter_mut().filter(|outbox| needs_details(records, outbox)) {
-            outbox.details = details(self.store(), records, outbox).await?;
-            has_changed = true;
+        for index in 0..catalog.outboxes.len() {
+            let outbox = &catalog.outboxes[index];
+            if needs_details(records, &catalog, outbox) {
+                let mut found = details(self.store(), records, outbox).await?;
+                found.entries_of_former_publications = self.entries_of_former_publications(records, outbox).await?;
+                catalog.outboxes[index].details = found;
+                has_changed = true;
+            }
         }
         if has_changed {
             let checkpoint = factory::readable_checkpoint(settings).await;
@@ -78,6 +91,62 @@ impl Continuity<'_> {
             all.push(OutboxFacts { is_pattern: true, entries, bypass, ..OutboxFacts::missing(pattern.table.clone()) });
         }
         Ok(all)
+    }
+
+    /// Describes an outbox as missing if its table was renamed, and a view under the old name passes the inserts on to it.
+    /// No row is diverted then.
+    async fn see_through_views(self, records: &Records, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {
+        for outbox in outboxes.iter_mut().filter(|outbox| outbox.bypass == Some(Bypass::Diverted)) {
+            let former_table = records.entries_of(outbox).first().and_then(|entry| entry.relation);
+            if let Some(view) = outbox.relation
+                && let Some(table) = former_table
+                && is_view_of(self.sql, view, table).await?
+            {
+                let missing = OutboxFacts::missing(outbox.table.clone());
+                *outbox = OutboxFacts { setup: outbox.setup.clone(), scope: outbox.scope.clone(), ..missing };
+            }
+        }
+        Ok(())
+    }
+
+    async fn mark_unlisted(self, records: &Records, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {
+        let mut unrecorded: Vec<&TableName> = outboxes.iter().map(|outbox| &outbox.table).collect();
+        unrecorded.retain(|table| records.outbox(table).is_none());
+        let store = OutboxRecords { session: self.sql, slot: self.settings.slot() };
+        let lacked = store.lacked_by_last_instance(&unrecorded).await?;
+        for outbox in outboxes {
+            outbox.was_unlisted = lacked.contains(&outbox.table);
+        }
+        Ok(())
+    }
+
+    async fn read_backlog(self, records: &Records, outboxes: &[OutboxFacts]) -> Result<Option<Backlog>, PostgresError> {
+        let mut entries = Vec::new();
+        for outbox in outboxes.iter().filter(|outbox| needs_backlog(records, outbox)) {
+            entries.extend(&outbox.entries);
+        }
+        if entries.is_empty() {
+            return Ok(None);
+        }
+        backlog(self.sql, self.settings.slot(), &entries).await
+    }
+
+    async fn entries_of_former_publications(
+        self,
+        records: &Records,
+        outbox: &OutboxFacts,
+    ) -> Result<Vec<PublicationEntry>, PostgresError> {
+        let stored = records.entries_of(outbox);
+        let mut names: Vec<String> = stored.iter().filter_map(PublicationEntry::publication_name).collect();
+        names.retain(|name| !self.settings.source().publications().contains(name));
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        if outbox.is_pattern {
+            return entries_of_patterns(self.sql, &names).await;
+        }
+        let publications = inspect::publications_of(self.sql, &names, &[&outbox.table.table]).await?;
+        Ok(entries_of_table(&outbox.table, &publications))
     }
 
     async fn mark_omitted_partitions(self, outboxes: &mut [OutboxFacts]) -> Result<(), PostgresError> {

@@ -33,13 +33,15 @@ pub(crate) async fn claim(
     changes::observe(sql, settings).await
 }
 
-/// Ends the relay's periods before a command moves its checkpoint, so that no skipped row counts as published.
-pub(crate) async fn end_periods(settings: &Settings) -> Result<(), PostgresError> {
+/// Prepares the records before a command moves the checkpoint to another reader's position. It opens a gap for a backlog
+/// that the relay may not deliver, and ends the periods, so that no skipped row counts as published.
+pub(crate) async fn take_over(settings: &Settings) -> Result<(), PostgresError> {
     let connection = settings.connection();
     let sql = sql::Session::connect(connection, connection.connect_timeout()).await?;
     let server = inspect::server_state(&sql, connection).await?;
     // A checkpoint that cannot be read may be replaced too.
     let stored = factory::readable_checkpoint(settings).await;
     claim(&sql, settings, &server, stored.as_ref()).await?;
+    apply(&sql, settings, Event::Inspection { is_watched: false }).await?;
     apply(&sql, settings, Event::Skip).await.map(drop)
 }

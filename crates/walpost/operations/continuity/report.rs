@@ -2,11 +2,15 @@
 
 use walpost_core::internal::continuity::{Certainty, Change, Notice, Obstacle, OpenGap};
 use walpost_core::internal::lasting::log_finding;
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::table::TableName;
 
 use crate::hint::quoted;
 use crate::output::{self, counted};
+
+/// A slot's `catalog_xmin` advances when its reader confirms later WAL.
+const LET_THE_READER_PASS: &str = "if the slot's present reader publishes this table, let it run until this warning \
+                                   ends, and only then start walpost with this file";
 
 /// What decides which commands can end a gap.
 #[derive(Debug, Clone)]
@@ -56,6 +60,10 @@ fn message(change: Change) -> &'static str {
             "the publication's options, owner or name were set. Rows are missing only if it omitted this table's inserts \
              for a while before that"
         }
+        Change::NewerThanBacklog => {
+            "the table's publication was created, altered or given the table shortly before or after the slot's position. \
+             If it was after, the stream omits the rows from in between"
+        }
         Change::Moved => {
             "the table was moved between schemas. Rows are missing only if they were inserted while its schema was not \
              published"
@@ -84,9 +92,32 @@ pub(crate) fn finding(open: &OpenGap, circumstances: &Circumstances) -> Finding 
     finding.also(remedy(open, circumstances))
 }
 
+/// Returns a warning for each outbox whose gap opens when the relay takes over. `has_reader` is whether another process is
+/// reading the slot.
+pub(crate) fn adoptions(notices: &[Notice], has_reader: bool) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for notice in notices {
+        let Notice::Adopted { table, change } = notice else { continue };
+        let mut finding = describe(table, *change, change.certainty());
+        finding.severity = Severity::Warning;
+        if has_reader && *change != Change::Unlisted {
+            finding = finding.also(LET_THE_READER_PASS);
+        } else {
+            finding =
+                finding.also(replay("walpost reports this as a gap. Once the relay runs, to send the rows", table));
+        }
+        findings.push(finding);
+    }
+    findings
+}
+
 fn remedy(open: &OpenGap, circumstances: &Circumstances) -> Hint {
     if open.is_unlisted {
         return unlisted_hint(&open.table);
+    }
+    let is_streaming = matches!(circumstances.slot, SlotCondition::Streaming);
+    if is_streaming && open.is_new && open.gap.details.change == Change::NewerThanBacklog {
+        return Hint::new(LET_THE_READER_PASS);
     }
     let first_step = match &circumstances.slot {
         _ if open.is_ongoing => {
@@ -172,7 +203,7 @@ pub(crate) fn print(notices: &[Notice]) {
         match notice {
             Notice::Closed(table) => output::error_line(format!("the gap of {table} is closed")),
             Notice::StillOpen(table, obstacle) => output::warning(&still_open(table, *obstacle).into()),
-            Notice::Changed { .. } | Notice::Detached(_) => {}
+            Notice::Changed { .. } | Notice::Adopted { .. } | Notice::Late { .. } | Notice::Detached(_) => {}
         }
     }
 }
@@ -183,7 +214,7 @@ pub(crate) fn log(notices: &[Notice]) {
         match notice {
             Notice::Closed(table) => tracing::info!(code = "gap_closed", %table, "all rows of the gap were sent"),
             Notice::StillOpen(table, obstacle) => log_finding!(&still_open(table, *obstacle), %table),
-            Notice::Changed { .. } | Notice::Detached(_) => {}
+            Notice::Changed { .. } | Notice::Adopted { .. } | Notice::Late { .. } | Notice::Detached(_) => {}
         }
     }
 }

@@ -16,6 +16,7 @@ use walpost_postgres::internal::stored::{RowQuery, RowReader, StoredRow};
 use walpost_postgres::wal::temporary::TemporarySlot;
 
 use super::buckets::{Buckets, Entry, Row, Source};
+use super::rewrites::Rewrites;
 use super::topics::{self, Found, Topics};
 use super::{Gaps, Reconcile};
 use crate::compare::{self, Fingerprint};
@@ -32,6 +33,8 @@ use crate::progress;
 pub(crate) struct Table {
     pub(crate) outbox: Outbox,
     pub(crate) query: RowQuery,
+    /// It is set if the query selects the rows of a gap.
+    pub(super) rewrites: Option<Rewrites>,
 }
 
 impl Table {
@@ -45,7 +48,7 @@ impl Table {
         let mut query = selection::query(outbox, readable);
         query.state = states.in_table(outbox, readable).await?;
         query.order = order::by_columns(sql, settings, &query).await?;
-        Ok(Self { outbox: outbox.clone(), query })
+        Ok(Self { outbox: outbox.clone(), query, rewrites: None })
     }
 }
 
@@ -119,7 +122,7 @@ impl<'a> Collector<'a> {
         let bar = progress::start("reading rows", None);
         let mut preview = Preview::new(settings.outboxes().clone());
         let mut reader = RowReader::new(settings.connection(), sql.endpoint());
-        for (Table { query, .. }, table) in tables.iter().zip(0..) {
+        for (Table { query, rewrites, .. }, table) in tables.iter().zip(0..) {
             preview::route(&mut preview, sql, &query.table.relation()).await?;
             let mut query = query.clone();
             if let Some(since) = since
@@ -137,7 +140,12 @@ impl<'a> Collector<'a> {
                 let Some(routed) = preview::route(&mut preview, sql, &row.insert).await? else { continue };
                 let record = routed.ok().map(|record| topics::as_stored(settings, record));
                 match (since.and_then(|_| self.compared_time(&row)), record) {
-                    (Some(time), record) => self.add_row(table, row, time, record.as_ref())?,
+                    (Some(time), record) => {
+                        let is_rewritten = rewrites.as_ref().is_some_and(|rewrites| rewrites.may_include(&row));
+                        // Such a row can be of any age, so the broker may have had its record and removed it.
+                        let time = if row.time.is_none() && is_rewritten { Timestamp::default() } else { time };
+                        self.add_row(table, row, time, record.as_ref())?;
+                    }
                     (None, Some(record)) => self.buckets.push(&Entry::mark(Source::OtherRow, &record))?,
                     (None, None) => {}
                 }

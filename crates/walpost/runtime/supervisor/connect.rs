@@ -19,6 +19,7 @@ use walpost_core::port::{Checkpoints, DeadLetters};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::router::Input;
+use walpost_core::router::outbox::Outbox;
 use walpost_core::table::TableName;
 use walpost_core::wal::internal::Reassembler;
 use walpost_core::wal::session;
@@ -31,7 +32,7 @@ use walpost_postgres::internal::sessions::announce_different_standby;
 use walpost_postgres::internal::{erased, preflight, streaming};
 use walpost_postgres::wal::stream::Stream;
 
-use super::continuity::Checker;
+use super::continuity::{Checker, report_adoptions};
 use super::decide::AttemptEnd;
 use super::progress::LastSession;
 use super::{Supervisor, attachments, publications, synchronous};
@@ -200,8 +201,12 @@ impl Supervisor {
     async fn record_start(&self, observed: &Observed, attachments: &Attachments) -> Result<(), AttemptEnd> {
         let sql = &observed.sql;
         let records = added_outboxes::records(sql, &self.settings).load().await?;
-        if records.iter().any(|record| record.ignored_since.is_some()) {
-            continuity::apply(sql, &self.settings, Event::Takeover).await?;
+        let lacks_record = |outbox: &Outbox| {
+            outbox.input() != Input::Messages && records.iter().all(|record| record.columns.table != outbox.table)
+        };
+        let follows_old_version = records.iter().any(|record| record.ignored_since.is_some());
+        if follows_old_version || self.settings.all_outboxes().iter().any(lacks_record) {
+            report_adoptions(&continuity::apply(sql, &self.settings, Event::Takeover).await?);
         }
         destination::adopt(sql, &self.configured, self.walsender_pid).await?;
         continuity::claim(sql, &self.settings, &observed.server, observed.stored.as_ref()).await?;
@@ -213,10 +218,9 @@ impl Supervisor {
         discarded::record_drops_in_table(sql, &self.settings).await;
         // Before the claim, which would hide that there was no checkpoint.
         let start = Event::Start { position: observed.position, has_checkpoint: observed.stored.is_some() };
-        let has_published = observed.known.as_ref().is_some_and(|known| known.commit_time.is_some());
         let status = self.recorder.status();
         let checker = Checker { sql, settings: &self.settings, attachments, status, last: &self.last_check };
-        Ok(checker.start(start, has_published).await?)
+        Ok(checker.start(start).await?)
     }
 
     async fn next_backfill(&self, sql: &sql::Session) -> Result<Option<Box<Pending>>, AttemptEnd> {

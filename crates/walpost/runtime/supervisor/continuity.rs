@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use tokio::sync::Mutex;
-use walpost_core::internal::continuity::{Assessment, Certainty, Change, Entries, Event, Moment, Notice, OutboxFacts};
+use walpost_core::internal::continuity::{
+    Assessment, Certainty, Change, Entries, Event, LateEntry, Moment, Notice, OutboxFacts,
+};
 use walpost_core::internal::lasting::{self, Lifetime, log_finding};
-use walpost_core::internal::{Finding, Hint, codes};
+use walpost_core::internal::{Finding, Hint, Severity, codes};
 use walpost_core::table::TableName;
 use walpost_postgres::Error;
-use walpost_postgres::admin::inspect;
+use walpost_postgres::admin::inspect::LateMember;
 use walpost_postgres::admin::preflight;
 use walpost_postgres::client::sql;
 use walpost_postgres::internal::retention::Attachments;
@@ -39,23 +41,27 @@ pub(super) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Judges what has happened since a relay last streamed. `has_published` is whether one has ever published an event.
-    pub(super) async fn start(self, event: Event<'_>, has_published: bool) -> Result<(), Error> {
+    /// Judges what has happened since a relay last streamed.
+    pub(super) async fn start(self, event: Event<'_>) -> Result<(), Error> {
         let mut last = self.last.lock().await;
         let is_first_start = last.entries.is_none();
         let planned = self.run(&mut last, event).await?;
+        report_adoptions(&planned);
         for notice in &planned.plan.notices {
-            // A running relay reports a detach when it happens.
-            if let Notice::Detached(partition) = notice {
-                tracing::warn!(
+            match notice {
+                // A running relay reports a detach when it happens.
+                Notice::Detached(partition) => tracing::warn!(
                     code = "outbox_partition_detached",
                     partition,
                     "a partition was detached while the relay was stopped; rows that are inserted into it are not published"
-                );
+                ),
+                Notice::Late { table, entry, has_gap } if is_first_start => {
+                    let member = LateMember { table: table.clone(), is_added: *entry == LateEntry::Joined };
+                    let with_gap = if *has_gap { std::slice::from_ref(table) } else { &[] };
+                    events::late_members_with(&[member], self.settings.outboxes(), with_gap);
+                }
+                _ => {}
             }
-        }
-        if is_first_start && has_published {
-            self.report_late_members(&planned).await?;
         }
         Ok(())
     }
@@ -112,49 +118,27 @@ impl Checker<'_> {
                 events::publication_changed_with(table, preflight::Change::Broken, is_recorded);
             }
             (Assessment::Gap(Certainty::Possible), _) => {
-                let finding = report::describe(table, change, Certainty::Possible);
-                if is_recorded {
-                    log_finding!(&finding.also(events::recorded_gap_hint()), %table);
-                } else {
-                    let finding = finding
-                        .also(Hint::new("if so, stop the relay and run: ").walpost("repair --fill --since TIME"));
-                    log_finding!(&finding, %table);
-                    lasting::show(finding, Lifetime::UntilCleared);
-                }
+                report_gap(table, report::describe(table, change, Certainty::Possible), is_recorded);
             }
         }
     }
+}
 
-    /// Warns about each outbox whose publication has changed within the slot's WAL, unless the stored entries show that
-    /// this was harmless.
-    async fn report_late_members(self, planned: &Planned) -> Result<(), Error> {
-        let records = &planned.stored.records;
-        let mut changed = Vec::new();
-        let mut only_altered = Vec::new();
-        for notice in &planned.plan.notices {
-            let Notice::Changed { table, change, .. } = notice else { continue };
-            match change {
-                Change::Moved | Change::Rewritten | Change::Reattached => continue,
-                Change::PublicationAltered => only_altered.push(table),
-                _ => {}
-            }
-            changed.push(table.clone());
-        }
-        if records.entries.is_some() && changed.is_empty() {
-            return Ok(());
-        }
-        let source = self.settings.source();
-        let mut late = inspect::late_members(self.sql, source.slot(), source.publications()).await?;
-        late.retain(|member| records.entries.is_none() || changed.contains(&member.table));
-        // Another slot can hold back the catalog's horizon, so that an unchanged membership looks recent.
-        for member in &mut late {
-            member.is_added &= !only_altered.contains(&&member.table);
-        }
-        // The record of a table shows whether it had rows when it was added.
-        late.retain(|member| {
-            !(member.is_added && records.outbox(&member.table).is_some_and(|record| record.was_added))
-        });
-        events::late_members_with(&late, self.settings.outboxes(), &changed);
-        Ok(())
+/// Logs the gaps that have opened because the relay takes over, before it streams.
+pub(super) fn report_adoptions(planned: &Planned) {
+    for notice in &planned.plan.notices {
+        let Notice::Adopted { table, change } = notice else { continue };
+        let finding = report::describe(table, *change, change.certainty());
+        report_gap(table, Finding { severity: Severity::Warning, ..finding }, planned.stored.keeps_gaps);
+    }
+}
+
+fn report_gap(table: &TableName, finding: Finding, is_recorded: bool) {
+    if is_recorded {
+        log_finding!(&finding.also(events::recorded_gap_hint()), %table);
+    } else {
+        let finding = finding.also(Hint::new("if so, stop the relay and run: ").walpost("repair --fill --since TIME"));
+        log_finding!(&finding, %table);
+        lasting::show(finding, Lifetime::UntilCleared);
     }
 }

@@ -6,6 +6,7 @@ use walpost_core::util::nearest::nearest;
 
 use super::{Finding, quote_identifier, quote_table};
 use crate::admin::inspect::{InspectedTable, Inspection, OutboxSubject, Publication, PublishedTable, Subject, Table};
+use crate::admin::publication_sql;
 
 /// Reports inheritance children of an outbox, whose rows are skipped. pgoutput sends a row under the name of its own
 /// table, and uses the parent's name only for partitions.
@@ -202,6 +203,11 @@ fn published(inspection: &Inspection, subject: &OutboxSubject, table: &Table, fo
     }
 }
 
+fn via_root_hint(inspection: &Inspection, publication: &Publication) -> Hint {
+    let hint = Hint::new("run: ").sql(publication.publish_via_root_sql());
+    if inspection.slot.is_some() { publication_sql::with_backlog_caution(hint) } else { hint }
+}
+
 /// Reports an outbox that no publication contains. Returns `None` if no publication exists, which is reported
 /// elsewhere.
 fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) -> Option<Finding> {
@@ -214,7 +220,7 @@ fn unpublished(inspection: &Inspection, subject: &OutboxSubject, table: &Table) 
             subject_of(&subject.table),
             "the table is partitioned, and its publication sends rows under the names of the partitions, so walpost \
              would skip them",
-            Hint::new("run: ").sql(by_leaf.publish_via_root_sql()),
+            via_root_hint(inspection, by_leaf),
         ),
         None => Finding::error(
             codes::OUTBOX_NOT_PUBLISHED,

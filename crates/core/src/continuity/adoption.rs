@@ -1,0 +1,111 @@
+//! Judges an outbox before the relay has records of it. There is no stored state to compare the catalog with then.
+//!
+//! Rows can have missed the stream in two ways:
+//!
+//! - The relay has streamed with a file that lacked the outbox, and has skipped its rows. A migration applies this rule
+//!   in its own SQL, when it records the outbox.
+//! - Another program has read the slot, and its [backlog](super::backlog) is older than the outbox's entries.
+
+use super::gap::EARLIEST;
+use super::planner::Planner;
+use super::{Backlog, Catalog, Change, Event, LateEntry, Moment, Notice, OutboxFacts, Records, Write};
+
+/// Returns the change by which the slot's backlog may lack rows of an outbox that has no stored entries.
+pub(super) fn change_in_backlog(records: &Records, catalog: &Catalog, outbox: &OutboxFacts) -> Option<Change> {
+    let backlog = catalog.backlog.as_ref()?;
+    if !outbox.is_streamed() || !records.entries_of(outbox).is_empty() {
+        return None;
+    }
+    if has_unexplained_late_entry(records, backlog, outbox) {
+        return Some(Change::NewerThanBacklog);
+    }
+    let is_in_any_schema = outbox.entries.iter().any(|entry| entry.members.is_empty());
+    if outbox.moved_xid >= Some(backlog.xid) && !is_in_any_schema {
+        return Some(Change::Moved);
+    }
+    outbox.leaves.iter().any(|leaf| leaf.may_have_been_unlogged_since(backlog.xid)).then_some(Change::Rewritten)
+}
+
+fn has_unexplained_late_entry(records: &Records, backlog: &Backlog, outbox: &OutboxFacts) -> bool {
+    // The record of a table that setup has added shows whether it had rows then.
+    if records.was_added(&outbox.table) {
+        return outbox.entries.iter().all(|entry| backlog.is_altered_since(entry, backlog.xid));
+    }
+    backlog.late_entry(outbox).is_some()
+}
+
+impl Planner<'_> {
+    /// Records an outbox that the file of the last instance lacked, and opens a gap if it may have had rows.
+    pub(super) fn record_addition(&mut self, outbox: &OutboxFacts) {
+        let table = &outbox.table;
+        if !outbox.was_unlisted || !outbox.is_streamed() || self.records.outbox(table).is_some() {
+            return;
+        }
+        let takes_the_slot = self.event.owns_the_slot() || matches!(self.event, Event::Takeover);
+        // The last instance's profile can outlast its slot.
+        if !takes_the_slot && self.catalog.backlog.is_none() {
+            return;
+        }
+        let has_skipped_rows = !outbox.details.never_had_rows && !self.is_renamed(outbox);
+        if takes_the_slot || has_skipped_rows {
+            self.write(Write::AddRecord(table.clone()));
+        }
+        if has_skipped_rows {
+            let xid = self.records.checked_xid(outbox.relation).unwrap_or(0);
+            self.open_gap(table, Change::Unlisted, Moment { time: EARLIEST, xid });
+            self.plan.notices.push(Notice::Adopted { table: table.clone(), change: Change::Unlisted });
+        }
+    }
+
+    /// Returns whether the relay has followed the outbox's table under another name. It knows the table by its OID.
+    fn is_renamed(&self, outbox: &OutboxFacts) -> bool {
+        let own_name = outbox.table.to_string();
+        let mut stored = self.records.entries.iter().flatten();
+        stored.any(|(name, entries)| *name != own_name && outbox.is_table_of(entries))
+    }
+
+    /// Opens a gap if the slot's backlog may lack rows of an outbox, together with the outbox's first entries. A plan that
+    /// stores none only gives notice, because the slot's present reader may still pass the change.
+    pub(super) fn judge_backlog(&mut self, outbox: &OutboxFacts) {
+        let Some(backlog) = &self.catalog.backlog else { return };
+        let Some(change) = change_in_backlog(self.records, self.catalog, outbox) else { return };
+        if outbox.details.never_had_rows || self.has_followed_without_entries(outbox) {
+            return;
+        }
+        self.plan.notices.push(Notice::Adopted { table: outbox.table.clone(), change });
+        if self.stores_state() {
+            self.open_gap(&outbox.table, change, backlog.start());
+        }
+    }
+
+    /// Returns whether the relay is no stranger to the outbox, although it has no entries for it. Version 0.3.0 stored
+    /// none, and a migration that records an outbox has judged its rows.
+    fn has_followed_without_entries(&self, outbox: &OutboxFacts) -> bool {
+        let records = self.records;
+        records.has_published() && (records.entries.is_none() || records.outbox(&outbox.table).is_some())
+    }
+
+    /// Tells a starting relay that has published before about an entry that is newer than its backlog, unless the stored
+    /// entries show that this is harmless. `change` is the result of comparing them with the catalog.
+    pub(super) fn note_late_entry(&mut self, outbox: &OutboxFacts, change: Option<Change>) {
+        let records = self.records;
+        if !matches!(self.event, Event::Start { .. }) || !records.has_published() {
+            return;
+        }
+        let Some(mut entry) = self.catalog.backlog.as_ref().and_then(|backlog| backlog.late_entry(outbox)) else {
+            return;
+        };
+        let has_gap = match change {
+            None | Some(Change::Moved | Change::Rewritten | Change::Reattached | Change::NewerThanBacklog) => false,
+            Some(_) => true,
+        };
+        // The stored entries show that the membership is unchanged, however recent it looks.
+        if change == Some(Change::PublicationAltered) {
+            entry = LateEntry::Altered;
+        }
+        let is_explained = entry == LateEntry::Joined && records.was_added(&outbox.table);
+        if (has_gap || records.entries.is_none()) && !is_explained {
+            self.plan.notices.push(Notice::Late { table: outbox.table.clone(), entry, has_gap });
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Compares the age of an outbox's publication entries with the start of the slot's backlog.
+//!
+//! pgoutput decodes each row with the catalog of its time, so it omits the rows that are older than their entry. A slot
+//! shows its position only as an LSN, which no catalog row has. Its `catalog_xmin` comes closest: an entry that is older
+//! applies to the whole backlog. A newer entry proves no loss, because `catalog_xmin` lags behind the position, and any
+//! other slot holds back that of a new one.
+
+use std::collections::BTreeMap;
+
+use super::gap::EARLIEST;
+use super::{Moment, OutboxFacts, PublicationEntry, Records};
+use crate::time::Timestamp;
+
+/// The start of a slot's backlog, and the transactions that wrote the catalog rows of the entries.
+#[derive(Debug, Clone, Default)]
+pub struct Backlog {
+    /// The slot's `catalog_xmin`. No transaction of the backlog is older.
+    pub xid: i64,
+    /// When the transactions of the backlog began to commit, if the server tracks commit times.
+    pub time: Option<Timestamp>,
+    /// The last transaction that created or altered each publication, by its OID.
+    pub publications: BTreeMap<u32, i64>,
+    /// The transaction that created each membership, by its OID.
+    pub members: BTreeMap<u32, i64>,
+}
+
+/// Why an entry may not apply to the older rows of a backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LateEntry {
+    /// The publication was created or altered.
+    Altered,
+    /// The table has joined the publication.
+    Joined,
+}
+
+/// Returns whether the plan for an outbox depends on the [`Backlog`].
+#[must_use]
+pub fn needs_backlog(records: &Records, outbox: &OutboxFacts) -> bool {
+    outbox.is_streamed() && (outbox.was_unlisted || records.entries_of(outbox) != outbox.entries)
+}
+
+impl Backlog {
+    /// Returns a moment before all its rows.
+    pub(super) fn start(&self) -> Moment {
+        Moment { time: self.time.unwrap_or(EARLIEST), xid: self.xid }
+    }
+
+    /// Returns why the outbox's entries may miss rows of the backlog. One entry that has all rows is enough.
+    pub(super) fn late_entry(&self, outbox: &OutboxFacts) -> Option<LateEntry> {
+        let mut mildest = None;
+        for entry in &outbox.entries {
+            let change = self.change_since(entry, self.xid)?;
+            mildest = Some(mildest.map_or(change, |earlier| change.min(earlier)));
+        }
+        mildest
+    }
+
+    /// Returns how an entry has changed in this transaction or a later one. A row that is gone has just changed.
+    pub(super) fn change_since(&self, entry: &PublicationEntry, xid: i64) -> Option<LateEntry> {
+        let is_late_member = |member| self.members.get(member).is_none_or(|joined| *joined >= xid);
+        if !entry.members.is_empty() && entry.members.iter().all(is_late_member) {
+            return Some(LateEntry::Joined);
+        }
+        self.is_altered_since(entry, xid).then_some(LateEntry::Altered)
+    }
+
+    pub(super) fn is_altered_since(&self, entry: &PublicationEntry, xid: i64) -> bool {
+        self.publications.get(&entry.publication).is_none_or(|altered| *altered >= xid)
+    }
+}
