@@ -3,6 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// The `stop.timeout_ms` of tests. A busy machine can need longer than the default to drain a backlog, and the relay then
+/// exits with code 9. This is still shorter than any test's wait for the exit.
+const STOP_TIMEOUT_MS: &str = "45000";
+
 /// A configuration builder. Unset keys have the relay's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
@@ -23,12 +27,14 @@ struct Outbox {
 impl Config {
     /// Creates a configuration that reads the database at `url` through this slot and the publication with the same
     /// name. The HTTP server uses an ephemeral port, because many tests run relays concurrently.
+    ///
+    /// A stop may take much longer than by default. A test that expects the drain to time out sets its own timeout.
     #[must_use]
     pub fn new(url: &str, slot: &str) -> Self {
         let source = |config: Self, key, value| config.set("source", key, &toml_string(value));
         let config = source(Self::default(), "url", url);
         let config = source(source(config, "slot", slot), "publication", slot);
-        config.set("http", "listen", &toml_string("127.0.0.1:0"))
+        config.set("http", "listen", &toml_string("127.0.0.1:0")).set("stop", "timeout_ms", STOP_TIMEOUT_MS)
     }
 
     /// Reads the file that `config new` prints for a new outbox, which has one key on each line.
@@ -199,6 +205,8 @@ mod tests {
 "publication" = "relay"
 "slot" = "relay"
 "url" = "postgres://a@b/c"
+[stop]
+"timeout_ms" = 45000
 [[outbox]]
 "table" = "\"Order\".\"Outbox\""
 [outbox.router]
