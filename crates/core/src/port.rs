@@ -153,6 +153,11 @@ pub trait Sink {
     /// fill a batch should stop waiting.
     fn hurry(&mut self) {}
 
+    /// Unstable. Signals that the caller only waits for the pending records before it stops. More connections would come
+    /// too late to be of use.
+    #[doc(hidden)]
+    fn begin_drain(&mut self) {}
+
     /// Returns a fatal error that prevents the sink from ever delivering any record, such as a wrong password.
     ///
     /// This lets a sink report such an error before the first record is published. The caller checks it each time

@@ -184,6 +184,7 @@ impl Producer {
     /// that are still unacknowledged are reported as withdrawn.
     pub async fn close(mut self, timeout: Duration) -> Vec<Delivery> {
         self.reload.cancel();
+        self.pool.stop_growing();
         let deadline = Instant::now() + timeout;
         self.collect_until(deadline).await;
         if self.outstanding() > 0 {
@@ -425,6 +426,10 @@ impl Sink for Producer {
 
     fn hurry(&mut self) {
         self.batcher.hurry();
+    }
+
+    fn begin_drain(&mut self) {
+        self.pool.stop_growing();
     }
 
     fn verdict(&self) -> Option<Failure> {

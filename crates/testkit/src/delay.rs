@@ -27,6 +27,8 @@ struct Shared {
     one_way_micros: AtomicU64,
     is_dropped: AtomicBool,
     is_refusing: AtomicBool,
+    /// The most open connections, like Kafka's `max.connections.per.ip`.
+    limit: Mutex<Option<usize>>,
     /// The client's side of each open connection, and when it was accepted.
     connections: Mutex<Vec<(Instant, Weak<TcpStream>)>>,
 }
@@ -36,6 +38,10 @@ impl Shared {
         let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
         connections.retain(|(_, stream)| stream.strong_count() > 0);
         connections
+    }
+
+    fn limit(&self) -> MutexGuard<'_, Option<usize>> {
+        self.limit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -74,6 +80,12 @@ impl Delay {
         self.shared.is_refusing.store(is_refusing, Ordering::SeqCst);
     }
 
+    /// Allows only this many connections in addition to the number that is open now. `None` removes the limit.
+    pub fn limit_further_connections(&self, further: Option<usize>) {
+        let open = self.shared.connections().len();
+        *self.shared.limit() = further.map(|further| open + further);
+    }
+
     /// Closes the connections that were accepted after this time.
     pub fn cut_newer_than(&self, time: Instant) {
         for (accepted_at, stream) in self.shared.connections().iter() {
@@ -102,7 +114,8 @@ impl Drop for Delay {
 }
 
 fn connect(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
-    if shared.is_refusing.load(Ordering::SeqCst) {
+    let is_full = shared.limit().is_some_and(|limit| shared.connections().len() >= limit);
+    if is_full || shared.is_refusing.load(Ordering::SeqCst) {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     let upstream = Some(shared.upstream.load(Ordering::SeqCst)).filter(|port| *port != 0);

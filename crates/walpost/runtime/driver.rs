@@ -203,6 +203,9 @@ impl<S: Source> Driver<'_, S> {
             if self.session.is_waiting_for_sink() {
                 sink.hurry();
             }
+            if self.is_stopping {
+                sink.begin_drain();
+            }
             if sink.away().is_some() {
                 self.session.note_outage();
             }

@@ -158,6 +158,9 @@ impl Driver {
             if !self.advance() {
                 return self.outcome(sink.exit());
             }
+            if self.poller.is_stopping() {
+                sink.begin_drain();
+            }
             tokio::select! {
                 () = sink.next_deliveries(&mut deliveries) => {
                     let (now, wall) = (self.clock.now(), wall_clock());

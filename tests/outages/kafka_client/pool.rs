@@ -30,6 +30,7 @@ fn lock_brokers() -> MutexGuard<'static, DistantBrokers> {
     let kafka = BROKERS.lock().unwrap_or_else(PoisonError::into_inner);
     for delay in kafka.delays() {
         delay.set_refusing(false);
+        delay.limit_further_connections(None);
     }
     kafka
 }
@@ -128,6 +129,42 @@ fn clean_stop_leaves_no_duplicate() {
 
 #[test]
 #[ignore = "slow: extends clean_stop_leaves_no_duplicate"]
+fn stopping_relay_adds_no_client() {
+    let kafka = lock_brokers();
+    let rig = rig_on(&kafka, "pool_draining");
+    let relay = rig.start_streaming();
+    write_until(&rig, &relay, "key", "[kafka_client_added]");
+    write(&rig, "key", 40_000);
+    rig.wait_until_sent();
+    let ended = relay.stop(LIMIT).unwrap();
+    ended.assert_success();
+    let (_, drain) = ended.log.split_once("SIGTERM").unwrap();
+    assert!(!drain.says("[kafka_client_added]"), "{}", ended.log);
+}
+
+#[test]
+#[ignore = "slow: extends clean_stop_leaves_no_duplicate"]
+fn pool_leaves_connections_to_other_clients() {
+    // The larger limit fits the largest pool, but nothing else.
+    for connections in [6, 8] {
+        let kafka = lock_brokers();
+        let rig = rig_on(&kafka, "pool_connections");
+        for delay in kafka.delays() {
+            delay.limit_further_connections(Some(connections));
+        }
+        let relay = rig.start_streaming();
+        write_until(&rig, &relay, "key", "[kafka_client_not_added] … max.clients");
+        let is_advised = |clients| relay.log().contains(&format!("\"max.clients\" = {clients} "));
+        assert!((1..=connections / 2).any(is_advised), "{}", relay.log());
+        eventually("clients to close", || clients_of(&relay) <= connections / 2);
+        write(&rig, "key", 300);
+        rig.call(&["check"]).assert_success();
+        assert_delivered(&rig, Repeats::Forbidden);
+    }
+}
+
+#[test]
+#[ignore = "slow: extends clean_stop_leaves_no_duplicate"]
 fn rejected_record_becomes_the_only_dead_letter() {
     let kafka = lock_brokers();
     let rig = rig_on(&kafka, "pool_rejected");
@@ -222,7 +259,8 @@ fn refused_extra_login_only_delays_the_growth() {
     });
     // Open connections stay logged in.
     user.set_password("pearl-two").unwrap();
-    write_until(&rig, &relay, "key", "[kafka_client_not_added] … SASL … max.clients");
+    write_until(&rig, &relay, "key", "[kafka_client_not_added] … SASL");
+    assert!(!relay.log().contains("max.clients"), "a lower limit cannot fix a login: {}", relay.log());
     assert_delivered(&rig, Repeats::Forbidden);
     assert!(readiness(&relay).0);
 

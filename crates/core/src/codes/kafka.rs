@@ -16,7 +16,7 @@ section! {
     KAFKA_CLIENT_STUCK = "kafka_client_stuck" (Passing):
         "Records did not reach a healthy partition, usually of a recreated topic. The relay replaces its client.";
     KAFKA_CLIENT_NOT_ADDED = "kafka_client_not_added" (Passing):
-        "An extra Kafka client could not connect. Delivery continues with the others, but can be slower.";
+        "An extra Kafka client could not connect, or got no producer ID. Delivery continues, but can be slower.";
     KAFKA_TOO_OLD = "kafka_too_old" (Lasting): "Exactly-once delivery needs Kafka 3.6 or later.";
     KAFKA_IDEMPOTENCE_REFUSED = "kafka_idempotence_refused" (Passing):
         "The cluster denies or lacks idempotent writes, which the relay needs.";

@@ -138,7 +138,7 @@ impl Context {
         classify::with_servers(&classify::too_large_for_topic(record, limit), &self.servers)
     }
 
-    /// Whether the client's statistics have shown a producer ID.
+    /// Whether the client's statistics, or its debug lines of the context `eos`, have shown a producer ID.
     pub(crate) fn has_producer_id(&self) -> bool {
         self.has_producer_id.load(Ordering::Relaxed)
     }
@@ -365,6 +365,10 @@ impl ClientContext for Context {
         if matches!(facility, "ADDPARTS" | "TXNERR") {
             self.connectivity().abort_reason.get_or_insert_with(|| without_thread(text).to_owned());
         }
+        // `rd_kafka_idemp_set_state` logs this line.
+        if facility == "IDEMPSTATE" && text.ends_with("-> Assigned") {
+            self.has_producer_id.store(true, Ordering::Relaxed);
+        }
         // librdkafka raises no error for a request timeout. It does not raise "all brokers are down" either, as long as
         // one broker has a connection that has yet to time out.
         if facility == "REQTMOUT" && matches!(level, RDKafkaLogLevel::Warning) && !self.is_throttled() {
@@ -375,8 +379,9 @@ impl ClientContext for Context {
         let is_logged_elsewhere = matches!(facility, "FAIL" | "ERROR" | "FATAL" | "REQTMOUT" | "CONFWARN");
         // All clients of a pool see the same changes of the cluster.
         let is_duplicate = self.is_extra && matches!(facility, "METADATAUPDATE" | "PARTCNT" | "TOPICID" | "LEADER");
-        // A broker answers so while it fetches its first block of producer IDs, and librdkafka retries.
-        let is_routine = facility == "GETPID" && text.contains("Coordinator load in progress");
+        // A broker answers so while it fetches its first block of producer IDs, and librdkafka retries. The pool
+        // reports an extra client that gets none.
+        let is_routine = facility == "GETPID" && (self.is_extra || text.contains("Coordinator load in progress"));
         match level {
             _ if is_duplicate => debug!(target: "librdkafka", facility, "{text}"),
             RDKafkaLogLevel::Emerg

@@ -95,7 +95,7 @@ impl Handle {
                 unsafe { &*context.cast::<Context>() }.on_throttle(broker, pause_ms);
             }
         }
-        // SAFETY: as in `set_limit`, this stores one aligned value. Broker threads only compare it with null.
+        // SAFETY: as in `set_property`, this stores one aligned value. Broker threads only compare it with null.
         unsafe { c::rd_kafka_conf_set_throttle_cb(c::rd_kafka_conf(self.native()).cast_mut(), Some(on_throttle)) };
     }
 
@@ -128,18 +128,28 @@ impl Handle {
         self.set_limit(c"allow.auto.create.topics", usize::from(is_allowed));
     }
 
+    /// Turns off the debug lines about the producer ID and about transactions.
+    pub(crate) fn stop_debugging_eos(&self) {
+        self.set_property(c"debug", "-eos");
+    }
+
     /// Changes an integer or boolean property of the running client. The limit must be within the property's range.
     fn set_limit(&self, name: &CStr, limit: usize) {
-        let value = format!("{limit}\0");
+        self.set_property(name, &limit.to_string());
+    }
+
+    /// Changes a property of the running client. librdkafka must store that property as an `int`.
+    fn set_property(&self, name: &CStr, value: &str) {
+        let value = format!("{value}\0");
         let mut text = [0; 128];
         // SAFETY: the configuration is a mutable part of the client. Setting an integer property stores one aligned
-        // `int` and allocates nothing. A broker thread that reads it meanwhile gets the old limit or the new one, and
+        // `int` and allocates nothing. A broker thread that reads it meanwhile gets the old value or the new one, and
         // both are valid. Both strings are NUL-terminated.
         let result = unsafe {
             let config = c::rd_kafka_conf(self.native()).cast_mut();
             c::rd_kafka_conf_set(config, name.as_ptr(), value.as_ptr().cast(), text.as_mut_ptr(), text.len())
         };
-        debug_assert_eq!(result, c::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK, "{name:?}={limit}");
+        debug_assert_eq!(result, c::rd_kafka_conf_res_t::RD_KAFKA_CONF_OK, "{name:?}={value}");
     }
 
     /// Adds brokers to the client, without resolving names or waiting for a connection.

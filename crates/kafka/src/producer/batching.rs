@@ -25,6 +25,7 @@ mod placement;
 mod queue;
 #[cfg(test)]
 mod simulation;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod throughput;
@@ -125,6 +126,8 @@ pub(crate) struct Batcher<T> {
     overdue: usize,
     /// When a batch last ended that was the oldest in flight.
     oldest_ended_at: Instant,
+    /// When a batch was last acknowledged that [may have been ahead](stall) of the oldest.
+    queue_moved_at: Instant,
     /// The number of batches sent so far, and the number of the newest one that was acknowledged.
     batches: u64,
     newest_acknowledged: u64,
@@ -151,6 +154,7 @@ impl<T> Batcher<T> {
             in_flight: VecDeque::new(),
             overdue: 0,
             oldest_ended_at: now,
+            queue_moved_at: now,
             batches: 0,
             newest_acknowledged: 0,
             waiting: Load::default(),
@@ -207,15 +211,15 @@ impl<T> Batcher<T> {
         if self.is_stalled && !self.pacing.has_pool { Window::UNLIMITED } else { self.pacing.window() }
     }
 
-    /// Returns the topic and the number of the partition that has been stalled for longest, and when it sent its batch.
+    /// Returns the topic and the number of the partition that has been stalled for longest, and since when it is stuck.
     pub(crate) fn stalled(&self) -> Option<(usize, i32, Instant)> {
         self.oldest_batch().filter(|_| self.is_stalled)
     }
 
-    /// Returns the topic and the partition of the oldest batch in flight, and when it was sent.
+    /// Returns the topic and the partition of the oldest batch in flight, and [since when](Self::stuck_since) it is stuck.
     pub(crate) fn oldest_batch(&self) -> Option<(usize, i32, Instant)> {
         let queue = &self.queues[*self.in_flight.front()?];
-        Some((queue.topic(), queue.partition()?, queue.batch()?.sent_at))
+        Some((queue.topic(), queue.partition()?, self.stuck_since()?))
     }
 
     /// Returns the client of the oldest batch in flight and since when it is the oldest, even if it has no partition.
@@ -483,6 +487,7 @@ impl<T> Batcher<T> {
         self.clients[batch.client].batches_in_flight -= 1;
         let Some(Written { partition, leader }) = written_to else { return };
         self.newest_acknowledged = self.newest_acknowledged.max(batch.number);
+        self.note_queue_movement(batch.sent_at, now);
         self.throughput.on_acknowledged(batch.bytes, now);
         self.pacing.on_round_trip(now.saturating_duration_since(batch.sent_at));
         // Without replication, requests queue only when the broker is overloaded, and more clients would not help.

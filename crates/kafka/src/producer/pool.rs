@@ -13,8 +13,11 @@
 //! - **When anything is unusual, return to one client.** The extra clients *retire* after a stall or a change of a
 //!   partition count: they get no more batches, and close once they have none in flight. A reset replaces the whole
 //!   pool with one client. Error handling thus needs almost no second form for pools, and growing again takes seconds.
-//! - **Use a new client only after it has reached every leader in use.** A broker can refuse its login or its
-//!   connection, while the connections of the other clients keep working.
+//! - **Use a new client only after it has reached every leader in use, and has a producer ID.** A broker can refuse its
+//!   login, its connection or the ID, while the other clients keep working.
+//! - **Leave connections to others.** A limit such as `max.connections.per.ip` also binds the relay's other clients, and
+//!   the commands on its host. So the pool grows only while the brokers accept one further client, and it gives up half
+//!   of its clients when it reaches such a limit.
 
 mod sizing;
 mod start;
@@ -23,8 +26,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::producer::Producer as _;
-use sizing::{Decision, Sizing};
-use start::{Started, Starting};
+use sizing::{Cap, Decision, Sizing};
+use start::{StartError, Started, Starting};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -35,8 +38,8 @@ use super::sender::Sender;
 use crate::client::{Client, run_in_background};
 use crate::settings::Settings;
 
-/// The extra clients retire when the same batch has been the oldest in flight for this long. A long queue that moves
-/// is no stall, and needs the clients most.
+/// The extra clients retire when a batch has been stuck for this long. A long queue that moves is no stall, and needs
+/// the clients most.
 const STALL_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct Pool {
@@ -44,6 +47,8 @@ pub(super) struct Pool {
     /// The clients from number 1 on. A retired one leaves a hole until all have closed.
     extras: Vec<Option<Sender>>,
     is_retiring: bool,
+    /// Whether the caller is stopping, so that the pool must not grow.
+    is_draining: bool,
     starting: Option<Starting>,
     sizing: Sizing,
     flush_ended: Arc<Notify>,
@@ -55,6 +60,7 @@ impl Pool {
             first: Sender::new(first),
             extras: Vec::new(),
             is_retiring: false,
+            is_draining: false,
             starting: None,
             sizing: Sizing::new(settings.max_clients(), Instant::now()),
             flush_ended: Arc::default(),
@@ -117,6 +123,12 @@ impl Pool {
         }
     }
 
+    /// Adds no further client until [`close_extra_clients`] is called.
+    pub(super) fn stop_growing(&mut self) {
+        self.is_draining = true;
+        self.starting = None;
+    }
+
     /// Returns all senders, which the caller must drop on a thread that may block.
     pub(super) fn into_senders(self) -> Vec<Sender> {
         std::iter::once(self.first).chain(self.extras.into_iter().flatten()).collect()
@@ -176,7 +188,7 @@ impl Producer {
         let traffic = self.batcher.congestion.traffic();
         self.batcher.congestion.start_interval();
         let decision = self.pool.sizing.review(traffic, self.pool.size(), now);
-        if self.batcher.oldest_sender().is_some_and(|(_, since)| now >= since + STALL_LIMIT) {
+        if self.batcher.stuck_since().is_some_and(|since| now >= since + STALL_LIMIT) {
             return self.retire_extra_clients("a partition has stalled");
         }
         if self.pool.is_retiring {
@@ -196,7 +208,7 @@ impl Producer {
     fn start_client(&mut self, now: Instant) {
         let is_healthy = self.probe.outage().is_none() && !self.client().context().is_throttled();
         let would_be_used = self.batcher.most_partitions_of_a_leader(now) > self.pool.size();
-        if !is_healthy || !would_be_used || self.pool.starting.is_some() {
+        if !is_healthy || !would_be_used || self.pool.is_draining || self.pool.starting.is_some() {
             return;
         }
         let mut partitions = Vec::new();
@@ -218,17 +230,30 @@ impl Producer {
                 self.batcher.spread(clients, now);
                 info!(code = "kafka_client_added", clients, "added a Kafka client, because requests were queueing");
             }
-            Err(cause) => {
+            Err(StartError::NoConnection(cause)) => self.on_refused_connection(&cause, now),
+            Err(StartError::Other(cause)) => {
                 let clients = self.pool.size();
                 let seconds = self.pool.sizing.on_failed_start(clients, now).as_secs();
                 warn!(
                     code = "kafka_client_not_added",
                     clients,
-                    "cannot add a Kafka client: {cause}; delivery continues, and the relay tries again in {seconds} s. \
-                     If the brokers limit connections, set \"max.clients\" = {clients} under [sink.kafka]"
+                    "cannot add a Kafka client: {cause}; delivery continues, and the relay tries again in {seconds} s"
                 );
             }
         }
+    }
+
+    /// Makes room, because the pool may hold the connections that the brokers allow.
+    fn on_refused_connection(&mut self, cause: &str, now: Instant) {
+        let Cap { clients, duration } = self.pool.sizing.on_refused_connection(self.pool.size(), now);
+        let seconds = duration.as_secs();
+        warn!(
+            code = "kafka_client_not_added",
+            clients,
+            "cannot add a Kafka client: {cause}; delivery continues, and the relay limits its clients to {clients} for \
+             {seconds} s. If the brokers limit connections, set \"max.clients\" = {clients} under [sink.kafka]"
+        );
+        self.retire_extra_clients("the brokers may have no connection left for other clients");
     }
 
     fn close_retired_clients(&mut self) {
@@ -251,6 +276,8 @@ impl Producer {
 
 /// Closes the extra clients of a producer whose caller stops waiting for reports, so that no timer would close them.
 pub fn close_extra_clients(producer: &mut Producer) {
+    // The next stream may need them again.
+    producer.pool.is_draining = false;
     producer.retire_extra_clients("the stream has ended");
     if producer.pool.is_retiring && !producer.client().context().is_shut() {
         producer.close_retired_clients();

@@ -242,13 +242,13 @@ impl Producer {
     }
 
     fn report_stall(&mut self, now: Instant) {
-        let Some((topic, partition, sent_at)) = self.batcher.stalled() else {
+        let Some((topic, partition, stuck_since)) = self.batcher.stalled() else {
             if let Some(subject) = self.stalled_topic.take() {
                 lasting::clear(codes::PARTITION_STALLED, &subject);
             }
             return;
         };
-        let age = now.saturating_duration_since(sent_at);
+        let age = now.saturating_duration_since(stuck_since);
         if age < STALL_LOG_DELAY || self.stall_logged_at.is_some_and(|at| now < at + STALL_LOG_INTERVAL) {
             return;
         }

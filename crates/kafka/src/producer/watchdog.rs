@@ -24,7 +24,7 @@ use crate::client::release;
 use crate::client::topic_configs::{self, value_of};
 use crate::settings::Settings;
 
-/// The age at which a batch is watched.
+/// A batch is watched once it has been stuck for this long.
 const WATCH_AFTER: Duration = Duration::from_secs(5);
 
 /// The time between two checks, and the time limit of their requests.
@@ -58,8 +58,8 @@ enum Diagnosis {
 impl Producer {
     /// Returns when a watchdog must start.
     pub(super) fn watch_at(&self) -> Option<Instant> {
-        let (_, _, sent_at) = self.batcher.oldest_batch()?;
-        self.watchdog.is_none().then(|| sent_at + WATCH_AFTER)
+        let (_, _, stuck_since) = self.batcher.oldest_batch()?;
+        self.watchdog.is_none().then(|| stuck_since + WATCH_AFTER)
     }
 
     pub(super) fn watch_oldest_batch(&mut self, now: Instant) {

@@ -140,6 +140,10 @@ macro_rules! dispatch {
                     each!(self, [$($more)?], sink => sink.hurry());
                 }
 
+                fn begin_drain(&mut self) {
+                    each!(self, [$($more)?], sink => sink.begin_drain());
+                }
+
                 fn verdict(&self) -> Option<Failure> {
                     each!(self, [$($more)?], sink => sink.verdict())
                 }

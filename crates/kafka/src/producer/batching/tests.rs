@@ -210,7 +210,7 @@ fn window_is_unlimited_only_while_some_partitions_are_stalled_and_others_are_not
     fixture.acknowledge(&due[1..]);
     fixture.due();
     assert_eq!(fixture.batcher.window(), Window::UNLIMITED);
-    assert_eq!(fixture.batcher.stalled(), Some((0, 0, fixture.now - STALLED)));
+    assert_eq!(fixture.batcher.stalled(), Some((0, 0, fixture.now)), "the other batch may have been ahead");
     fixture.batcher.spread(2, fixture.now);
     assert_eq!(fixture.batcher.window(), Window::SMALLEST, "the extra clients have yet to retire");
     fixture.batcher.use_only_first_client();
@@ -354,6 +354,40 @@ fn batch_that_waits_for_its_turn_is_not_stalled() {
         assert_eq!(fixture.batcher.stalled(), None);
         fixture.acknowledge(&[batch]);
     }
+}
+
+#[test]
+fn oldest_batch_is_not_stuck_while_batches_of_its_time_are_acknowledged() {
+    let mut fixture = Fixture::opened(options(), 20);
+    fixture.push_to(0..20);
+    let due = fixture.due();
+    for batch in due[1..].chunks(1).rev() {
+        fixture.now += STALLED;
+        fixture.acknowledge(batch);
+        assert_eq!(fixture.batcher.stuck_since(), Some(fixture.now));
+    }
+
+    // These batches have overtaken it.
+    let last_turn_at = fixture.now;
+    for _ in 0..5 {
+        fixture.now += STALLED;
+        assert_eq!(fixture.deliver([1]).len(), 1);
+    }
+    assert_eq!(fixture.batcher.stalled(), Some((0, 0, last_turn_at)));
+}
+
+#[test]
+fn batch_that_has_queued_for_long_is_stuck_only_from_its_turn_on() {
+    let mut fixture = Fixture::opened(options(), 3);
+    fixture.push_to(0..3);
+    let due = fixture.due();
+    fixture.acknowledge(&due[2..]);
+    fixture.now += 10 * STALLED;
+    fixture.acknowledge(&due[..1]);
+    let turn_at = fixture.now;
+    fixture.now += STALLED;
+    fixture.due();
+    assert_eq!(fixture.batcher.stalled(), Some((0, 1, turn_at)));
 }
 
 #[test]

@@ -22,6 +22,10 @@ const MAX_CONNECTIONS: usize = 100;
 const FIRST_BACKOFF: Duration = Duration::from_secs(30);
 const LONGEST_BACKOFF: Duration = Duration::from_hours(1);
 
+/// The shortest wait after a pool has reached a limit on connections. Each new attempt may reach it again, and then
+/// takes the connections that other clients need.
+const BACKOFF_AT_LIMIT: Duration = Duration::from_mins(10);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Decision {
     Keep,
@@ -43,12 +47,19 @@ pub(super) struct Sizing {
     failure: Option<FailedStart>,
 }
 
-/// The last client that did not start. A smaller pool may still grow up to the size that worked.
+/// The last client that did not start.
 #[derive(Debug, Clone, Copy)]
 struct FailedStart {
     working_clients: usize,
     at: Instant,
-    backoff: Duration,
+    cap: Cap,
+}
+
+/// A temporary limit on the size of the pool.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Cap {
+    pub(super) clients: usize,
+    pub(super) duration: Duration,
 }
 
 impl Sizing {
@@ -88,12 +99,26 @@ impl Sizing {
 
     /// Notes that a pool could not grow, and returns the time until the next attempt.
     pub(super) fn on_failed_start(&mut self, working_clients: usize, now: Instant) -> Duration {
-        let backoff = match self.failure {
-            None => FIRST_BACKOFF,
-            Some(earlier) => (2 * earlier.backoff).min(LONGEST_BACKOFF),
+        let cap = Cap { clients: working_clients, duration: self.next_backoff() };
+        self.failure = Some(FailedStart { working_clients, at: now, cap });
+        cap.duration
+    }
+
+    /// Notes that a broker accepted no further connection, and returns a limit that leaves some to other clients.
+    pub(super) fn on_refused_connection(&mut self, working_clients: usize, now: Instant) -> Cap {
+        let cap = match working_clients {
+            1 => Cap { clients: 1, duration: self.next_backoff() },
+            several => Cap { clients: several / 2, duration: self.next_backoff().max(BACKOFF_AT_LIMIT) },
         };
-        self.failure = Some(FailedStart { working_clients, at: now, backoff });
-        backoff
+        self.failure = Some(FailedStart { working_clients, at: now, cap });
+        cap
+    }
+
+    fn next_backoff(&self) -> Duration {
+        match self.failure {
+            None => FIRST_BACKOFF,
+            Some(earlier) => (2 * earlier.cap.duration).min(LONGEST_BACKOFF),
+        }
     }
 
     /// Forgets the congestion so far, which may come from the stall or the failure that retired the clients.
@@ -106,7 +131,7 @@ impl Sizing {
         let for_cluster = (MAX_CONNECTIONS / self.brokers.max(1)).max(2);
         let limit = self.max_clients.min(for_cluster);
         match self.failure {
-            Some(failure) if now < failure.at + failure.backoff => limit.min(failure.working_clients),
+            Some(FailedStart { at, cap, .. }) if now < at + cap.duration => limit.min(cap.clients),
             _ => limit,
         }
     }
@@ -171,6 +196,17 @@ mod tests {
         for (max_clients, brokers, expected) in [(1, 3, 1), (8, 3, 8), (8, 30, 3), (8, 200, 2)] {
             assert_eq!(Fixture::new(max_clients, brokers).after(20, Traffic::Congested), expected);
         }
+    }
+
+    #[test]
+    fn refused_connection_halves_the_pool_for_minutes() {
+        let mut pool = Fixture::new(8, 3);
+        assert_eq!(pool.after(5, Traffic::Congested), 5);
+        let cap = pool.sizing.on_refused_connection(pool.clients, pool.sizing.review_at());
+        assert_eq!((cap.clients, cap.duration), (2, BACKOFF_AT_LIMIT));
+        pool.clients = 1;
+        assert_eq!(pool.after(600, Traffic::Congested), 2);
+        assert_eq!(pool.after(1, Traffic::Congested), 3);
     }
 
     #[test]

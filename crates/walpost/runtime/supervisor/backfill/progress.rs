@@ -93,6 +93,10 @@ impl Sink for ProgressSink<'_> {
         self.sink.hurry();
     }
 
+    fn begin_drain(&mut self) {
+        self.sink.begin_drain();
+    }
+
     fn verdict(&self) -> Option<Failure> {
         self.sink.verdict()
     }
