@@ -25,9 +25,9 @@ const FAULTS: [Fault; 8] = [
     Fault::RelayStop,
 ];
 
-/// The faults that leave a Kafka transaction open, or committed without an acknowledgement.
-const EXACTLY_ONCE_FAULTS: [Fault; 4] =
-    [Fault::RelayKill, Fault::AcksLostRelayKill, Fault::BrokerFreeze, Fault::RelayStop];
+/// The faults that leave a Kafka transaction open, commit it without an acknowledgement, or try to commit it early.
+const EXACTLY_ONCE_FAULTS: [Fault; 5] =
+    [Fault::RelayKill, Fault::AcksLostRelayKill, Fault::LateCommitRequest, Fault::BrokerFreeze, Fault::RelayStop];
 
 /// Injects the faults in order. Asserts that the run passes, and that it exercised every fault, rollbacks and the DLQ.
 #[track_caller]

@@ -12,6 +12,7 @@ mod crash;
 mod disk;
 mod faults;
 mod kafka_client;
+mod late_commit;
 mod leader;
 mod neighbours;
 mod network;

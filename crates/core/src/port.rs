@@ -210,6 +210,12 @@ pub trait TransactionalSink: Sink {
     /// the stored checkpoint and publishes from there.
     fn commit(&mut self, checkpoint: &Checkpoint) -> impl Future<Output = Result<(), Failure>>;
 
+    /// Unstable. Returns whether the last commit succeeded, but left the sink closed. The caller then ends the session.
+    #[doc(hidden)]
+    fn needs_reopening(&self) -> bool {
+        false
+    }
+
     /// Adds a dead letter to the open transaction. It becomes visible together with the transaction's records and
     /// checkpoint, or not at all. Returns whether it is new, as [`DeadLetters::set_aside`] does.
     ///

@@ -57,6 +57,9 @@ impl Client {
         let producer = Authenticated::new(settings, producer, |producer| producer.client().native_ptr())?;
         let handle = Arc::new(Handle::new(producer, wakeup));
         handle.report_throttling();
+        if settings.is_transactional() {
+            handle.report_closed_connections();
+        }
         if !settings.limits_requests_per_connection() {
             handle.raise_requests_per_connection();
         }

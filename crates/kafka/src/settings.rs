@@ -207,6 +207,12 @@ impl Settings {
         Duration::from_millis(value.parse().unwrap_or(0))
     }
 
+    /// Returns a property in milliseconds, or librdkafka's default for it. Returns zero for an unknown property.
+    pub(crate) fn effective_duration(&self, name: &str) -> Duration {
+        let default = || ClientConfig::new().create_native_config().ok()?.get(name).ok()?.parse().ok();
+        Duration::from_millis(parsed(&self.properties, name).or_else(default).unwrap_or(0))
+    }
+
     pub(crate) fn seen_partitions(&self) -> &SeenPartitions {
         &self.seen_partitions
     }

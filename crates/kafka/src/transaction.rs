@@ -13,20 +13,26 @@
 //!
 //! A commit that times out has an unknown outcome and counts as a failure. To learn the outcome, open the sink, which
 //! waits for the transaction to end, and then read the checkpoint.
+//!
+//! A commit can also succeed while a [copy of its request](late_commit) is still on its way. The sink then closes, so
+//! that the next transaction has a new epoch. It cannot reopen itself, because another relay may have taken over since.
 
 mod call;
 pub(crate) mod checkpoint_format;
+mod late_commit;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use call::Call;
+use late_commit::{CommitStart, Requests, RetryTimes};
 use rdkafka::producer::Producer as _;
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, info};
 use walpost_core::diagnostics::failure::{Class, Failure};
 use walpost_core::dlq::{Conclusion, DeadLetter, DeadLetterId};
+use walpost_core::internal::lasting::{Lifetime, raise};
 use walpost_core::port::{Delivery, Refusal, Sink, Ticket, TransactionalSink, Window};
 use walpost_core::position::{Checkpoint, Identity, Timeline};
 use walpost_core::protocol::lsn::Lsn;
@@ -57,6 +63,7 @@ const DLQ_TICKET: Ticket = Ticket(CHECKPOINT_TICKET.0 - 1);
 pub struct Transactional {
     producer: Producer,
     timeout: Duration,
+    retry_times: RetryTimes,
     id: String,
     /// The bootstrap servers, for the commands that error messages suggest.
     servers: String,
@@ -69,6 +76,8 @@ pub struct Transactional {
     dlq: Option<TransactionalDlq>,
     state: State,
     is_fenced: bool,
+    /// Whether the sink has closed after a successful commit, and has not been opened since.
+    needs_new_epoch: bool,
 }
 
 /// The state of the current transaction.
@@ -94,6 +103,7 @@ impl Transactional {
         let settings = settings.in_transactions(&id).map_err(refused)?;
         Ok(Self {
             timeout: settings.transaction_timeout(),
+            retry_times: RetryTimes::of(&settings),
             may_fetch_metadata: settings.get("allow.auto.create.topics") == "false",
             servers: bootstrap_argument(&settings),
             producer: Producer::new(settings)?,
@@ -103,6 +113,7 @@ impl Transactional {
             dlq: None,
             state: State::Closed,
             is_fenced: false,
+            needs_new_epoch: false,
         })
     }
 
@@ -129,6 +140,7 @@ impl Transactional {
     /// A `Sink` failure can be retried. A `Configuration` failure needs an operator.
     pub async fn open(&mut self) -> Result<(), Failure> {
         self.state = State::Closed;
+        self.needs_new_epoch = false;
         // A client that has failed may be out of sync with the brokers. A new client has the same effect on them.
         self.producer.reset().await?;
         // These reports belong to an earlier session and would fail the first commit.
@@ -166,10 +178,11 @@ impl Transactional {
         deliveries
     }
 
-    /// Commits the records published since the last commit, together with the checkpoint. `None` deletes the
-    /// checkpoint.
+    /// Commits a checkpoint for a caller that publishes no records. `None` deletes the checkpoint.
+    ///
+    /// The sink stays open in any case, because a late request cannot split a transaction of one record.
     pub(crate) async fn commit_with(&mut self, checkpoint: Option<&Checkpoint>) -> Result<(), Failure> {
-        self.commit_record(self.relay.clone(), checkpoint.map(checkpoint_format::encode)).await
+        self.commit_record(self.relay.clone(), checkpoint.map(checkpoint_format::encode)).await.map(drop)
     }
 
     /// Commits the records published since the last commit, together with the progress of a backfill in place of the
@@ -178,10 +191,24 @@ impl Transactional {
     /// # Errors
     /// Fails like [`TransactionalSink::commit`].
     pub async fn commit_backfill(&mut self, progress: Vec<u8>) -> Result<(), Failure> {
-        self.commit_record(backfill_key(&String::from_utf8_lossy(&self.relay)).into(), Some(progress)).await
+        self.commit_events(backfill_key(&String::from_utf8_lossy(&self.relay)).into(), progress).await
     }
 
-    async fn commit_record(&mut self, key: Bytes, value: Option<Vec<u8>>) -> Result<(), Failure> {
+    /// Commits, and closes the sink if a late request could commit a part of the next transaction.
+    async fn commit_events(&mut self, key: Bytes, progress: Vec<u8>) -> Result<(), Failure> {
+        if self.commit_record(key, Some(progress)).await? == Requests::MaybeUnanswered {
+            info!(
+                code = "transaction_commit_repeated",
+                "a commit succeeded, but its request may have been sent twice; reopening the Kafka producer, so that \
+                 the brokers reject a late copy"
+            );
+            self.state = State::Closed;
+            self.needs_new_epoch = true;
+        }
+        Ok(())
+    }
+
+    async fn commit_record(&mut self, key: Bytes, value: Option<Vec<u8>>) -> Result<Requests, Failure> {
         if !matches!(self.state, State::Begun { .. }) {
             return Err(self.closed_failure());
         }
@@ -200,9 +227,10 @@ impl Transactional {
         if !is_acknowledged || self.producer.outstanding() > 0 {
             return Err(self.unacknowledged(is_acknowledged));
         }
+        let start = CommitStart::now(self.producer.client());
         self.call(Call::Commit, self.timeout).await?;
         self.state = State::Begun { is_used: false };
-        Ok(())
+        Ok(start.requests(self.producer.client(), self.retry_times))
     }
 
     /// Builds the timeout failure. It names the checkpoint topic if that record is unacknowledged, because the operator
@@ -449,6 +477,9 @@ impl Sink for Transactional {
     /// Tries briefly to abort the transaction, and withdraws all records. The sink then rejects records until
     /// [`open`](Self::open) is called.
     async fn reset(&mut self) -> Result<(), Failure> {
+        if self.producer.client().context().take_missed_transaction() {
+            raise!(late_commit::ended_early(&self.id), Lifetime::HOUR);
+        }
         self.clear_dlq();
         self.abort(ABORT_TIMEOUT).await;
         self.producer.reset().await
@@ -457,7 +488,11 @@ impl Sink for Transactional {
 
 impl TransactionalSink for Transactional {
     async fn commit(&mut self, checkpoint: &Checkpoint) -> Result<(), Failure> {
-        self.commit_with(Some(checkpoint)).await
+        self.commit_events(self.relay.clone(), checkpoint_format::encode(checkpoint)).await
+    }
+
+    fn needs_reopening(&self) -> bool {
+        self.needs_new_epoch
     }
 
     fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {

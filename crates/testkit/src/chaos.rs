@@ -131,6 +131,7 @@ pub fn faults_of(store: Store, is_cluster: bool) -> Vec<Fault> {
     let is_possible = |fault: &Fault| match fault {
         Fault::RelayKill | Fault::RelayStop => true,
         Fault::ClusterCoordinator => is_cluster && store == Store::Kafka,
+        Fault::LateCommitRequest => !is_cluster && store == Store::Kafka,
         _ if is_cluster || fault.needs_cluster() => is_cluster && fault.needs_cluster(),
         _ => (store == Store::File || !fault.needs_file()) && (has_disk || !fault.needs_disk()),
     };

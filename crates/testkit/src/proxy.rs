@@ -6,6 +6,7 @@
 
 mod connection;
 mod kafka;
+mod late_commit;
 mod produce;
 
 use std::io;
@@ -15,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 
 pub use kafka::Exchanges;
+pub use late_commit::LateCommit;
 pub use produce::Abandoned;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -81,6 +83,7 @@ struct Shared {
     requests: Mutex<Exchanges>,
     withheld: Mutex<Exchanges>,
     producers: Arc<Mutex<produce::Producers>>,
+    late_commit: Mutex<Option<late_commit::Injection>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -191,6 +194,18 @@ impl Proxy {
     #[must_use]
     pub fn sending_producers(&self) -> usize {
         lock(&self.shared.producers).sending(crate::clock::now_ms())
+    }
+
+    /// Makes the next request to commit a Kafka transaction arrive just before a later transaction's checkpoint. Call
+    /// [`Proxy::listen_to_kafka`] before the client connects.
+    pub fn delay_next_commit(&self, kind: LateCommit, checkpoint_topic: &str) {
+        *lock(&self.shared.late_commit) = Some(late_commit::Injection::new(kind, checkpoint_topic));
+    }
+
+    /// Returns the broker's error code for that request, once it has arrived. 0 means that the broker accepted it.
+    #[must_use]
+    pub fn late_commit_answer(&self) -> Option<i16> {
+        lock(&self.shared.late_commit).as_ref()?.answer()
     }
 
     /// Forwards new connections to another server.

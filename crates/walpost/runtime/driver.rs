@@ -190,6 +190,8 @@ impl<S: Source> Driver<'_, S> {
         room: impl Fn() -> Window,
     ) -> Driven<S::Error> {
         let mut deliveries = Vec::new();
+        // Claiming the checkpoint was a commit too.
+        self.end_if_sink_closed(sink);
         loop {
             self.session.set_window(sink.window().within(room()));
             while let Some(operation) = self.advance(Some(sink)) {

@@ -71,6 +71,12 @@ section! {
         "A Kafka transaction was not committed, or its outcome is unknown.";
     TRANSACTION_ABORT_FAILED = "transaction_abort_failed": "A Kafka transaction could not be aborted.";
     TRANSACTION_FAILED = "transaction_failed": "The Kafka client failed during a transaction.";
+    TRANSACTION_COMMIT_REPEATED = "transaction_commit_repeated":
+        "A commit succeeded, but lost its connection or timed out first. The relay reconnects with a new producer \
+         epoch, so that the brokers reject a late copy of the request.";
+    TRANSACTION_ENDED_EARLY = "transaction_ended_early" (Lasting):
+        "A request that the relay did not send has ended its Kafka transaction, so consumers may get those events \
+         twice. Check whether a proxy repeats requests.";
     TRANSACTION_FENCED = "transaction_fenced":
         "Another instance took over, or the transaction timed out. Check for relays with the same `name`.";
     TRANSACTION_OLD = "transaction_old" (Passing):

@@ -3,7 +3,7 @@
 //! The callbacks run on the client's event thread. They record what happened and make no decisions about records.
 //! librdkafka logs many lines while a broker is unreachable. The first becomes a warning and the rest are debug lines.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rdkafka::bindings::RD_KAFKA_OFFSET_INVALID;
@@ -38,6 +38,10 @@ pub(crate) struct Context {
     /// The last event was a success, so the delivery callback can skip the lock.
     is_healthy: AtomicBool,
     has_producer_id: AtomicBool,
+    /// Only a transactional client counts these.
+    closed_connections: AtomicU64,
+    /// A broker has rejected a record because its transaction was no longer open.
+    has_missed_transaction: AtomicBool,
     connectivity: Mutex<Connectivity>,
 }
 
@@ -141,6 +145,20 @@ impl Context {
     /// Whether the client's statistics, or its debug lines of the context `eos`, have shown a producer ID.
     pub(crate) fn has_producer_id(&self) -> bool {
         self.has_producer_id.load(Ordering::Relaxed)
+    }
+
+    /// Counts a closed connection. Unlike the other callbacks, this one runs on a broker's thread.
+    pub(crate) fn on_connection_closed(&self) {
+        self.closed_connections.fetch_add(1, Ordering::SeqCst);
+    }
+
+    pub(crate) fn closed_connections(&self) -> u64 {
+        self.closed_connections.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether a broker has rejected a record with `INVALID_TXN_STATE` since the last call.
+    pub(crate) fn take_missed_transaction(&self) -> bool {
+        self.has_missed_transaction.swap(false, Ordering::Relaxed)
     }
 
     /// Whether every known broker is unreachable.
@@ -336,6 +354,9 @@ impl ProducerContext for Context {
                 Ok(Written { partition, leader: raw::broker_of(message) })
             }
             Some(code) => {
+                if code == Code::InvalidTransactionalState {
+                    self.has_missed_transaction.store(true, Ordering::Relaxed);
+                }
                 self.shared.is_shut.store(true, Ordering::Relaxed);
                 Err(Box::new(DeliveryError {
                     code,

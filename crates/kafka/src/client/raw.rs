@@ -5,7 +5,8 @@
 
 #![allow(unsafe_code, reason = "calls into C")]
 
-use std::ffi::{CStr, CString, c_char, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::os::fd::{FromRawFd as _, OwnedFd};
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -97,6 +98,24 @@ impl Handle {
         }
         // SAFETY: as in `set_property`, this stores one aligned value. Broker threads only compare it with null.
         unsafe { c::rd_kafka_conf_set_throttle_cb(c::rd_kafka_conf(self.native()).cast_mut(), Some(on_throttle)) };
+    }
+
+    /// Reports each closed connection to the context, before the client fails or repeats that connection's requests.
+    ///
+    /// The error callback and the log are no alternative, because librdkafka omits a disconnect like the previous one.
+    /// The test `commit_that_lost_its_connection_closes_the_sink` fails if a new version ignores the change.
+    pub(crate) fn report_closed_connections(&self) {
+        unsafe extern "C" fn close(socket: c_int, context: *mut c_void) -> c_int {
+            // SAFETY: rdkafka makes the context the client's opaque pointer, and frees it after the client's threads
+            // have exited. librdkafka leaves it to this callback to close the socket, and does not use it again.
+            unsafe {
+                (*context.cast::<Context>()).on_connection_closed();
+                drop(OwnedFd::from_raw_fd(socket));
+            }
+            0
+        }
+        // SAFETY: as in `set_property`, this stores one aligned value. Until then, librdkafka closes sockets itself.
+        unsafe { c::rd_kafka_conf_set_closesocket_cb(c::rd_kafka_conf(self.native()).cast_mut(), Some(close)) };
     }
 
     /// Allows more than five requests in flight per connection. Call it right after creating the client, because a

@@ -139,6 +139,34 @@ async fn retries_while_the_coordinator_moves() {
 }
 
 #[tokio::test]
+async fn commit_that_lost_its_connection_closes_the_sink() {
+    let cluster = cluster();
+    let mut sink = opened(&cluster).await;
+    for round in 1..=3 {
+        publish(&mut sink, 0..1);
+        cluster.request_errors(RDKafkaApiKey::EndTxn, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR__TRANSPORT]);
+        timeout(TIMEOUT, sink.commit(&checkpoint(round))).await.unwrap().unwrap();
+        assert!(sink.needs_reopening());
+        assert!(sink.publish(Ticket(9), &record(9)).is_err());
+        assert_eq!(stored(&cluster).await, Some(round));
+        timeout(TIMEOUT, sink.open()).await.unwrap().unwrap();
+        assert!(!sink.needs_reopening());
+    }
+}
+
+#[tokio::test]
+async fn slow_commit_whose_requests_were_all_answered_keeps_the_sink_open() {
+    let cluster = cluster();
+    let settings = cluster::settings(&cluster, &[]);
+    let mut sink = open(Transactional::new(&settings, "relay", CHECKPOINTS).unwrap()).await;
+    publish(&mut sink, 0..1);
+    cluster.request_errors(RDKafkaApiKey::EndTxn, &[RDKafkaRespErr::RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS; 2]);
+    timeout(TIMEOUT, sink.commit(&checkpoint(1))).await.unwrap().unwrap();
+    assert!(!sink.needs_reopening());
+    publish(&mut sink, 1..2);
+}
+
+#[tokio::test]
 async fn fencing_is_reported_as_its_own_error() {
     use RDKafkaRespErr::*;
     let cluster = cluster();

@@ -78,6 +78,8 @@ faults! {
     BrokerRefuse = "broker-refuse", "cut connections to the broker and refuse new ones";
     AcksLost = "acks-lost", "let the broker write records, but drop its acknowledgements";
     AcksLostRelayKill = "acks-lost+relay-kill", "drop the broker's acknowledgements, then kill -9 the relay";
+    LateCommitRequest = "late-commit-request",
+        "cut off a request to commit, and deliver it during a later transaction; needs --exactly-once";
     BrokerFreezeRelayKill = "broker-freeze+relay-kill", "kill -9 the relay while the broker is frozen";
     PostgresKillRelayKill = "postgres-kill+relay-kill", "kill -9 PostgreSQL and the relay; restart the relay first";
     ClusterLeaderKill = "cluster-leader-kill", "kill -9 a partition's leader, and restart it after the election";

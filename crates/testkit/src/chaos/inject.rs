@@ -62,6 +62,7 @@ pub(super) fn inject(run: &mut Run, step: &Step) -> Result<Effect, Error> {
         Fault::SourceRefuse | Fault::BrokerRefuse => network::refuse(run, step),
         Fault::AcksLost => network::lose_acks(run, step),
         Fault::AcksLostRelayKill => network::lose_acks_and_kill_relay(run, step),
+        Fault::LateCommitRequest => network::delay_commit(run),
         Fault::ClusterLeaderKill | Fault::ClusterLeaderFreeze | Fault::ClusterCoordinator => {
             cluster::replace_leader(run, step)
         }

@@ -45,7 +45,7 @@ pub(super) const MAX_MEMORY: u64 = (64 << 20) + 3 * IN_FLIGHT_BYTES + READ_AHEAD
 /// The name of the database, the slot, the publication and the relay.
 const NAME: &str = "chaos";
 /// The checkpoint topic, if the store is Kafka.
-const CHECKPOINT_TOPIC: &str = "chaos-checkpoints";
+pub(super) const CHECKPOINT_TOPIC: &str = "chaos-checkpoints";
 /// The DLQ topic, if the store is Kafka.
 const DLQ_TOPIC: &str = "chaos-dead-letters";
 

@@ -1,5 +1,6 @@
 //! Forwards one connection through the proxy.
 
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::kafka::Conversation;
+use super::late_commit::{self, Handling};
 use super::{Behaviour, Cut, Direction, PendingCut, Rules, Shared, lock};
 use crate::clock::now_ms;
 
@@ -125,19 +127,27 @@ impl<'a> Observer<'a> {
         Self { shared, conversation: tracks_kafka.then(Mutex::default) }
     }
 
-    /// Observes bytes that are forwarded, or that a muted proxy withholds.
-    fn observe(&self, bytes: &[u8], direction: Direction, is_withheld: bool) {
-        let Some(conversation) = &self.conversation else { return };
-        let (mut conversation, shared) = (lock(conversation), self.shared);
-        if direction == Direction::ToServer {
-            for request in conversation.requests(bytes) {
-                lock(&shared.requests).add(request.name);
-                if let Some(batch) = request.batch {
-                    lock(&shared.producers).sent(batch, now_ms());
-                }
+    /// Observes a client's bytes, and returns what to do with them.
+    fn observe_requests(&self, bytes: &[u8]) -> Handling {
+        let Some(conversation) = &self.conversation else { return Handling::Forward };
+        let requests = lock(conversation).requests(bytes);
+        for request in &requests {
+            lock(&self.shared.requests).add(request.name);
+            if let Some(batch) = &request.batch {
+                lock(&self.shared.producers).sent(batch.clone(), now_ms());
             }
-            return;
         }
+        match lock(&self.shared.late_commit).as_mut() {
+            Some(injection) => injection.on_requests(&requests, bytes),
+            None => Handling::Forward,
+        }
+    }
+
+    /// Observes a broker's bytes that are forwarded, or that a muted proxy withholds.
+    fn observe_responses(&self, bytes: &[u8], is_withheld: bool) {
+        let Some(conversation) = &self.conversation else { return };
+        let mut conversation = lock(conversation);
+        let shared = self.shared;
         for (request, error) in conversation.responses(bytes) {
             if is_withheld {
                 lock(&shared.withheld).add(request.name);
@@ -190,12 +200,22 @@ async fn pump(
             Err(_) => return Outcome::Cut(Cut::Reset),
         };
         if is_muted {
-            observer.observe(bytes, direction, true);
+            observer.observe_responses(bytes, true);
             withheld.extend_from_slice(bytes);
             continue;
         }
         let (passed, cut) = apply_pending_cut(bytes, direction, shared);
-        observer.observe(passed, direction, false);
+        match direction {
+            Direction::ToClient => observer.observe_responses(passed, false),
+            Direction::ToServer => match observer.observe_requests(passed) {
+                Handling::Forward => {}
+                Handling::CutConnection => return Outcome::Cut(Cut::Reset),
+                Handling::ForwardAfter(commit) => {
+                    let broker = rules.borrow().upstream;
+                    send_late_commit(broker, &commit, shared).await;
+                }
+            },
+        }
         if let Some(outcome) = pass((passed, cut), to, direction, shared).await {
             return outcome;
         }
@@ -203,6 +223,14 @@ async fn pump(
             // This sleep is the throttle.
             tokio::time::sleep(Duration::from_secs(1) / CHUNKS_PER_SECOND).await;
         }
+    }
+}
+
+async fn send_late_commit(broker: SocketAddr, commit: &[u8], shared: &Shared) {
+    // Without an answer, the test that waits for one fails.
+    let Ok(error) = late_commit::send(broker, commit).await else { return };
+    if let Some(injection) = lock(&shared.late_commit).as_mut() {
+        injection.on_answer(error);
     }
 }
 

@@ -43,6 +43,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    pub(super) fn is_for(&self, topic: &str) -> bool {
+        self.topic == topic.as_bytes()
+    }
+
     /// Reads the batch from the start of a Produce request, without the frame's length.
     pub(super) fn parse(request: &[u8]) -> Option<Self> {
         let mut fields = Fields(request);

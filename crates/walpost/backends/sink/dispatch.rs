@@ -113,6 +113,10 @@ macro_rules! dispatch {
                     in_transactions!(self, sink => sink.commit(checkpoint).await, else Err(no_transactions()))
                 }
 
+                fn needs_reopening(&self) -> bool {
+                    in_transactions!(self, sink => sink.needs_reopening(), else false)
+                }
+
                 fn set_aside(&mut self, entry: &DeadLetter) -> Result<bool, Refusal> {
                     in_transactions!(self, sink => sink.set_aside(entry), else Err(dlq_not_supported().into()))
                 }

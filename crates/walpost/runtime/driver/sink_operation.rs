@@ -37,8 +37,16 @@ impl<S: Source> Driver<'_, S> {
                 let checkpoint = self.checkpointer.checkpoint_at(progress);
                 if let Some(outcome) = self.await_with_events::<K, _>(sink.commit(&checkpoint), inputs).await {
                     self.on_commit(outcome);
+                    self.end_if_sink_closed(sink);
                 }
             }
+        }
+    }
+
+    /// Ends the session if the sink has closed after a successful commit.
+    pub(super) fn end_if_sink_closed(&mut self, sink: &impl TransactionalSink) {
+        if sink.needs_reopening() {
+            self.session.sink_closed(self.clock.now());
         }
     }
 

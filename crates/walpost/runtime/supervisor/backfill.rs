@@ -205,6 +205,11 @@ impl Supervisor {
                 stream.finish().await;
                 finished.unwrap_or_else(AttemptEnd::Postgres)
             }
+            (AttemptEnd::Session { cause: Cause::Aborted(..), .. }, _) if self.reopens_at_once(&session, position) => {
+                drop(stream);
+                self.await_release(&sql).await;
+                AttemptEnd::CommitRepeated
+            }
             // Only a stop request may end the process.
             (AttemptEnd::Session { cause: Cause::Stopped, .. }, _) if !self.stop.is_asked() => {
                 AttemptEnd::CheckpointMoved

@@ -83,6 +83,8 @@ pub(super) enum AttemptEnd {
     PartitionAttached,
     /// The relay closed its stream to go on with the other pgoutput protocol, or with other unlisted tables.
     StreamChanged,
+    /// The relay closed its stream after a successful commit, because the Kafka producer needs a new epoch.
+    CommitRepeated,
     /// A backfill cannot go on without an operator.
     BackfillFailed(CommandError),
     /// An automatic fill has finished.
@@ -104,6 +106,7 @@ impl AttemptEnd {
             | Self::Filled
             | Self::PartitionAttached
             | Self::StreamChanged
+            | Self::CommitRepeated
             | Self::BackfillFailed(_) => "stopped",
             Self::Postgres(_) => "postgres",
             Self::Checkpoint(_) | Self::CheckpointUnavailable(_) | Self::CheckpointGone { .. } => "checkpoint",
@@ -302,9 +305,11 @@ pub(super) fn decide(ending: AttemptEnd, relay: Relay<'_>) -> Decision {
             reasons.splice(..0, [state.message(), what]);
             Decision::End(Err(CommandError::with_messages(Exit::of_start(&state), &reasons)))
         }
-        AttemptEnd::Backfilled | AttemptEnd::Filled | AttemptEnd::PartitionAttached | AttemptEnd::StreamChanged => {
-            Decision::Reconnect
-        }
+        AttemptEnd::Backfilled
+        | AttemptEnd::Filled
+        | AttemptEnd::PartitionAttached
+        | AttemptEnd::StreamChanged
+        | AttemptEnd::CommitRepeated => Decision::Reconnect,
         AttemptEnd::Sink(failure) => Decision::end_with(sink_refusal, failure.reason),
         AttemptEnd::Undecodable { error, received, commit } => {
             Decision::end_with(Exit::SourceRefused, undecodable(&error, received, commit, relay))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use walpost_core::diagnostics::failure::{Class as DeliveryClass, Failure, chain};
 use walpost_core::internal::Finding;
-use walpost_core::port::Sink;
+use walpost_core::port::{Sink, TransactionalSink as _};
 use walpost_core::position::Checkpoint;
 use walpost_core::protocol::lsn::Lsn;
 use walpost_core::wal::internal::DeferRows as _;
@@ -84,11 +84,13 @@ impl Supervisor {
         self.last_session = Some(LastSession::of(&driven.end, &server, epoch));
         let lost_sink = if driven.end.needs_reset { self.reset_sink().await } else { None };
         let has_changed = self.switch_protocol(&switch) || unlisted.has_changed();
-        if has_changed {
+        let is_reopening = self.reopens_at_once(&session, start);
+        if has_changed || is_reopening {
             self.await_release(&sql).await;
         }
         let has_switched = has_changed && conflict.is_none() && !self.stop.is_asked();
         match main_cause(driven, is_fenced, lost_sink, gap) {
+            AttemptEnd::Session { cause: Cause::Aborted(..), .. } if is_reopening => AttemptEnd::CommitRepeated,
             AttemptEnd::Session { cause: Cause::Stopped | Cause::SourceLost, .. } if has_switched => {
                 AttemptEnd::StreamChanged
             }
@@ -109,6 +111,14 @@ impl Supervisor {
             }
             ending => ending,
         }
+    }
+
+    /// Returns whether the sink only needs a new epoch, after a session that began at `start`.
+    ///
+    /// A session without progress counts as failed. Otherwise the relay would reconnect forever, without a warning or a
+    /// delay, if every commit were repeated.
+    pub(super) fn reopens_at_once(&self, session: &Session, start: Lsn) -> bool {
+        self.sink.needs_reopening() && session.checkpointed_position() > start
     }
 
     fn new_session(&self, start: Start, unlisted: &Unlisted<'_>) -> Session {

@@ -40,6 +40,14 @@ impl Session {
         }
     }
 
+    /// Unstable. Ends the session immediately, because the sink can begin no further transaction until it is reopened.
+    #[doc(hidden)]
+    pub fn sink_closed(&mut self, now: Moment) {
+        let reason = "[transaction_commit_repeated] a request to commit may have been sent twice, so the Kafka \
+                      producer needs a new epoch";
+        self.abort(None, Failure::new(Class::Withdrawn, reason), now);
+    }
+
     /// Handles a sink that accepts nothing more in this transaction. If an earlier record's failure is the cause, waits
     /// for that record's report, because the next session needs it for the bisection.
     pub(super) fn fail_transaction(&mut self, failure: Failure, now: Moment) {

@@ -1,9 +1,11 @@
-//! Network faults: connections that are cut, stalled, throttled, half-open or refused, and lost acknowledgements.
+//! Network faults: connections that are cut, stalled, throttled, half-open or refused, lost acknowledgements, and
+//! a late request to commit.
 
 use super::{Effect, LIMIT, Stops, observe_stall};
+use crate::chaos::stage::CHECKPOINT_TOPIC;
 use crate::chaos::{Error, Run, Step, Store};
 use crate::clock::sleep_for;
-use crate::proxy::{Cut, Direction, Exchanges, Proxy};
+use crate::proxy::{Cut, Direction, Exchanges, LateCommit, Proxy};
 use crate::servers::wait_until;
 
 /// A cut happens within this many bytes, in the direction that carries rows.
@@ -91,6 +93,20 @@ pub(super) fn refuse(run: &mut Run, step: &Step) -> Result<Effect, Error> {
     wait_until("a new connection", LIMIT, || proxy.accepted() > accepted)?;
     let evidence = format!("{open} connections; {} rows committed, {} delivered", stall.committed, stall.delivered);
     Ok(Effect::new(open > 0 && stall.delivered == 0, stall.pending, evidence))
+}
+
+/// The fault hits once the broker has answered the late request. If the broker accepts it, the run has duplicates.
+pub(super) fn delay_commit(run: &mut Run) -> Result<Effect, Error> {
+    let broker = run.stage.kafka.proxy(1);
+    let pending = run.wait_for_pending_rows()?;
+    broker.delay_next_commit(LateCommit::AfterLostConnection, CHECKPOINT_TOPIC);
+    wait_until("the answer to the late request", LIMIT, || broker.late_commit_answer().is_some())?;
+    let answer = match broker.late_commit_answer() {
+        Some(error @ 1..) => format!("rejected it with error {error}"),
+        _ => "did not reject it".to_owned(),
+    };
+    let evidence = format!("the request arrived between later events and their checkpoint, and the broker {answer}");
+    Ok(Effect::new(true, pending, evidence))
 }
 
 /// What happened while the proxy withheld the broker's responses.

@@ -67,6 +67,10 @@ impl TransactionalSink for ProgressSink<'_> {
         self.sink.commit_backfill(backfill::encode(*started_at, cursors.advance_to(checkpoint.position))).await
     }
 
+    fn needs_reopening(&self) -> bool {
+        self.sink.needs_reopening()
+    }
+
     fn set_aside(&mut self, dead_letter: &DeadLetter) -> Result<bool, Refusal> {
         self.sink.set_aside(dead_letter)
     }
